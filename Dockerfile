@@ -1,16 +1,18 @@
 # syntax=docker/dockerfile:1
-# One image for every role: `docker build -t bowline .`
+# One image for every role: `docker build --build-arg BOWLINE_COMMIT=$(git rev-parse HEAD) -t bowline .`
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
+# The build context has no Git history.
+ARG BOWLINE_COMMIT=
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
     cargo build --release --locked --package bowline-cli \
     && install -D --strip target/release/bowline /built/bowline
 
 FROM debian:bookworm-slim
-ARG VERSION=0.1.1
+ARG VERSION=0.3.0
 LABEL org.opencontainers.image.title="bowline" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"

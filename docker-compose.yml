@@ -5,11 +5,12 @@
 name: bowline
 
 x-bowline: &bowline
-  image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.1.1}
+  image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.3.0}
   build:
     context: .
     args:
-      VERSION: ${BOWLINE_VERSION:-0.1.1}
+      VERSION: ${BOWLINE_VERSION:-0.3.0}
+      BOWLINE_COMMIT: ${BOWLINE_COMMIT:-}
   env_file: .env
   environment: &environment
     # Inside, the servers are found by their services' names; `.env` has the addresses for this machine's own tools.

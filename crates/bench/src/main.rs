@@ -34,7 +34,7 @@ use settings::Settings;
 
 /// Load generators for a Bowline server and its parts.
 #[derive(Debug, Parser)]
-#[command(name = "bowline-bench", version)]
+#[command(name = "bowline-bench", version, propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     settings: Settings,
@@ -79,6 +79,7 @@ enum Command {
 
 fn main() -> Result<()> {
     let Cli { settings, command } = Cli::parse();
+    let settings = settings.resolve()?;
     match command {
         Command::Ingest(options) => ingest::run(&settings, options),
         Command::Verify(options) => verify::run(&settings, options, verify::Method::Single),
@@ -107,6 +108,20 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
+
+    /// `bowline bench` forwards its arguments to this program.
+    #[test]
+    fn the_released_flags_of_bowline_bench_are_accepted() {
+        use clap::error::ErrorKind::{InvalidSubcommand, UnknownArgument};
+        let is_unknown = |line: &&str| {
+            let parsed = Cli::try_parse_from(line.split(' ').skip(1));
+            parsed.is_err_and(|error| matches!(error.kind(), InvalidSubcommand | UnknownArgument))
+        };
+        let flags = include_str!("../../../fixtures/125fd1f8/interface/flags.txt");
+        let canaries = ["bowline bench removed -q", "bowline bench ingest --removed"];
+        let released = flags.lines().chain(canaries).filter(|line| line.starts_with("bowline bench "));
+        assert_eq!(released.filter(is_unknown).collect::<Vec<_>>(), canaries);
+    }
 
     #[test]
     fn the_tree_is_consistent() {

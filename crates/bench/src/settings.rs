@@ -1,7 +1,10 @@
 //! The flags that all generators share: the server, and the format of figures.
 
-use anyhow::{Context as _, Result};
-use bowline_client::{ApiKey, Client, Url};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+use bowline_client::{ApiKey, Client, Url, is_loopback};
 use clap::{Args, ValueEnum};
 
 /// The format of figures.
@@ -27,6 +30,12 @@ pub(crate) struct Settings {
     /// The key to the server
     #[arg(long, global = true, env = "BOWLINE_API_KEY", value_name = "KEY", hide_env_values = true)]
     api_key: Option<String>,
+    /// The data folder; without --api-key, its admin.key is used for a server on this machine
+    #[arg(long, global = true, env = "BOWLINE_DATA", value_name = "DIR", default_value = "data")]
+    data: PathBuf,
+    /// Forwarded by `bowline bench`, and rejected
+    #[arg(long, global = true, hide = true)]
+    curl: bool,
     /// How to print figures
     #[arg(long, global = true, value_enum, default_value = "table", value_name = "FORMAT")]
     output: Format,
@@ -36,6 +45,20 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Applies `--curl` and `--data` as `bowline` does.
+    pub(crate) fn resolve(mut self) -> Result<Self> {
+        ensure!(!self.curl, "a benchmark cannot be printed as a curl command; omit --curl");
+        if self.api_key.is_none() && is_loopback(&self.url) {
+            let path = self.data.join("admin.key");
+            match std::fs::read_to_string(&path) {
+                Ok(key) => self.api_key = Some(key.trim().to_owned()),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+            }
+        }
+        Ok(self)
+    }
+
     pub(crate) fn is_json(&self) -> bool {
         self.output == Format::Json
     }

@@ -27,7 +27,7 @@ const EVENTS_PER_SEC_MAX: u64 = 6_000;
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The data folder: an embedded store is in it
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, env = "BOWLINE_DATA", value_name = "DIR", default_value = "data")]
     data: PathBuf,
     /// The PostgreSQL database to write into, instead of an embedded store
     #[arg(long, env = "DATABASE_URL", value_name = "URL", hide_env_values = true)]

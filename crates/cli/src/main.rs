@@ -11,6 +11,7 @@ mod anchors;
 #[cfg(feature = "approvals")]
 mod approvals;
 mod audit_log;
+mod bench;
 #[cfg(feature = "casper")]
 mod casper;
 mod census;
@@ -26,6 +27,9 @@ mod demo;
 mod keys;
 mod line;
 mod operate;
+#[cfg(test)]
+#[cfg(all(feature = "demo", feature = "consumers"))]
+mod released;
 mod scheduler;
 mod schemas;
 mod terminal;
@@ -46,9 +50,12 @@ use terminal::exit::{EXIT_CODES_HELP, Failure, Outcome};
 use terminal::output::{self, Format};
 use terminal::{completions, man};
 
+/// The version and the commit, as `--version` prints them.
+const VERSION: &str = env!("BUILD_VERSION");
+
 /// Bowline: a durable, ordered, provable event line.
 #[derive(Debug, Parser)]
-#[command(name = "bowline", version, after_help = EXIT_CODES_HELP, propagate_version = true)]
+#[command(name = "bowline", version = VERSION, after_help = EXIT_CODES_HELP, propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
@@ -118,6 +125,8 @@ enum Command {
     /// Register schemas of payloads, and validate payloads
     #[command(subcommand)]
     Schemas(schemas::Command),
+    /// Measure performance with the separate bowline-bench program
+    Bench(bench::Options),
     /// Print a completion script for a shell
     Completions(completions::Options),
     /// Write the manual pages into a folder
@@ -178,12 +187,16 @@ const ORDER: &[&str] = &[
     "doctor",
     "top",
     "admin",
+    "bench",
     "completions",
     "man",
 ];
 
 fn main() -> ExitCode {
     allocator::configure();
+    if let Some(commit) = Some(env!("BUILD_COMMIT")).filter(|commit| !commit.is_empty()) {
+        bowline_runtime::set_build_commit(commit);
+    }
     let called_as =
         std::env::args_os().next().and_then(|name| Some(Path::new(&name).file_stem()?.to_owned()));
     let outcome = match called_as.as_ref().and_then(|name| name.to_str()) {
@@ -236,6 +249,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Message(options) => block_on(agents::messages::run(&context, options)),
         Command::Census(what) => block_on(census::run(&context, what)),
         Command::Schemas(what) => block_on(schemas::run(&context, what)),
+        Command::Bench(options) => bench::run(options),
         Command::Completions(options) => completions::run(&context, options),
         Command::Man(options) => man::run(&context, options),
     }

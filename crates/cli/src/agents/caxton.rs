@@ -49,8 +49,8 @@ const INSTALLED: &str = "/var/lib/caxton";
 
 /// Hosts agents, and operates the node that hosts them
 #[derive(Debug, Parser)]
-#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
-struct Cli {
+#[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
+pub(crate) struct Cli {
     #[command(flatten)]
     common: Common,
     #[command(subcommand)]

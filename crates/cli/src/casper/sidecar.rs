@@ -17,8 +17,8 @@ pub(crate) const NAME: &str = "casper-sidecar";
 
 /// Serves a Casper network's events and state
 #[derive(Debug, Parser)]
-#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
-struct Cli {
+#[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
+pub(crate) struct Cli {
     /// The settings file, in the original sidecar's format
     #[arg(short, long, value_name = "FILE")]
     path_to_config: PathBuf,

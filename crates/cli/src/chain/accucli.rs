@@ -37,8 +37,8 @@ const PROGRAM: Program = Program {
 
 /// Calls contracts, deploys them, and shows a chain
 #[derive(Debug, Parser)]
-#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
-struct Cli {
+#[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
+pub(crate) struct Cli {
     /// The chain's JSON-RPC
     #[arg(
         long,

@@ -28,8 +28,8 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Runs a node of a chain of contracts
 #[derive(Debug, Parser)]
-#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
-struct Cli {
+#[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
+pub(crate) struct Cli {
     /// Make the blocks, or follow the node that does: sequencer or follower [default: what the file says]
     #[arg(long, value_name = "ROLE", value_parser = parse_role)]
     role: Option<Mode>,

@@ -39,8 +39,8 @@ const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
 /// Puts a chain under load and prints a report as JSON
 #[derive(Debug, Parser)]
-#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
-struct Cli {
+#[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
+pub(crate) struct Cli {
     /// The chain's JSON-RPC
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8666", value_parser = parse_url)]
     rpc: Url,

@@ -39,8 +39,8 @@ pub(crate) struct Options {
 
 /// Works directly on the sequencer's database.
 #[derive(Debug, Parser)]
-#[command(name = TOOL, version, after_help = EXIT_CODES_HELP, propagate_version = true)]
-struct Cli {
+#[command(name = TOOL, version = crate::VERSION, after_help = EXIT_CODES_HELP, propagate_version = true)]
+pub(crate) struct Cli {
     #[command(flatten)]
     database: DatabaseArgs,
     #[command(subcommand)]
@@ -200,7 +200,7 @@ fn work(cli: Cli) -> Outcome {
         }
         Command::Commands => commands(&database),
         Command::Version => {
-            output::line(&format!("{TOOL} {}", env!("CARGO_PKG_VERSION")))?;
+            output::line(&format!("{TOOL} {}", crate::VERSION))?;
             Ok(Exit::Done)
         }
     }

@@ -50,7 +50,13 @@ pub(crate) async fn the_tool_works_on_the_database_itself(site: Arc<TestSite>) {
     let first = tool.json("migrate", 0).await;
     assert!(!first["applied"].as_array().unwrap().is_empty(), "{first}");
     assert_eq!(tool.json("migrate", 0).await["applied"], json!([]));
-    assert!(tool.run("version").await.must(0).stdout.starts_with("stateset-sequencer-admin 0.1.1"));
+    assert!(
+        tool.run("version")
+            .await
+            .must(0)
+            .stdout
+            .starts_with(concat!("stateset-sequencer-admin ", env!("CARGO_PKG_VERSION")))
+    );
     assert_eq!(tool.json("commands", 0).await["commands"].as_array().unwrap().len(), 13);
     tool.run("no-such-command").await.must(2);
     let url = format!("postgres://nobody@127.0.0.1:{}/none", closed_port());

@@ -221,7 +221,7 @@ pub(crate) async fn settings_and_schemas_are_checked_without_a_node(site: Arc<Te
     let script = types("completions bash").await;
     assert!(script.must(0).stdout.contains("bowline") && script.stdout.contains("commitments"));
     assert!(types("--help").await.must(0).stdout.contains("Exit codes:"));
-    assert_eq!(types("--version").await.must(0).stdout, "bowline 0.1.1\n");
+    assert_eq!(types("--version").await.must(0).stdout, concat!("bowline ", env!("BUILD_VERSION"), "\n"));
 }
 
 pub(crate) async fn the_demo_catches_a_tampered_copy(site: Arc<TestSite>) {

@@ -172,7 +172,10 @@ pub(crate) async fn health_tells_of_the_database_and_of_redis(site: Arc<TestSite
     let node = site.node("with").env("REDIS_URL", &redis.url()).start().await;
     let api = node.api().without_key();
     let health = api.get("/api/v1/health").await.json();
-    assert_eq!((&health["status"], &health["version"]), (&json!("healthy"), &json!("0.1.1")));
+    assert_eq!(
+        (&health["status"], &health["version"]),
+        (&json!("healthy"), &json!(env!("CARGO_PKG_VERSION")))
+    );
     assert_eq!((&health["database"], &health["redis"]), (&json!("connected"), &json!("connected")));
     assert!(health["timestamp"].as_str().unwrap().ends_with('Z'), "{health}");
     let port = redis.port();

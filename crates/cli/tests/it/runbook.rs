@@ -35,12 +35,15 @@ pub(crate) async fn a_node_answers_as_the_runbook_says(site: Arc<TestSite>) {
 
     let mut health = stranger.get("/health").await.json();
     assert!(health.as_object_mut().unwrap().remove("timestamp").unwrap().is_string());
-    assert_eq!(health, json!({"status": "healthy", "service": "stateset-sequencer", "version": "0.1.1"}));
+    assert_eq!(
+        health,
+        json!({"status": "healthy", "service": "stateset-sequencer", "version": env!("CARGO_PKG_VERSION")})
+    );
     let ready = stranger.get("/ready").await.json();
     assert_eq!((&ready["status"], &ready["database"]), (&json!("ready"), &json!("connected")));
     assert_eq!(ready["failing"], json!([]));
     let status = stranger.get("/status").await.json();
-    assert_eq!((&status["version"], &status["draining"]), (&json!("0.1.1"), &json!(false)));
+    assert_eq!((&status["version"], &status["draining"]), (&json!(env!("CARGO_PKG_VERSION")), &json!(false)));
     assert_eq!(status["engine"], ready["engine"]);
 
     let fresh = stranger.get("/metrics").await;

@@ -57,9 +57,11 @@ pub(super) struct Health {
     (status = 503, description = "The same with `unhealthy`, and `disconnected` or `refuses_writes`", body = HealthV1)))]
 pub(super) async fn health_v1(State(api): State<Api>) -> Response {
     let database = async {
-        match tokio::time::timeout(PROBE_TIME_MAX, api.line.store.ping()).await {
+        let time_max = PROBE_TIME_MAX + api.line.store.network_allowance();
+        match tokio::time::timeout(time_max, api.line.store.ping()).await {
             Ok(Ok(())) => DatabaseState::Writable,
             Ok(Err(StoreError::ReadOnly(_))) => DatabaseState::RefusesWrites,
+            Ok(Err(StoreError::SchemaChanged)) => DatabaseState::IncompatibleSchema,
             Ok(Err(_)) | Err(_) => DatabaseState::Away,
         }
     };
@@ -116,7 +118,12 @@ pub(super) async fn ready(State(api): State<Api>) -> Response {
     if database != DatabaseState::Writable {
         failing.push("database");
     }
-    if api.line.store.gate().map_or(Room::Enough, WriteGate::room) != Room::Enough {
+    if database == DatabaseState::IncompatibleSchema {
+        failing.push("schema");
+    }
+    if api.line.store.gate().map_or(Room::Enough, WriteGate::room) != Room::Enough
+        || facts::has_failed_sync(&api.facts)
+    {
         failing.push("disk");
     }
     if draining {
@@ -140,6 +147,8 @@ pub(super) enum DatabaseState {
     Writable,
     /// It answers and takes no writes.
     RefusesWrites,
+    /// This binary cannot use its schema.
+    IncompatibleSchema,
     /// It does not answer.
     Away,
 }
@@ -147,7 +156,8 @@ pub(super) enum DatabaseState {
 impl DatabaseState {
     /// Asks the store by a write; a store that does not answer in time is unavailable.
     pub(super) async fn of(store: &dyn LineStore, time_max: Duration) -> Self {
-        let error = match tokio::time::timeout(time_max, store.try_write()).await {
+        let error = match tokio::time::timeout(time_max + store.network_allowance(), store.try_write()).await
+        {
             Ok(Ok(())) => return Self::Writable,
             Ok(Err(error)) => error,
             Err(_) => return Self::Away,
@@ -156,6 +166,7 @@ impl DatabaseState {
             StoreError::Unavailable(_) | StoreError::BreakerOpen | StoreError::OutcomeUnknown(_) => {
                 Self::Away
             }
+            StoreError::SchemaChanged => Self::IncompatibleSchema,
             error => {
                 tracing::warn!(component = "api", %error, "Database answers and takes no writes");
                 Self::RefusesWrites
@@ -166,7 +177,7 @@ impl DatabaseState {
     const fn word(self) -> &'static str {
         match self {
             Self::Writable => "connected",
-            Self::RefusesWrites => "refuses_writes",
+            Self::RefusesWrites | Self::IncompatibleSchema => "refuses_writes",
             Self::Away => "disconnected",
         }
     }
@@ -181,7 +192,7 @@ struct Readiness {
     database: &'static str,
     engine: &'static str,
     response_time_ms: u64,
-    /// The reasons why requests can't be served: `database`, `disk`, `draining`.
+    /// The reasons why requests can't be served: `database`, `schema`, `disk`, `draining`.
     failing: Vec<&'static str>,
     /// Other halted work, each as `NAME: cause`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -205,6 +216,7 @@ pub(super) async fn status(
     Json(ProcessStatus {
         service: SERVICE,
         version: env!("CARGO_PKG_VERSION"),
+        commit: bowline_runtime::build_commit(),
         roles: api.roles.clone(),
         subsystems: facts::public_keys(&api.facts),
         engine: api.line.store.engine().name(),
@@ -219,6 +231,8 @@ pub(super) async fn status(
 pub(super) struct ProcessStatus {
     service: &'static str,
     version: &'static str,
+    /// The Git commit of this build; null if it is unknown.
+    commit: Option<&'static str>,
     /// The roles of this process.
     roles: Vec<&'static str>,
     /// The subsystems at work in this process, such as `agents`. Routes of others may refuse with `SUBSYSTEM_DISABLED`.

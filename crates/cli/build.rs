@@ -1,0 +1,39 @@
+//! Embeds the Git commit for `--version` and `/status`.
+//!
+//! `BOWLINE_COMMIT` supplies it where the sources are not a Git checkout, as in the Docker build. Without either, the
+//! commit is reported as unknown.
+
+use std::path::Path;
+use std::process::Command;
+
+const COMMIT_DIGITS_COUNT: usize = 12;
+
+fn main() {
+    println!("cargo::rerun-if-env-changed=BOWLINE_COMMIT");
+    let given = std::env::var("BOWLINE_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let mut commit = given.or_else(checked_out_commit).unwrap_or_default();
+    assert!(commit.bytes().all(|byte| byte.is_ascii_hexdigit()), "BOWLINE_COMMIT must be a commit hash");
+    commit.truncate(COMMIT_DIGITS_COUNT);
+    let label = if commit.is_empty() { "unknown commit" } else { &commit };
+    println!("cargo::rustc-env=BUILD_COMMIT={commit}");
+    println!("cargo::rustc-env=BUILD_VERSION={} ({label})", env!("CARGO_PKG_VERSION"));
+}
+
+fn checked_out_commit() -> Option<String> {
+    // Unpacked sources may be inside an unrelated repository.
+    if !Path::new("../../.git").exists() {
+        return None;
+    }
+    for name in ["HEAD", "refs/heads", "reftable"] {
+        // Cargo reruns the script on every build if a watched path is missing.
+        if let Some(path) = rev_parse(&["--git-path", name]).filter(|path| Path::new(path).exists()) {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    rev_parse(&["HEAD"])
+}
+
+fn rev_parse(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").arg("rev-parse").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

@@ -1,0 +1,81 @@
+//! Checks that the parsers still accept every released command, flag and flag variable in `fixtures/`.
+//!
+//! Hidden flags and aliases count. Each check also gets names that never existed, and must report exactly those.
+
+use clap::{Arg, Command, CommandFactory as _};
+
+/// The lines of one list of every release.
+fn released(list: &str) -> Vec<String> {
+    let entries = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures")).unwrap();
+    let folders = entries.map(|entry| entry.unwrap().path()).filter(|path| path.extension().is_none());
+    let text: String =
+        folders.map(|path| std::fs::read_to_string(path.join("interface").join(list)).unwrap()).collect();
+    assert!(!text.is_empty());
+    // These are forwarded to `bowline-bench`, which has its own test.
+    text.lines().filter(|line| !line.starts_with("bowline bench ")).map(str::to_owned).collect()
+}
+
+/// Every program, as a subcommand of one root.
+fn programs() -> Command {
+    let mut root = Command::new("programs").subcommands([
+        crate::tree(),
+        crate::agents::caxton::Cli::command(),
+        crate::casper::sidecar::Cli::command(),
+        crate::chain::accucli::Cli::command(),
+        crate::chain::accumen::Cli::command(),
+        crate::chain::accustress::Cli::command(),
+        crate::operate::admin::Cli::command(),
+    ]);
+    root.build();
+    root
+}
+
+fn is_spelled(argument: &Arg, flag: &str) -> bool {
+    let long = argument.get_all_aliases().into_iter().flatten().chain(argument.get_long());
+    let short = argument.get_all_short_aliases().into_iter().flatten().chain(argument.get_short());
+    long.map(|name| format!("--{name}")).chain(short.map(|name| format!("-{name}"))).any(|name| name == flag)
+}
+
+fn has_variable(command: &Command, variable: &str, flag: &str) -> bool {
+    let sets_flag = |argument: &Arg| {
+        argument.get_env().is_some_and(|name| name == variable) && is_spelled(argument, flag)
+    };
+    command.get_arguments().any(sets_flag)
+        || command.get_subcommands().any(|inner| has_variable(inner, variable, flag))
+}
+
+#[test]
+fn no_released_command_or_flag_is_missing() {
+    let programs = programs();
+    let is_missing = |line: &&str| {
+        let found = line.split(' ').try_fold(&programs, |command, word| match word.starts_with('-') {
+            true => command.get_arguments().any(|argument| is_spelled(argument, word)).then_some(command),
+            false => command.find_subcommand(word),
+        });
+        found.is_none()
+    };
+    let lines = [released("commands.txt"), released("flags.txt")].concat();
+    let canaries = ["bowline schemas removed", "bowline schemas put --removed", "caxton -Z"];
+    assert_eq!(
+        lines.iter().map(String::as_str).chain(canaries).filter(is_missing).collect::<Vec<_>>(),
+        canaries
+    );
+}
+
+#[test]
+fn no_released_variable_of_a_flag_is_missing() {
+    let programs = programs();
+    let is_missing = |line: &&str| match line.split(' ').collect::<Vec<_>>()[..] {
+        [variable, program, flag] => {
+            !has_variable(programs.find_subcommand(program).unwrap(), variable, flag)
+        }
+        // The integration tests check the variables of settings.
+        _ => false,
+    };
+    let lines = released("environment.txt");
+    let canaries = ["REMOVED bowline --url", "BOWLINE_URL bowline --data"];
+    assert_eq!(
+        lines.iter().map(String::as_str).chain(canaries).filter(is_missing).collect::<Vec<_>>(),
+        canaries
+    );
+}
