@@ -76,6 +76,20 @@ class Vectors(unittest.TestCase):
         names = "header.exported_at end.head_sequence event.base_version commitment.batch_id commitment.committed_at"
         self.assertEqual(report.unproven, dict.fromkeys(names.split(), 1))
 
+    def test_exports_of_every_release_verify(self):
+        files = list((Path(__file__).parents[3] / "fixtures").glob("*/*/export*.ndjson"))
+        self.assertGreaterEqual(len(files), 8)
+        for file in files:
+            text = file.read_text("utf-8")
+            report = ves.verify_export(lines(text))
+            self.assertEqual(report.unproven.get("event.ambiguous_payload", 0), text.count('{"a":1,"a":1}'))
+
+    def test_only_a_stored_payload_may_be_ambiguous(self):
+        self.assertEqual(ves.parse_stored('{"payload":[{"a":1,"a":4.9999999999999999999}]}'), {"payload": [{"a": 5}]})
+        for text in ('{"payload":1,"payload":1}', '{"payload":1,"a":1e-400}', '{"payload":9007199254740993}'):
+            with self.assertRaises(ValueError):
+                ves.parse_stored(text)
+
     def test_exports_are_whole_or_name_their_fault(self):
         for text in VECTORS["exports"].values():
             report = ves.verify_export(lines(text), sequencer_keys=[SEQUENCER_KEY])
@@ -94,6 +108,12 @@ class Vectors(unittest.TestCase):
         for arguments in ((secret, headers, b"{}", now), (secret, headers, body, now + 600), (secret, {}, body, now)):
             with self.assertRaises(ves.VerificationError):
                 ves.verify_webhook(*arguments[:3], now=arguments[3])
+
+    def test_a_newer_format_asks_for_an_upgrade(self):
+        for marker in ('"bowline_export":', '"ves_version":', '"version":'):
+            with self.assertRaisesRegex(ves.ExportError, "upgrade the verifier") as caught:
+                ves.verify_export(lines(VECTORS["exports"]["valid"].replace(marker, f'"added":0,{marker}9')))
+            self.assertIsInstance(caught.exception.__cause__, ves.NewerFormatError)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 // Every call may be sent twice, so a call without an answer is repeated. The client follows no redirect, since the API key
 // would go along, and believes nothing that it can check: see `verifyReceipt`, `verifyProof` and `verifyExport`.
 
-import { type Json, canonical, parse } from "./canonical.js";
+import { type Json, canonical, parseStored } from "./canonical.js";
 import type { Commitment, Proof, Receipt, SequencerKeys } from "./proofs.js";
 import {
   type Agent,
@@ -295,7 +295,7 @@ export class Client {
             .filter((line) => line.startsWith(`${name}:`))
             .map((line) => line.slice(name.length + 1).replace(/^ /, ""))
             .join("\n");
-        if (values("event") === "event") yield parse(values("data")) as unknown as SequencedEvent;
+        if (values("event") === "event") yield parseStored(values("data")) as unknown as SequencedEvent;
         if (values("event") === "error") throw new ApiError(`the node ended the connection: ${values("data")}`);
       }
     }
@@ -312,7 +312,7 @@ export class Client {
         throw new ApiError(`the answer broke off: ${cause(error)}`);
       });
     });
-    return parse(text) as unknown as T;
+    return parseStored(text) as unknown as T;
   }
 
   async #send(path: string, { method = "GET", query = {}, body, headers = {}, signal }: Call): Promise<Response> {

@@ -5,9 +5,20 @@
 
 import { sha256 as digest } from "@noble/hashes/sha2.js";
 
-import { parse } from "./canonical.js";
+import { parseStored } from "./canonical.js";
 import { type Commitment, type Receipt, leafHash, merkleRoot, verifyCommitment, verifyReceipt } from "./proofs.js";
-import { type Bytes, type SignedEvent, type Stream, VerificationError, concat, hex, unhex, verifyEvent } from "./signing.js";
+import {
+  type Bytes,
+  type SignedEvent,
+  type Stream,
+  VerificationError,
+  checkEventFormat,
+  checkFormat,
+  concat,
+  hex,
+  unhex,
+  verifyEvent,
+} from "./signing.js";
 
 const members = (names: string): ReadonlySet<string> => new Set(names.split(" "));
 const HEADER = members("bowline_export tenant_id store_id sequence_start sequence_end event_count exported_at sequencer_keys");
@@ -35,8 +46,9 @@ export class ExportError extends VerificationError {
     readonly line: number,
     /** The event that is wrong or missing, if it is one. */
     readonly sequenceNumber?: number,
+    options?: { cause?: unknown },
   ) {
-    super(`${sequenceNumber === undefined ? "" : `event ${sequenceNumber}, `}line ${line}: ${problem}`);
+    super(`${sequenceNumber === undefined ? "" : `event ${sequenceNumber}, `}line ${line}: ${problem}`, options);
   }
 }
 
@@ -115,7 +127,9 @@ export async function verifyExport(
     let text = "";
     try {
       text = decoder.decode(bytes);
-      const value = parse(text) as unknown;
+      const warnings: string[] = [];
+      const value = parseStored(text, (problem) => warnings.push(problem)) as unknown;
+      if (warnings[0] !== undefined) verifier?.noteAmbiguous(value as Line, warnings[0]);
       if (verifier === undefined) {
         verifier = new Verifier(value as Header, known);
       } else if ((value as Line).end && Object.keys(value as Line).length === 1) {
@@ -125,7 +139,7 @@ export async function verifyExport(
       }
     } catch (error) {
       if (error instanceof ExportError || !(error instanceof Error)) throw error;
-      throw new ExportError(error.message, number, text.startsWith('{"event"') ? verifier?.next : undefined);
+      throw new ExportError(error.message, number, text.startsWith('{"event"') ? verifier?.next : undefined, { cause: error });
     }
     content.update(bytes);
   }
@@ -165,6 +179,7 @@ class Verifier {
   next: number;
 
   constructor(header: Header, known: KnownKeys) {
+    checkFormat("export", header.bowline_export, 1);
     if (header.bowline_export !== 1 || stranger(header, HEADER) !== undefined) {
       throw new VerificationError("not the header of an export of version 1");
     }
@@ -193,6 +208,12 @@ class Verifier {
     else throw new VerificationError("expected one of agent_key, event with receipt, commitment, end");
   }
 
+  /** The release that accepted ambiguous payloads never issued an attestation with a path. */
+  noteAmbiguous({ receipt }: Line, problem: string): void {
+    if (!receipt || receipt.attestation.path?.length) throw new VerificationError(problem);
+    this.#unproven.set("event.ambiguous_payload", (this.#unproven.get("event.ambiguous_payload") ?? 0) + 1);
+  }
+
   #agentKey(record: NonNullable<Line["agent_key"]>): void {
     const name = `${record.agent_id}:${record.agent_key_id}`;
     const key = unhex(record.public_key, 32);
@@ -205,6 +226,7 @@ class Verifier {
   }
 
   async #event(event: Sequenced, receipt: Receipt, line: number): Promise<void> {
+    checkEventFormat(event, receipt);
     const { sequence_number: found } = event;
     const due = this.next;
     const end = this.#header.sequence_end;
@@ -229,6 +251,7 @@ class Verifier {
 
   #commitment(commitment: Commitment, line: number): void {
     const { sequence_start: first, sequence_end: last } = this.#header;
+    checkFormat("VES", commitment.ves_version, 1);
     if (stranger(commitment, COMMITMENT) !== undefined) {
       throw new VerificationError("the commitment has a member that the format does not have");
     }

@@ -1,6 +1,6 @@
 // A client of Bowline: signs events, appends and follows them, and checks receipts, proofs, exports and webhooks.
 
-export { type Json, canonical, parse } from "./canonical.js";
+export { type Json, canonical, parse, parseStored } from "./canonical.js";
 export { ApiError, Appended, Client, Rejected, type Rejection, type SequencedEvent } from "./client.js";
 export { ExportError, type ExportReport, type KnownKeys, verifyExport } from "./export.js";
 export {
@@ -19,6 +19,7 @@ export {
   type Bytes,
   type Draft,
   type EncryptedPayload,
+  NewerFormatError,
   type SignedEvent,
   type Stream,
   VerificationError,

@@ -6,6 +6,8 @@ import {
   type Bytes,
   type SignedEvent,
   VerificationError,
+  checkEventFormat,
+  checkFormat,
   concat,
   hex,
   isSigned,
@@ -81,6 +83,7 @@ export type SequencerKeys = ReadonlyMap<string, Bytes>;
  * `Client.sequencerKeys` asks the node that made the receipt.
  */
 export async function verifyReceipt(receipt: Receipt, event: SignedEvent, sequencerKeys: SequencerKeys): Promise<void> {
+  checkEventFormat(event, receipt);
   const sequencerKey = sequencerKeys.get(`${receipt.sequencerId}:${receipt.sequencerKeyVersion}`);
   if (!sequencerKey) {
     throw new VerificationError(`the key version ${receipt.sequencerKeyVersion} of sequencer ${receipt.sequencerId} is not known`);
@@ -140,6 +143,7 @@ export function leafHash(event: SignedEvent, sequenceNumber: number): Bytes {
  * that you kept, an export, or an anchor on a chain. The root in the proof itself proves nothing.
  */
 export function verifyProof(proof: Proof, event: SignedEvent, merkleRoot: string): void {
+  checkEventFormat(event);
   const { sequence_number: number, leaf_index: index, proof_path: path } = proof;
   if (!Number.isSafeInteger(index) || index < 0 || path.length > PROOF_PATH_MAX || index >= 2 ** path.length) {
     throw new VerificationError(`leaf ${index} does not exist in a tree of depth ${path.length}`);
@@ -172,6 +176,7 @@ export function merkleRoot(leaves: readonly Bytes[]): Bytes {
 
 /** Checks that range, shape and state root of a commitment fit together. The events are for `verifyExport`. */
 export function verifyCommitment(commitment: Commitment): void {
+  checkFormat("VES", commitment.ves_version, 1);
   const { sequence_start: start, sequence_end: end, leaf_count: count } = commitment;
   if (commitment.ves_version !== 1 || count < 1 || count > 2 ** 31 || end - start + 1 !== count) {
     throw new VerificationError(`the range ${start} to ${end} does not have ${count} events`);

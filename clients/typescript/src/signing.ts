@@ -15,6 +15,23 @@ export class VerificationError extends Error {
   override name = "VerificationError";
 }
 
+/** The document requires a newer verifier. It is unverified, which is not evidence of tampering. */
+export class NewerFormatError extends VerificationError {}
+
+/** Throws a `NewerFormatError` if a version marker is newer than the supported version. */
+export function checkFormat(name: string, found: unknown, supported: number): void {
+  if (typeof found === "number" && found > supported) {
+    throw new NewerFormatError(`${name} format version ${found} is newer than the supported version ${supported}; upgrade the verifier`);
+  }
+}
+
+/** Checks the version markers of an event, and of its receipt if one is given. */
+export function checkEventFormat(event: SignedEvent, receipt?: { readonly attestation?: { readonly version: number } }): void {
+  checkFormat("VES", event.ves_version, 1);
+  checkFormat("encrypted payload", event.payload_encrypted?.enc_version, 1);
+  checkFormat("attestation", receipt?.attestation?.version, 3);
+}
+
 /** A tenant and a store, with sequence numbers of its own. */
 export interface Stream {
   readonly tenant_id: string;
@@ -297,6 +314,7 @@ function plainHash(payload: Json): Bytes {
 
 /** Checks that the hashes of an event are those of its payload. It needs no key, and says nothing of the author. */
 export function verifyPayload(event: SignedEvent): void {
+  checkEventFormat(event);
   if (event.ves_version !== 1 || ![0, 1].includes(event.agent_signature_scheme ?? 0)) {
     throw new VerificationError("the event is of another version, or signed with another scheme than Ed25519");
   }

@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { readFileSync } from "node:fs";
+import { readFileSync, readdirSync } from "node:fs";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 
 import * as ves from "../dist/index.js";
 
@@ -103,5 +104,31 @@ test("a webhook is believed if it is signed and fresh", () => {
   assert.equal(ves.verifyWebhook(secret, new Headers(headers), Buffer.from(body), at(now)), headers["webhook-id"]);
   for (const wrong of [[secret, headers, "{}", at(now)], [secret, headers, body, at(now + 600)], [secret, {}, body, at(now)]]) {
     assert.throws(() => ves.verifyWebhook(...wrong), ves.VerificationError);
+  }
+});
+
+test("a newer format asks for an upgrade", async () => {
+  for (const marker of ['"bowline_export":', '"ves_version":', '"version":']) {
+    const newer = Buffer.from(vectors.exports.valid.replaceAll(marker, `"added":0,${marker}9`));
+    const asksForUpgrade = (error) => error.cause instanceof ves.NewerFormatError && error.message.includes("upgrade the verifier");
+    await assert.rejects(ves.verifyExport([newer]), asksForUpgrade);
+  }
+});
+
+test("exports of every release verify", async () => {
+  const fixtures = new URL("../fixtures/", file instanceof URL ? file : pathToFileURL(file));
+  const names = readdirSync(fixtures, { recursive: true }).filter((name) => name.endsWith(".ndjson"));
+  assert.ok(names.length >= 8);
+  for (const name of names) {
+    const content = readFileSync(new URL(name, fixtures));
+    const { unproven } = await ves.verifyExport([content]);
+    assert.equal(unproven.has("event.ambiguous_payload"), content.includes('{"a":1,"a":1}'), name);
+  }
+});
+
+test("only a stored payload may be ambiguous", () => {
+  assert.deepEqual(ves.parseStored('{"payload":[{"a":1,"a":4.9999999999999999999}]}'), { payload: [{ a: 5 }] });
+  for (const text of ['{"payload":1,"payload":1}', '{"payload":1,"a":1e-400}', '{"payload":9007199254740993}']) {
+    assert.throws(() => ves.parseStored(text), SyntaxError, text);
   }
 });

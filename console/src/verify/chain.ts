@@ -3,10 +3,10 @@
 // Both lead to the block's header, which its sequencer signs. `bowline verify state-proof` checks the first one on the command line.
 
 import { type Bytes, VerificationError } from "bowline-ves";
-import { concat, hex, isSigned, sha256, sized, u32, unhex } from "bowline-ves/signing";
+import { checkFormat, concat, hex, isSigned, sha256, sized, u32, unhex } from "bowline-ves/signing";
 import { isObject } from "../api/json";
 import type { Schema } from "../api/types";
-import { type Show, type Step, Steps, type Trusted, Unable } from "./steps";
+import { bare, type Show, type Step, Steps, type Trusted, Unable } from "./steps";
 
 const VERSION = 1;
 /** Bytes of an encoded header, and of one with its signature. */
@@ -89,6 +89,7 @@ async function ofHeader(
 
 /** A signed header from its hex: one version byte, fields of fixed length, and the signature. */
 function readHeader(text: string) {
+  checkFormat("block header", Number.parseInt(bare(text).slice(0, 2), 16), VERSION);
   const bytes = unhex(text, SIGNED_BYTES);
   if (bytes[0] !== VERSION) throw new VerificationError(`the header has version ${bytes[0]}, and this page knows ${VERSION}`);
   const hashAt = (start: number) => hex(bytes.subarray(start, start + 32));
@@ -107,6 +108,7 @@ function readHeader(text: string) {
 
 /** The root of a state that has what the proof says. */
 function stateRoot(proof: StateProof): string {
+  checkFormat("state proof", proof.version, VERSION);
   if (proof.version !== VERSION)
     throw new VerificationError(`the proof has version ${proof.version}, and this page knows ${VERSION}`);
   if (proof.path.length > PATH_MAX) throw new VerificationError("the path is longer than a key's hash");

@@ -126,3 +126,11 @@ test("another history than that of the last check is wrong, and moves no checkpo
   expect(await ending([text], trusted)).toBe("wrong");
   expect(kept).toBe(other);
 });
+
+test("a newer format is inconclusive, not wrong", async () => {
+  const newerExport = vectors.exports.valid.replaceAll('"version":', '"version":9');
+  for (const file of [newerExport, { format: "bowline-approval-proof/2" }]) {
+    const last = (await check([file], known)).at(-1);
+    expect(last).toMatchObject({ status: "unable", told: expect.stringContaining("upgrade") });
+  }
+});

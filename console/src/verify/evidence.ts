@@ -7,7 +7,7 @@ import {
   type Commitment,
   type ExportReport,
   type Proof,
-  parse,
+  parseStored,
   type Receipt,
   type SignedEvent,
   VerificationError,
@@ -18,7 +18,7 @@ import {
   verifyProof,
   verifyReceipt,
 } from "bowline-ves";
-import { hex, unhex } from "bowline-ves/signing";
+import { checkFormat, hex, unhex } from "bowline-ves/signing";
 import { isObject } from "../api/json";
 import { APPROVAL_PROOF, type ApprovalProof, ofApproval } from "./approval";
 import { hasStateProof, ofStateProof } from "./chain";
@@ -39,19 +39,34 @@ export type ProvenEvent = SignedEvent & { sequence_number?: number; receipt?: Re
 export function checkFiles(files: File[], trusted: Trusted, show: Show): Promise<Step[]> {
   return Steps.of(show, async (steps) => {
     const documents: unknown[] = [];
+    const warnings: string[] = [];
     for (const file of files) {
       if ((await file.slice(0, EXPORT_BEGIN.length).text()) === EXPORT_BEGIN) await ofExport(file, trusted, steps);
       else if (file.size > DOCUMENT_BYTES_MAX)
         throw new VerificationError(`${file.name} has ${file.size} bytes, and is no export`);
       else
-        await steps.take(`${file.name} is well-formed, unambiguous JSON`, async () => documents.push(parse(await file.text())));
+        await steps.take(`${file.name} is well-formed, unambiguous JSON`, async () =>
+          documents.push(parseStored(await file.text(), (problem) => warnings.push(problem))),
+        );
     }
+    noteAmbiguous(warnings, documents, steps);
     if (documents.length > 0) await ofDocuments(documents.filter(isObject), trusted, steps);
   });
 }
 
+/** Only the first release accepted ambiguous payloads. It had neither approvals nor attestations with a path. */
+function noteAmbiguous([problem]: string[], documents: unknown[], steps: Steps) {
+  if (problem === undefined) return;
+  const isLater = (document: Record<string, unknown>) =>
+    document.format === APPROVAL_PROOF || ((document.receipt ?? document) as Partial<Receipt>).attestation?.path?.length;
+  if (documents.filter(isObject).some(isLater)) throw new VerificationError(problem);
+  steps.open(`Warning: ${problem}. The signature covers only the last value of a key and the nearest double of a number.`);
+}
+
 export interface EventEvidence {
   event: ProvenEvent;
+  /** What `parseStored` reported about the event's payload. */
+  warnings?: string[];
   proof?: Proof;
   commitment?: Commitment;
   /** The commitments from the person's checkpoint to the event's, or the other way round. */
@@ -60,11 +75,12 @@ export interface EventEvidence {
 
 /** Checks one event of the API with its receipt, and with its proof and commitment where there are any. */
 export function checkEvent(
-  { event, proof, commitment, chain = [] }: EventEvidence,
+  { event, proof, commitment, chain = [], warnings = [] }: EventEvidence,
   trusted: Trusted,
   show: Show,
 ): Promise<Step[]> {
   return Steps.of(show, async (steps) => {
+    noteAmbiguous(warnings, [event], steps);
     await ofEvent(event, trusted, steps);
     if (!proof || !commitment) return steps.open("No commitment covers the event yet.");
     await ofProof(proof, event, commitment.merkle_root, trusted, steps);
@@ -138,6 +154,8 @@ async function ofDocuments(documents: Record<string, unknown>[], trusted: Truste
   // The checks themselves refuse a document that lacks a member.
   const having = <T>(member: string, lacking = "") =>
     documents.find((one) => member in one && !(lacking in one)) as T | undefined;
+  for (const { format } of documents)
+    checkFormat("approval proof", Number(/^bowline-approval-proof\/(\d+)$/.exec(String(format))?.[1]), 1);
   const approval = documents.find((one) => one.format === APPROVAL_PROOF);
   if (approval) return ofApproval(approval as unknown as ApprovalProof, trusted, steps);
   const state = documents.find(hasStateProof);

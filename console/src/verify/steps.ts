@@ -1,6 +1,6 @@
 // The steps of a check, as a person reads them. A step that is wrong, or that can't be checked, ends the check.
 
-import type { Bytes } from "bowline-ves";
+import { type Bytes, NewerFormatError } from "bowline-ves";
 import { messageOf } from "../api/error";
 import type { Checkpoints } from "./checkpoints";
 
@@ -29,6 +29,11 @@ export interface Trusted {
 /** This page can't check a thing, which says nothing of the thing. */
 export class Unable extends Error {}
 
+function isInconclusive(error: unknown): error is Error {
+  const cause = error instanceof Error ? error.cause : undefined;
+  return error instanceof Unable || error instanceof NewerFormatError || cause instanceof NewerFormatError;
+}
+
 export type Show = (steps: Step[]) => void;
 
 export class Steps {
@@ -42,7 +47,7 @@ export class Steps {
     try {
       await check(steps);
     } catch (error) {
-      if (error instanceof Unable) steps.#add({ told: error.message, status: "unable" });
+      if (isInconclusive(error)) steps.#add({ told: error.message, status: "unable" });
       else if (steps.#list.at(-1)?.status !== "wrong")
         steps.#add({ told: "Reading the file", status: "wrong", detail: messageOf(error) });
     }
@@ -55,7 +60,7 @@ export class Steps {
       const result = await check();
       this.#add({ told, status: "done", detail: typeof result === "string" ? result : undefined, ...more });
     } catch (error) {
-      if (!(error instanceof Unable)) this.#add({ told, status: "wrong", detail: messageOf(error) });
+      if (!isInconclusive(error)) this.#add({ told, status: "wrong", detail: messageOf(error) });
       throw error;
     }
   }

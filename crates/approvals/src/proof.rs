@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use bowline_http::schemas::{ProvenCommitment, SequencedEvent};
 use bowline_types::{AgentId, BatchId, EventId, EvmHash, Timestamp, parse_foreign};
 use bowline_ves::{
-    AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, InclusionProof, Receipt, canonicalize,
-    check_hashes, check_signature, event_signing_hash, leaf_hash,
+    AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, InclusionProof, NewerFormat, Receipt,
+    canonicalize, check_hashes, check_signature, event_signing_hash, leaf_hash,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -163,6 +163,9 @@ pub enum Flaw {
     /// It is no such file.
     #[error("this is no proof of an approval: {0}")]
     Unreadable(String),
+    /// It requires a newer verifier.
+    #[error(transparent)]
+    NewerFormat(NewerFormat),
     /// A commitment does not hold, or is not among the trusted ones.
     #[error("a commitment of the proof does not hold: {0}")]
     Commitment(String),
@@ -190,6 +193,22 @@ struct Unsigned<'a> {
 /// # Errors
 /// The first flaw.
 pub fn verify(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
+    verify_supported(text, trusted).map_err(|flaw| {
+        newer_format(text).or_else(|| NewerFormat::find(text)).map_or(flaw, Flaw::NewerFormat)
+    })
+}
+
+fn newer_format(text: &str) -> Option<NewerFormat> {
+    #[derive(Deserialize)]
+    struct Marker {
+        format: String,
+    }
+    let version = |format: &str| format.strip_prefix("bowline-approval-proof/")?.parse().ok();
+    let Marker { format } = serde_json::from_str(text).ok()?;
+    NewerFormat::of("approval proof", version(&format)?, version(FORMAT)?)
+}
+
+fn verify_supported(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
     let proof: Proof = serde_json::from_str(text).map_err(|error| Flaw::Unreadable(error.to_string()))?;
     if proof.format != FORMAT || proof.events.len() > EVENTS_MAX {
         return Err(Flaw::Unreadable(format!("takes the format {FORMAT} and {EVENTS_MAX} events")));

@@ -17,7 +17,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use bowline_types::Timestamp;
-use bowline_ves::{Envelope, Hash, event_signing_hash};
+use bowline_ves::{Envelope, Hash, NewerFormat, event_signing_hash};
 use clap::Subcommand;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -29,6 +29,9 @@ use crate::terminal::exit::{Failure, Outcome};
 
 /// Bytes that a proof, a receipt or an event may have.
 const DOCUMENT_BYTES_MAX: u64 = 64 << 20;
+
+/// The remedy for a document in a newer format.
+const UPGRADE: &str = "upgrade bowline and verify the file again; until then it is unverified";
 
 /// `bowline verify`.
 #[derive(Debug, Subcommand)]
@@ -86,6 +89,12 @@ pub(crate) fn read_document(path: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
+impl From<NewerFormat> for Failure {
+    fn from(newer: NewerFormat) -> Self {
+        Self::usage(newer.to_string()).next(UPGRADE)
+    }
+}
+
 /// An event in the output format of `bowline events show --output json`.
 struct EventFile {
     envelope: Envelope,
@@ -112,15 +121,24 @@ impl EventFile {
             sequenced_at: Option<Timestamp>,
             receipt: Option<Box<RawValue>>,
         }
+        NewerFormat::find(text).map_or(Ok(()), Err)?;
         let not_an_event =
             |problem: String| Failure::usage(format!("{} is not an event: {problem}", path.display()));
         let envelope = Envelope::parse_stored(text).map_err(|error| not_an_event(error.to_string()))?;
         let Sequenced { sequence_number, sequenced_at, receipt } =
             serde_json::from_str(text).map_err(|error| not_an_event(error.to_string()))?;
-        bowline_ves::check_hashes(&envelope)
-            .map_err(|rejection| Failure::no(format!("the event {}: {rejection}", envelope.event_id)))?;
+        let own = receipt.as_ref().and_then(|text| bowline_ves::Receipt::parse(text.get()).ok());
+        let warning =
+            bowline_ves::check_stored_hashes(&envelope, own.as_ref().map(|own| &own.attestation))
+                .map_err(|rejection| Failure::no(format!("the event {}: {rejection}", envelope.event_id)))?;
         let signing_hash = event_signing_hash(&envelope);
-        let unproven = Envelope::unproven_members(text);
+        let mut unproven = Envelope::unproven_members(text);
+        if let Some(warning) = warning {
+            crate::terminal::output::talk(&format!(
+                "warning: only an earlier release accepted such a payload: {warning}"
+            ));
+            unproven.push("ambiguous_payload".to_owned());
+        }
         Ok(Self { envelope, signing_hash, sequence_number, sequenced_at, receipt, unproven })
     }
 }

@@ -40,7 +40,12 @@ pub fn signer() -> Arc<SequencerSigner> {
 /// The sequencer's key of that version.
 pub fn signer_of(key_version: u8) -> Arc<SequencerSigner> {
     let key = SecretKey::from_seed([key_version; 32]);
-    Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: key_version.into(), key })
+    Arc::new(SequencerSigner {
+        sequencer_id: Uuid::from_u128(33),
+        key_version: key_version.into(),
+        key,
+        shared_attestations: true,
+    })
 }
 
 /// A new event to change and sign.

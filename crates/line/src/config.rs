@@ -24,6 +24,8 @@ pub struct Config {
     pub agent_keys_cached_max: usize,
     /// Percent of the writer's time for tenants with large requests while others keep it a quarter busy with small appends. More raises the p99 of those appends.
     pub bulky_share_percent: u32,
+    /// The newest attestation version in new receipts: 3, or 2 for verifiers that support only version 2. Version 2 costs one more signature per event.
+    pub attestation_version: u32,
     /// Limits of dead letters.
     pub dead_letters: DeadLetterConfig,
 }
@@ -38,6 +40,7 @@ impl Default for Config {
             agent_key_grace_secs: 300,
             agent_keys_cached_max: 4_096,
             bulky_share_percent: 5,
+            attestation_version: 3,
             dead_letters: DeadLetterConfig::default(),
         }
     }

@@ -6,6 +6,7 @@ use std::io::{self, BufRead};
 
 use sha2::{Digest, Sha256};
 
+use crate::format::NewerFormat;
 use crate::verify_export::{EXPORT_LINE_BYTES_MAX, ExportError};
 
 /// Reads whole lines and hashes them.
@@ -15,6 +16,8 @@ pub(crate) struct Lines<R> {
     /// Whole lines read so far.
     pub(crate) number: u64,
     pub(crate) content: Sha256,
+    /// The first commitment in a newer format, with its line. A commitment fails later, once no correction can follow.
+    newer_commitment: Option<(u64, NewerFormat)>,
 }
 
 /// A whole line without its end, and its number.
@@ -26,7 +29,21 @@ pub(crate) struct Line<'a> {
 
 impl<R: BufRead> Lines<R> {
     pub(crate) fn new(reader: R) -> Self {
-        Self { reader, buffer: Vec::new(), number: 0, content: Sha256::new() }
+        Self { reader, buffer: Vec::new(), number: 0, content: Sha256::new(), newer_commitment: None }
+    }
+
+    /// Replaces the error if the line that caused it is in a newer format.
+    pub(crate) fn classify(&self, error: ExportError) -> ExportError {
+        let newer = match &error {
+            ExportError::BadCommitment { line, .. } => {
+                self.newer_commitment.filter(|(newer, _)| newer == line)
+            }
+            _ => std::str::from_utf8(&self.buffer)
+                .ok()
+                .and_then(NewerFormat::find)
+                .map(|newer| (self.number, newer)),
+        };
+        newer.map_or(error, |(line, newer)| ExportError::NewerFormat { line, newer })
     }
 
     /// The next whole line; nothing at the end of the file or where it breaks off within a line.
@@ -47,7 +64,12 @@ impl<R: BufRead> Lines<R> {
         };
         self.number = line;
         match std::str::from_utf8(text) {
-            Ok(text) => Ok(Some(Line { text, number: line })),
+            Ok(text) => {
+                if self.newer_commitment.is_none() && text.starts_with("{\"commitment\"") {
+                    self.newer_commitment = NewerFormat::find(text).map(|newer| (line, newer));
+                }
+                Ok(Some(Line { text, number: line }))
+            }
             Err(e) => Err(ExportError::BadLine { line, problem: format!("not UTF-8: {e}") }),
         }
     }

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use crate::attestation::{self, Attestation};
 use crate::check::VerifyKey;
+use crate::format::NewerFormat;
 use crate::hash::{Hash, Signature};
 use crate::keys::SecretKey;
 use crate::preimage::{attestation_hash, receipt_hash};
@@ -29,6 +30,9 @@ pub enum ReceiptError {
     /// The sequencer's signature over receipt, time, sequencer and key version is wrong.
     #[error("the sequencer's attestation of the time is wrong")]
     Attestation,
+    /// The receipt requires a newer verifier.
+    #[error(transparent)]
+    NewerFormat(NewerFormat),
     /// The text is not a receipt.
     #[error("not a receipt: {problem}")]
     Malformed {
@@ -69,6 +73,8 @@ pub struct SequencerSigner {
     pub key_version: u32,
     /// The key of that version.
     pub key: SecretKey,
+    /// Whether receipts that are sealed together share an attestation (version 3). Otherwise each has its own (version 2).
+    pub shared_attestations: bool,
 }
 
 /// An event's position in its stream, to be sealed.
@@ -87,10 +93,10 @@ pub struct Placement<'a> {
 }
 
 impl SequencerSigner {
-    /// Signs that each event has its number since its time. Sixteen receipts share an attestation, so this costs little
-    /// more than one signature an event.
+    /// Signs that each event has its number since its time. With shared attestations, this costs little
+    /// more than one signature per event.
     pub fn seal_all(&self, placements: &[Placement<'_>]) -> Vec<Receipt> {
-        self.seal_in_groups(placements, attestation::RECEIPTS_MAX)
+        self.seal_in_groups(placements, if self.shared_attestations { attestation::RECEIPTS_MAX } else { 1 })
     }
 
     /// The receipts of [`Self::seal`], cheaper together: the same bytes whatever else is among the placements.
@@ -206,7 +212,9 @@ impl Receipt {
     /// Parses what `to_json` or the serializer wrote. A member that is not the receipt's, and an attestation of another
     /// version or over another hash than the fields give, are refused.
     pub fn parse(json: &str) -> Result<Self, ReceiptError> {
-        let malformed = |problem: String| ReceiptError::Malformed { problem };
+        let malformed = |problem: String| {
+            NewerFormat::find(json).map_or(ReceiptError::Malformed { problem }, ReceiptError::NewerFormat)
+        };
         let wire: Wire = serde_json::from_str(json).map_err(|e| malformed(e.to_string()))?;
         if wire.signature_alg != "ed25519" {
             return Err(malformed(format!("expected signatureAlg ed25519, found {}", wire.signature_alg)));

@@ -15,17 +15,19 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::Digest;
 
-use crate::chain::{Chain, Corrected, ReadPosition, bad};
-use crate::check;
+use crate::chain::{Chain, ReadPosition, bad};
+use crate::check::check_signature;
 use crate::commitment::{Commitment, MEMBERS};
 use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, Payload, UNPROVEN_MEMBERS};
 use crate::export::{AgentKeyRecord, EXPORT_VERSION, ExportHeader, WireEnd, WireHeader};
 use crate::export_lines::{Line, Lines};
+use crate::export_report::{AMBIGUOUS_PAYLOAD, ExportReport};
 use crate::fields::{shown, unknown_members};
 use crate::hash::Hash;
-use crate::preimage::leaf_hash;
+use crate::history::check_stored_hashes;
+use crate::preimage::{event_signing_hash, leaf_hash};
 use crate::receipt::{LastAttestation, Receipt};
-use crate::rejection::KeyObjection;
+use crate::rejection::{KeyObjection, Rejection};
 use crate::trust::{AgentKeys, SequencerKeys, TrustedKeys};
 
 /// Bytes that one line of an export may have; a longer one is an error.
@@ -48,6 +50,14 @@ pub enum ExportError {
     BadHeader {
         /// The expected and the found value.
         problem: String,
+    },
+    /// The file requires a newer verifier.
+    #[error("line {line}: {newer}")]
+    NewerFormat {
+        /// The line.
+        line: u64,
+        /// The format and its version.
+        newer: crate::NewerFormat,
     },
     /// A line is of no kind that is allowed there.
     #[error("line {line}: {problem}")]
@@ -113,65 +123,22 @@ pub enum ExportError {
     },
 }
 
-/// The contents of a verified export.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExportReport {
-    /// Tenant and store.
-    pub stream: StreamId,
-    /// Events verified.
-    pub event_count: u64,
-    /// First sequence number.
-    pub sequence_start: u64,
-    /// Last sequence number; `sequence_start - 1` if there are no events.
-    pub sequence_end: u64,
-    /// The stream's last number at the time of the export, as the file claims.
-    pub head_sequence: u64,
-    /// Commitments verified.
-    pub commitment_count: u64,
-    /// Events that one of them covers.
-    pub committed_event_count: u64,
-    /// The state root after the last of them.
-    pub last_state_root: Option<Hash>,
-    /// Corrections verified; they are not among the commitments.
-    pub correction_count: u64,
-    /// Commitments of the file that a correction replaces, each with its fault.
-    pub corrected: Vec<Corrected>,
-    /// Commitments and corrections in the order of the chain. Those that a correction replaces may be wrong.
-    pub commitments: Vec<Commitment>,
-    /// Whether the sequencer's keys were pinned; if not, the file vouches for its own receipts.
-    pub sequencer_keys_pinned: bool,
-    /// Agent keys that were pinned.
-    pub agent_keys_pinned: u64,
-    /// Agent keys that only the file vouches for.
-    pub agent_keys_from_file: u64,
-    /// SHA-256 over all bytes before the end line.
-    pub content_hash: Hash,
-    /// Members of the file that no signature and no root covers, and how many there are of each: the file's author
-    /// chose them.
-    pub unproven: BTreeMap<&'static str, u64>,
-}
-
-/// What no signature and no root of an export covers: the part of the file, and the member. The content hash covers all
-/// of it, but only against accidents. `event.payload_removed` counts the events of a chain without their payload: signature,
-/// receipt and leaf bind its hash, and the file's author may have left the text out.
-pub const UNPROVEN: [&str; 7] = [
-    "event.command_id",
-    "event.base_version",
-    "event.payload_removed",
-    "commitment.batch_id",
-    "commitment.committed_at",
-    "header.exported_at",
-    "end.head_sequence",
-];
-
 /// Verifies a whole export. `progress` is called after every event with its sequence number.
 pub fn verify_export<R: BufRead>(
     reader: R,
     pinned: &TrustedKeys,
-    mut progress: impl FnMut(u64),
+    progress: impl FnMut(u64),
 ) -> Result<ExportReport, ExportError> {
     let mut lines = Lines::new(reader);
-    let mut verifier = Verifier::open(&mut lines, pinned)?;
+    verify_lines(&mut lines, pinned, progress).map_err(|error| lines.classify(error))
+}
+
+fn verify_lines<R: BufRead>(
+    lines: &mut Lines<R>,
+    pinned: &TrustedKeys,
+    mut progress: impl FnMut(u64),
+) -> Result<ExportReport, ExportError> {
+    let mut verifier = Verifier::open(lines, pinned)?;
     loop {
         // The content hash excludes the end line.
         let content = lines.content.clone();
@@ -185,7 +152,7 @@ pub fn verify_export<R: BufRead>(
             LineKind::Other => {}
             LineKind::End(end) => {
                 let computed = Hash::new(content.finalize().into());
-                return verifier.close(&end, computed, &mut lines);
+                return verifier.close(&end, computed, lines);
             }
         }
     }
@@ -324,11 +291,16 @@ impl<'p> Verifier<'p> {
         if envelope.stream != self.header.stream {
             return Err(format!("it is of stream {}", envelope.stream));
         }
-        let key =
-            self.agents.get(envelope.source_agent_id, envelope.agent_key_id).map_err(KeyObjection::Invalid);
-        let verified = check::verify(envelope, key).map_err(|rejected| rejected.rejection.to_string())?;
-        let envelope = &verified.envelope;
         let receipt = Receipt::parse(receipt).map_err(in_line)?;
+        if check_stored_hashes(&envelope, Some(&receipt.attestation)).map_err(|e| e.to_string())?.is_some() {
+            *self.unproven.entry(AMBIGUOUS_PAYLOAD).or_default() += 1;
+        }
+        let signing_hash = event_signing_hash(&envelope);
+        self.agents
+            .get(envelope.source_agent_id, envelope.agent_key_id)
+            .map_err(|problem| Rejection::AgentKeyInvalid(KeyObjection::Invalid(problem)))
+            .and_then(|key| check_signature(&envelope, &signing_hash, key))
+            .map_err(|e| e.to_string())?;
         if receipt.stream != envelope.stream
             || receipt.event_id != envelope.event_id
             || receipt.sequence_number != sequenced.sequence_number
@@ -343,9 +315,9 @@ impl<'p> Verifier<'p> {
             .sequencer_keys
             .get(sequencer_id, version)
             .ok_or_else(|| format!("the header has no key version {version} of sequencer {sequencer_id}"))?;
-        self.attested.verify(&receipt, &verified.signing_hash, key).map_err(|e| e.to_string())?;
+        self.attested.verify(&receipt, &signing_hash, key).map_err(|e| e.to_string())?;
         let number = sequenced.sequence_number;
-        Ok(leaf_hash(envelope.stream, number, &verified.signing_hash, &envelope.agent_signature))
+        Ok(leaf_hash(envelope.stream, number, &signing_hash, &envelope.agent_signature))
     }
 
     /// Refuses members that an event does not have, and counts those that nothing proves.

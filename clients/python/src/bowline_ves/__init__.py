@@ -1,10 +1,10 @@
 """A client of Bowline: signs events, appends and follows them, and checks receipts, proofs, exports and webhooks."""
 
-from .canonical import Json, canonical, parse
+from .canonical import Json, canonical, parse, parse_stored
 from .client import ApiError, Appended, Client, Rejected
 from .export import ExportError, ExportReport, verify_export
 from .proofs import SequencerKeys, leaf_hash, merkle_root, verify_commitment, verify_proof, verify_receipt
-from .signing import Agent, Event, Stream, VerificationError, signing_hash, verify_event
+from .signing import Agent, Event, NewerFormatError, Stream, VerificationError, signing_hash, verify_event
 from .webhooks import verify_webhook
 
 __all__ = [
@@ -16,6 +16,7 @@ __all__ = [
     "ExportError",
     "ExportReport",
     "Json",
+    "NewerFormatError",
     "Rejected",
     "SequencerKeys",
     "Stream",
@@ -24,6 +25,7 @@ __all__ = [
     "leaf_hash",
     "merkle_root",
     "parse",
+    "parse_stored",
     "signing_hash",
     "verify_commitment",
     "verify_event",

@@ -17,10 +17,10 @@ from datetime import datetime, timezone
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
-from .canonical import canonical, parse
+from .canonical import canonical, parse_stored
 from .signing import Agent, Event, Stream, VerificationError, sha256, sized, u32, unhex, uuid_bytes
 
-VERSION = "0.1.1"
+VERSION = "0.3.0"
 #: Events that a node with default settings takes in one request.
 BATCH_EVENTS_MAX = 1_000
 #: Times that one call is sent at most.
@@ -248,7 +248,7 @@ class Client:
                     data.append(value)
                 elif not name and not value and data:
                     if kind == "event":
-                        yield int(identity), parse("\n".join(data))
+                        yield int(identity), parse_stored("\n".join(data))
                     elif kind == "error":
                         told = json.loads("\n".join(data))
                         raise ApiError(f"the node ended the connection: {told['code']} {told['message']}")
@@ -259,7 +259,7 @@ class Client:
         while True:
             try:
                 with self._send(method, path, query, body) as response:
-                    return parse(response.read())
+                    return parse_stored(response.read())
             except ApiError as refused:
                 error = refused
             except _BROKEN as broken:

@@ -12,9 +12,18 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from .canonical import parse
+from .canonical import parse_stored
 from .proofs import leaf_hash, merkle_root, verify_commitment, verify_receipt
-from .signing import Stream, VerificationError, ZERO, unhex, verify_event
+from .signing import (
+    Stream,
+    VerificationError,
+    ZERO,
+    check_event_format,
+    check_format,
+    check_receipt_format,
+    unhex,
+    verify_event,
+)
 
 _EVENT_MEMBERS = frozenset(
     "ves_version event_id tenant_id store_id source_agent_id agent_key_id entity_type entity_id event_type created_at "
@@ -84,7 +93,13 @@ def verify_export(
         if not line.endswith(b"\n"):
             break
         try:
-            value = parse(line)
+            warnings: list[str] = []
+            value = parse_stored(line, warnings.append)
+            if warnings:
+                # The release that accepted such payloads never issued an attestation with a path.
+                if verifier is None or "receipt" not in value or value["receipt"]["attestation"].get("path"):
+                    raise VerificationError(warnings[0])
+                verifier.unproven["event.ambiguous_payload"] += 1
             if verifier is None:
                 verifier = _Verifier(value, sequencer_keys, agent_keys or {})
             elif set(value) == {"end"}:
@@ -112,6 +127,7 @@ class _Verifier:
     def __init__(
         self, header: Any, sequencer_keys: Collection[bytes], agent_keys: Mapping[tuple[str, int], bytes]
     ) -> None:
+        check_format("export", header["bowline_export"], 1)
         if header["bowline_export"] != 1 or set(header) != _HEADER_MEMBERS:
             raise VerificationError("not the header of an export of version 1")
         self.stream = Stream(header["tenant_id"], header["store_id"])
@@ -153,6 +169,8 @@ class _Verifier:
             self.unused_agents.add(name)
 
     def _event(self, event: Any, receipt: Any, line: int) -> None:
+        check_event_format(event)
+        check_receipt_format(receipt)
         found, due = event["sequence_number"], self.next
         if found > due <= self.end:
             raise ExportError(f"is missing; {found} stands in its place", line, due)
@@ -178,6 +196,7 @@ class _Verifier:
         self.next += 1
 
     def _commitment(self, commitment: Any, line: int) -> None:
+        check_event_format(commitment)
         if not set(commitment) <= _COMMITMENT_MEMBERS:
             raise VerificationError("the commitment has a member that the format does not have")
         if commitment["sequence_end"] >= self.next <= self.end:

@@ -11,6 +11,8 @@ from typing import Any
 from .signing import (
     ZERO,
     VerificationError,
+    check_event_format,
+    check_receipt_format,
     is_signed,
     sha256,
     signing_hash,
@@ -37,6 +39,8 @@ def verify_receipt(receipt: Mapping[str, Any], event: Mapping[str, Any], sequenc
 
     The keys must come from a source that you trust: `Client.sequencer_keys` asks the node that made the receipt.
     """
+    check_event_format(event)
+    check_receipt_format(receipt)
     signer = receipt["sequencerId"], receipt["sequencerKeyVersion"]
     sequencer_key = sequencer_keys.get(signer)
     if sequencer_key is None:
@@ -91,6 +95,7 @@ def verify_proof(proof: Mapping[str, Any], event: Mapping[str, Any], merkle_root
     Take the root from where you trust it: a commitment that you kept, an export, or an anchor on a chain. The root in the proof
     itself proves nothing.
     """
+    check_event_format(event)
     number, index = proof["sequence_number"], proof["leaf_index"]
     path = [unhex(sibling, 32) for sibling in proof["proof_path"]]
     if len(path) > PROOF_PATH_MAX or index < 0 or index >> len(path):
@@ -121,6 +126,7 @@ def merkle_root(leaves: Sequence[bytes]) -> bytes:
 
 def verify_commitment(commitment: Mapping[str, Any]) -> None:
     """Checks that range, shape and state root of a commitment fit together. The events are for `verify_export`."""
+    check_event_format(commitment)
     start, end, count = commitment["sequence_start"], commitment["sequence_end"], commitment["leaf_count"]
     if commitment["ves_version"] != 1 or not 1 <= count <= 1 << 31 or end - start + 1 != count:
         raise VerificationError(f"the range {start} to {end} does not have {count} events")

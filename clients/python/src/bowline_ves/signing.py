@@ -49,6 +49,33 @@ class VerificationError(ValueError):
     """Something is not what it claims to be; the message says what."""
 
 
+class NewerFormatError(VerificationError):
+    """The document requires a newer verifier. It is unverified, which is not evidence of tampering."""
+
+
+def check_format(name: str, found: object, supported: int) -> None:
+    """Raises `NewerFormatError` if a version marker is newer than the supported version."""
+    if isinstance(found, int) and found > supported:
+        raise NewerFormatError(
+            f"{name} format version {found} is newer than the supported version {supported}; upgrade the verifier"
+        )
+
+
+def check_event_format(event: Mapping[str, Any]) -> None:
+    """Checks the version markers of an event or a commitment."""
+    check_format("VES", event.get("ves_version"), 1)
+    encrypted = event.get("payload_encrypted")
+    if isinstance(encrypted, Mapping):
+        check_format("encrypted payload", encrypted.get("enc_version"), 1)
+
+
+def check_receipt_format(receipt: Mapping[str, Any]) -> None:
+    """Checks the version marker of a receipt."""
+    attestation = receipt.get("attestation")
+    if isinstance(attestation, Mapping):
+        check_format("attestation", attestation.get("version"), 3)
+
+
 @dataclass(frozen=True)
 class Stream:
     """A tenant and a store, with sequence numbers of its own."""
@@ -151,6 +178,7 @@ def verify_event(event: Mapping[str, Any], public_key: bytes) -> bytes:
 
     An event of the API has to be read with `bowline_ves.parse`, so that no number and no name is lost on the way.
     """
+    check_event_format(event)
     if event["ves_version"] != 1 or (event.get("agent_signature_scheme") or 0) not in (0, 1):
         raise VerificationError("the event is of another version, or signed with another scheme than Ed25519")
     _verify_payload(event)

@@ -56,6 +56,7 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     let proven = verify(&text, &trusted).map_err(|flaw| match flaw {
         Flaw::Unreadable(_) => Failure::usage(format!("{}: {flaw}", options.file.display()))
             .next("get one with `bowline approvals proof ID --out FILE`"),
+        Flaw::NewerFormat(newer) => newer.into(),
         Flaw::Commitment(_) | Flaw::Event { .. } => Failure::no(flaw.to_string()),
     })?;
     let (instance, steps) = (&proven.instance, &proven.steps);

@@ -108,7 +108,16 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
     });
     bar.finish_and_clear();
     match result {
-        Ok(report) => Ok((report, header)),
+        Ok(report) => {
+            if let Some(&count) = report.unproven.get(bowline_ves::AMBIGUOUS_PAYLOAD) {
+                output::talk(&format!(
+                    "warning: {} with a duplicate key, excess digits or an unknown encryption member, which an earlier release \
+                     accepted; the signature covers only the last value of a key and the nearest double of a number",
+                    output::counted(count, "payload", "payloads")
+                ));
+            }
+            Ok((report, header))
+        }
         Err(error @ ExportError::Io { .. }) => {
             let source = std::error::Error::source(&error).map(|source| format!(": {source}"));
             Err(Failure::usage(format!("{error}{}", source.unwrap_or_default())))
@@ -118,7 +127,7 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
                 output::line(&error_json(&error).to_string())?;
             }
             let exit = match &error {
-                ExportError::BadHeader { .. } => Exit::Usage,
+                ExportError::BadHeader { .. } | ExportError::NewerFormat { .. } => Exit::Usage,
                 _ => Exit::No,
             };
             Err(Failure::new(exit, error.to_string()).next(remedy(&error)))
@@ -236,6 +245,7 @@ fn error_json(error: &ExportError) -> Value {
     let (kind, line, sequence_number) = match error {
         ExportError::Io { line, .. } => ("io", Some(*line), None),
         ExportError::BadHeader { .. } => ("bad_header", Some(1), None),
+        ExportError::NewerFormat { line, .. } => ("newer_format", Some(*line), None),
         ExportError::BadLine { line, .. } => ("bad_line", Some(*line), None),
         ExportError::BadKey { line, .. } => ("bad_key", Some(*line), None),
         ExportError::BadEvent { sequence_number, line, .. } => {
@@ -257,6 +267,7 @@ fn remedy(error: &ExportError) -> &'static str {
     match error {
         ExportError::Truncated { .. } => "get the file again: it was cut off on the way",
         ExportError::BadHeader { .. } => "see that the file was made by `bowline export`",
+        ExportError::NewerFormat { .. } => super::UPGRADE,
         ExportError::BadKey { .. } => {
             "compare the key with the one that the sequencer or the agent publishes, over another channel"
         }

@@ -82,7 +82,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let event_checked = options.event.is_some();
     if context.is_json() {
         let answer = json!({
-            "valid": event_checked.then_some(true), "path_valid": true, "merkle_root": root, "leaf_hash": proof.leaf_hash, "leaf_index": proof.leaf_index,
+            "valid": true, "path_valid": true, "merkle_root": root, "leaf_hash": proof.leaf_hash, "leaf_index": proof.leaf_index,
             "sequence_number": proof.sequence_number, "root_given": root_given, "event_checked": event_checked,
             "unproven": unproven,
         });
@@ -103,7 +103,10 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
                 if event_checked { unproven.join(", ") } else { "anything of an event".to_owned() },
             ),
         ])?;
-        output::line(if event_checked { "the proof is valid" } else { UNPROVEN })?;
+        if !event_checked {
+            output::line(UNPROVEN)?;
+        }
+        output::line("the proof is valid")?;
     }
     if !root_given {
         output::talk("note: the root came with the proof; give the one that you know with --root");

@@ -4,7 +4,9 @@
 
 use std::path::{Path, PathBuf};
 
-use bowline_ves::{AgentPublicKey, CanonicalError, Envelope, Receipt, ReceiptError, canonicalize};
+use bowline_ves::{
+    AgentPublicKey, CanonicalError, Envelope, NewerFormat, Receipt, ReceiptError, canonicalize,
+};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
@@ -30,6 +32,7 @@ pub(crate) struct Options {
 
 pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let text = read_document(&options.file)?;
+    NewerFormat::find(&text).map_or(Ok(()), Err)?;
     twice(&text, &options.file)?;
     let receipt = Receipt::parse(inner(&text)).map_err(|error| match error {
         ReceiptError::Malformed { .. } => Failure::usage(format!("{}: {error}", options.file.display()))
@@ -39,7 +42,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let event = match &options.event {
         Some(path) => Some(EventFile::read(path)?),
         // A file that holds the event with its receipt is looked at whole.
-        None if Envelope::parse(&text).is_ok() => Some(EventFile::parse(&text, &options.file)?),
+        None if Envelope::parse_stored(&text).is_ok() => Some(EventFile::parse(&text, &options.file)?),
         None => None,
     };
     if let Some(event) = &event {
@@ -69,6 +72,8 @@ fn check_event(receipt: &Receipt, event: &EventFile) -> Result<(), Failure> {
             receipt.event_id, receipt.sequence_number
         )));
     }
+    bowline_ves::check_stored_hashes(&event.envelope, Some(&receipt.attestation))
+        .map_err(|rejection| Failure::no(rejection.to_string()))?;
     match event.sequenced_at.filter(|at| *at != receipt.sequenced_at) {
         None => Ok(()),
         Some(at) => Err(Failure::no(format!(
@@ -119,7 +124,14 @@ fn report(context: &Context, receipt: &Receipt, key: &AgentPublicKey, event: Opt
 
 /// Refuses a document that gives a member twice: readers may take either.
 fn twice(text: &str, path: &Path) -> Result<(), Failure> {
-    match canonicalize(text) {
+    // An event's payload is validated separately, by the rules for stored events.
+    let without_payload = Envelope::parse_stored(text).ok().and_then(|_| {
+        let members: std::collections::HashMap<String, &RawValue> = serde_json::from_str(text).ok()?;
+        let payload = members.get("payload")?.get();
+        let start = payload.as_ptr().addr() - text.as_ptr().addr();
+        Some(format!("{}null{}", &text[..start], &text[start + payload.len()..]))
+    });
+    match canonicalize(without_payload.as_deref().unwrap_or(text)) {
         Err(error @ CanonicalError::DuplicateName { .. }) => {
             Err(Failure::no(format!("{}: {error}", path.display())))
         }

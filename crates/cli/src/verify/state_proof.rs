@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bowline_chain::{Account, ChainId, Height, SignedHeader, StateProof};
-use bowline_ves::Hash;
+use bowline_ves::{Hash, NewerFormat};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
@@ -69,6 +69,9 @@ enum HeaderText {
     },
 }
 
+/// A signed header of any version is longer than its signature.
+const SIGNATURE_BYTES: usize = 64;
+
 /// The members of a JSON object, by name.
 type Members = BTreeMap<String, Box<RawValue>>;
 
@@ -82,6 +85,7 @@ enum Origin {
 
 pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let text = read_document(&options.file)?;
+    reject_newer_format(&text)?;
     let parsed: ProofFile = serde_json::from_str(&text).map_err(|_| {
         Failure::usage(format!("{} is not a proof of a chain's state", options.file.display()))
             .next("get one with `bowline chain proof CONTRACT KEY`")
@@ -150,11 +154,25 @@ fn read_header(path: &Path) -> Result<(SignedHeader, Vec<String>), Failure> {
     let text = read_document(path)?;
     let is_json = text.trim_start().starts_with(['{', '"']);
     let json = if is_json { text } else { json!(text.trim()).to_string() };
+    reject_newer_format(&json)?;
     let header: HeaderText = serde_json::from_str(&json).map_err(|_| {
         Failure::usage(format!("{} has no signed header", path.display()))
             .next("get one with `bowline chain block HEIGHT --output json`")
     })?;
     Ok((header.signed(), beside_signed_header("block", &json)))
+}
+
+/// Reads only the version markers of a proof and its header, because a newer format may not parse.
+fn reject_newer_format(json: &str) -> Result<(), NewerFormat> {
+    // The caller reports invalid JSON.
+    let file = bowline_types::json_value(json).unwrap_or_default();
+    let proof = file.get("proof").unwrap_or(&file)["version"].as_u64();
+    let header = ["", "/header", "/signedHeader", "/header/signedHeader"].into_iter().find_map(|pointer| {
+        let hex = file.pointer(pointer)?.as_str()?;
+        hex::decode(hex.trim_start_matches("0x")).ok().filter(|bytes| bytes.len() > SIGNATURE_BYTES)
+    });
+    let proof = proof.and_then(|version| NewerFormat::of("state proof", version, 1));
+    proof.or_else(|| NewerFormat::of("block header", header?[0].into(), 1)).map_or(Ok(()), Err)
 }
 
 /// The names, under `place`, of the members of a block's JSON that no signature covers.

@@ -167,7 +167,7 @@ async fn proofs_hold(api: &Api, author: &Author, sent: &[String]) {
         });
         // Whatever lies beside the leaf leads to the root, too; of the event that proves nothing.
         let checked = verify(&anonymous).await.json();
-        assert_eq!((&checked["valid"], &checked["path_valid"]), (&Value::Null, &json!(true)));
+        assert_eq!((&checked["valid"], &checked["path_valid"]), (&json!(true), &json!(true)));
         let mut claimed = anonymous;
         for name in ["tenant_id", "store_id", "sequence_number"] {
             claimed[name] = proof[name].clone();

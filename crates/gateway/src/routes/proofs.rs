@@ -146,8 +146,8 @@ pub(super) struct VerifyRequest {
 /// The verdict on a proof.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct VerifyAnswer {
-    /// Whether the proof is one of the event; null if the path leads to the root and no event is named.
-    valid: Option<bool>,
+    /// Whether the path leads to the root and, if an event is named, the leaf belongs to it. See `event_checked`.
+    valid: bool,
     /// Whether the path leads to the root.
     path_valid: bool,
     /// Whether the leaf was compared with that of an event.
@@ -192,13 +192,10 @@ pub(super) async fn verify(
         }
         None => None,
     };
-    // A path without its event proves nothing, but a wrong one is wrong for every event.
-    let valid = match event_leaf {
-        Some((event_id, leaf)) => {
-            Some(path_valid && leaf == leaf_hash && request.event_id.is_none_or(|id| id == event_id))
-        }
-        None => (!path_valid).then_some(false),
-    };
+    let valid = path_valid
+        && event_leaf.is_none_or(|(event_id, leaf)| {
+            leaf == leaf_hash && request.event_id.is_none_or(|id| id == event_id)
+        });
     Ok(Json(VerifyAnswer {
         valid,
         path_valid,

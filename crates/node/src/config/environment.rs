@@ -72,6 +72,7 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("CACHE_SCHEMA_TTL_SECS", "schemas.cached_secs"),
     name("REQUEST_TIMEOUT_SECS", "line.limits.request_secs_max"),
     name("MAX_BODY_SIZE_BYTES", "line.limits.body_bytes_max"),
+    name("BOWLINE_ATTESTATION_VERSION", "line.attestation_version"),
     name("MAX_EVENTS_PER_BATCH", "line.limits.batch_events_max"),
     name("MAX_EVENT_PAYLOAD_SIZE", "line.limits.event_payload_bytes_max"),
     name("CACHE_AGENT_KEY_MAX", "line.agent_keys_cached_max"),

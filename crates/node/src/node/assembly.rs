@@ -76,7 +76,8 @@ impl Assembly {
     ) -> Result<(Self, bowline_gateway::Dependencies), Error> {
         let Host { store, clock, sequencer, keys, metrics, instance, examiner } = host;
         let roles = config.roles;
-        let signer = signer(sequencer, store.as_ref(), clock.as_ref()).await?;
+        let signer =
+            signer(sequencer, config.line.attestation_version > 2, store.as_ref(), clock.as_ref()).await?;
         let schemas = Registry::new(config.schemas.clone(), Arc::clone(&store), Arc::clone(&clock));
         let mut of_line = config.line.clone();
         if !roles.has(Role::GATEWAY) {
@@ -260,6 +261,7 @@ impl PayloadCheck for ClientCheck {
 /// Registers the sequencer's key in the store, so that its receipts can be verified.
 async fn signer(
     (sequencer_id, key): (Uuid, SecretKey),
+    shared_attestations: bool,
     store: &dyn LineStore,
     clock: &dyn Clock,
 ) -> Result<Arc<SequencerSigner>, Error> {
@@ -274,5 +276,5 @@ async fn signer(
         );
     }
     let record = store.register_sequencer_key(sequencer_id, key.public().to_bytes(), clock.now()).await?;
-    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }))
+    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key, shared_attestations }))
 }

@@ -166,7 +166,12 @@ impl Writer {
         Self {
             agent,
             agent_id,
-            signer: Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }),
+            signer: Arc::new(SequencerSigner {
+                sequencer_id,
+                key_version: record.key_version,
+                key,
+                shared_attestations: true,
+            }),
         }
     }
 
