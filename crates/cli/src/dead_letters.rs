@@ -315,7 +315,7 @@ async fn delete(context: &Context, DeleteOptions { letters, sure }: DeleteOption
         ids = all_ids(&client, &letters.filter).await?;
     }
     let count = output::counted(ids.len() as u64, "dead letter", "dead letters");
-    sure.confirm(context, &count).await?;
+    sure.confirm_on_terminal(context, &count).await?;
     let bar = progress::count(context.quiet(), Some(ids.len() as u64));
     let count = ids.len();
     for id in ids {

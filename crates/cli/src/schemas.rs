@@ -272,7 +272,7 @@ async fn status(context: &Context, options: StatusOptions) -> Outcome {
 
 async fn delete(context: &Context, options: DeleteOptions) -> Outcome {
     let id = options.schema.id.to_string();
-    options.sure.confirm(context, &format!("schema {id}")).await?;
+    options.sure.confirm_on_terminal(context, &format!("schema {id}")).await?;
     done(context, &Call::delete(&path(&[&id])), &format!("schema {id} is deleted")).await
 }
 

@@ -1,6 +1,7 @@
 //! Asks a person before a step that can't be taken back.
 //!
-//! Every command that deletes has the same flag, `--yes`. Without a terminal nothing is deleted unless it is given.
+//! Every command that deletes has the same flag, `--yes`. Without a terminal nothing is deleted unless it is given,
+//! except by the commands that were first released without a prompt.
 
 use std::io::{self, BufRead as _, IsTerminal as _};
 
@@ -19,6 +20,14 @@ pub(crate) struct YesArgs {
 }
 
 impl YesArgs {
+    /// Like [`Self::confirm`], but proceeds without a terminal, because existing scripts do not pass `--yes`.
+    pub(crate) async fn confirm_on_terminal(self, context: &Context, what: &str) -> Result<(), Failure> {
+        if io::stdin().is_terminal() && io::stderr().is_terminal() {
+            self.confirm(context, what).await?;
+        }
+        Ok(())
+    }
+
     /// Asks before `what` is deleted, unless the flag is given or the call is only printed.
     pub(crate) async fn confirm(self, context: &Context, what: &str) -> Result<(), Failure> {
         if self.yes || context.only_prints() {

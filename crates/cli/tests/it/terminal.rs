@@ -171,13 +171,7 @@ pub(crate) async fn programs_get_json_and_deletions_are_confirmed(site: Arc<Test
         assert!(told["error"]["next"].is_string(), "{told}");
     }
     let id = uuid::Uuid::new_v4();
-    for line in [
-        "deliveries purge",
-        &format!("schemas delete {id}"),
-        &format!("triggers delete {id}"),
-        &format!("dead-letters delete {id}"),
-        "backup prune --keep 1 --destination backups",
-    ] {
+    for line in ["deliveries purge", &format!("endpoints delete {id}")] {
         let unsure = person.types(line).await;
         assert!(unsure.must(2).stderr.contains("--yes"), "{line}: {unsure:?}");
     }

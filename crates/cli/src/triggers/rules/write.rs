@@ -81,7 +81,7 @@ pub(super) async fn update(context: &Context, options: UpdateOptions) -> Outcome
 
 pub(super) async fn delete(context: &Context, DeleteOptions { one, sure }: DeleteOptions) -> Outcome {
     let id = one.id.to_string();
-    sure.confirm(context, &format!("trigger {id}")).await?;
+    sure.confirm_on_terminal(context, &format!("trigger {id}")).await?;
     let call = one.organization.on(Call::delete(&One::path(&id, &[])));
     if context.call(&call).await?.is_none() {
         return Ok(Exit::Done);
