@@ -11,6 +11,7 @@ use crate::tables::{
     AnchorBacklog, AnchorFilter, AnchorRow, AnchorSend, AnchorStore, AnchorTarget, ReportOutcome,
     ReportedAnchor, SendState,
 };
+use bowline_http::ReadScope;
 use bowline_runtime::Clock;
 use bowline_store::{CommitmentRecord, Lease, LineStore, StoreError};
 use bowline_types::{BatchId, StreamId, Timestamp};
@@ -372,8 +373,12 @@ impl Handle {
     ///
     /// # Errors
     /// The store's.
-    pub async fn pending(&self, limit: usize) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
-        self.0.tables.pending(limit).await
+    pub async fn pending(
+        &self,
+        scope: ReadScope,
+        limit: usize,
+    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
+        self.0.tables.pending(scope, limit).await
     }
 
     /// Takes the report of an anchoring service elsewhere. A node that anchors by itself takes none: the two

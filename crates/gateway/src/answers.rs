@@ -57,6 +57,9 @@ pub struct StreamHead {
 pub struct StreamHeads {
     /// Their heads.
     pub data: Vec<StreamHead>,
+    /// Deprecated: use `data`.
+    #[schema(deprecated)]
+    pub streams: Vec<StreamHead>,
     /// How many there are.
     pub count: u64,
 }

@@ -7,7 +7,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use axum::extract::{FromRequestParts, MatchedPath, Query};
+use axum::extract::{FromRequestParts, MatchedPath};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap};
 use bowline_runtime::Clock;
@@ -24,6 +24,7 @@ use crate::error::ApiError;
 use crate::limiter::Limiter;
 use crate::names::unknown_parameter;
 use crate::queryless::Queryless;
+use crate::read_scope::unexpected_parameter;
 use crate::shares::Shares;
 use crate::turn::{TURNS_PER_CORE, Work};
 
@@ -167,9 +168,7 @@ impl Access {
         {
             return Ok(());
         }
-        let given = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri);
-        let name = given.ok().and_then(|Query(given)| given.into_iter().next()).map(|(name, _)| name);
-        Err(unknown_parameter(&name.unwrap_or_default(), &[]))
+        unexpected_parameter(parts).map_or(Ok(()), |name| Err(unknown_parameter(&name, &[])))
     }
 
     /// The bounds of one request.

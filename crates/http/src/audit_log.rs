@@ -83,6 +83,7 @@ mod tests {
             store_ids: Vec::new(),
             expires_at: None,
             api_keys: Vec::new(),
+            scope: crate::ReadScope::default(),
         };
         assert_eq!(of_tenant.who(), format!("tenant {tenant_id}"));
         let agent_id = AgentId::random();

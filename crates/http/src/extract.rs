@@ -24,6 +24,7 @@ use crate::bulk;
 use crate::error::ApiError;
 use crate::meter::Meter;
 use crate::names::{names_of, object_of, query_of};
+use crate::read_scope::common_parameters;
 use crate::under_way::IncomingBody;
 
 /// Packed bytes that are unpacked at a time: they become 1 MiB at most, and other requests have their turn between two pieces.
@@ -61,7 +62,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Params<
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
         refuse_nul(parts.uri.query().unwrap_or_default())?;
         let renamed = match names_of::<T>() {
-            Some(names) => query_of(&parts.uri, names)?,
+            Some(names) => query_of(&parts.uri, names, common_parameters(&parts.method))?,
             None => None,
         };
         let query = Query::<T>::try_from_uri(renamed.as_ref().unwrap_or(&parts.uri));

@@ -22,6 +22,7 @@ use crate::bodiless::refuse_body;
 use crate::bulk::BulkTurn;
 use crate::error::ApiError;
 use crate::limiter::{BudgetState, Limit, Refusal, Refused};
+use crate::read_scope::ReadScope;
 use crate::shares::{Account, Share};
 use crate::under_way::{FREE_BYTES, WAIT_MAX, busy, fit};
 
@@ -210,7 +211,7 @@ fn authenticate_and_charge(parts: &Parts) -> BoxFuture<'_, Result<Principal, Api
         charged.map_err(|refusal| error(refusal, true))?;
         meter.open_account(access, &principal).await?;
         access.refuse_misplaced(parts)?;
-        Ok(principal)
+        Ok(Principal { scope: ReadScope::of(parts)?, ..principal })
     })
 }
 
@@ -267,6 +268,7 @@ impl Guest {
             store_ids: Vec::new(),
             expires_at: None,
             api_keys: Vec::new(),
+            scope: ReadScope::default(),
         };
         let charged = self.meter.charge(&self.access, &principal, 1).await;
         charged.map_err(|refusal| error(refusal, false))?;

@@ -31,24 +31,30 @@ pub(crate) fn names_of<T: DeserializeOwned>() -> Option<Names> {
 }
 
 /// The query with each parameter under the name that the type knows; none if it is written so already.
+/// Parameters in `common` are dropped unless the type declares them.
 ///
 /// # Errors
 /// `INVALID_FIELD_VALUE`: a parameter is not known.
-pub(crate) fn query_of(uri: &Uri, names: Names) -> Result<Option<Uri>, ApiError> {
+pub(crate) fn query_of(uri: &Uri, names: Names, common: Names) -> Result<Option<Uri>, ApiError> {
     let refused = |problem: String| ApiError::new(Code::InvalidFieldValue, problem);
     let Query(given) =
         Query::<Vec<(String, String)>>::try_from_uri(uri).map_err(|error| refused(error.body_text()))?;
     let known = given
         .iter()
-        .map(|(name, _)| known(name, names, &[]).ok_or_else(|| unknown_parameter(name, names)))
+        .map(|(name, _)| match known(name, names, &[]) {
+            None if !common.contains(&name.as_str()) => Err(unknown_parameter(name, names)),
+            known => Ok(known),
+        })
         .collect::<Result<Vec<_>, _>>()?;
-    if given.iter().zip(&known).all(|((given, _), known)| given == known) {
+    if given.iter().zip(&known).all(|((given, _), known)| Some(given.as_str()) == *known) {
         return Ok(None);
     }
     let pieces = uri.query().unwrap_or_default().split('&').filter(|piece| !piece.is_empty());
-    let renamed = pieces.zip(&known).map(|(piece, name)| match piece.split_once('=') {
-        Some((_, value)) => format!("{name}={value}"),
-        None => (*name).to_owned(),
+    let renamed = pieces.zip(known).filter_map(|(piece, name)| Some((piece, name?))).map(|(piece, name)| {
+        match piece.split_once('=') {
+            Some((_, value)) => format!("{name}={value}"),
+            None => name.to_owned(),
+        }
     });
     let query = renamed.collect::<Vec<_>>().join("&");
     Uri::try_from(format!("/?{query}")).map(Some).map_err(|error| refused(error.to_string()))
@@ -229,7 +235,7 @@ mod tests {
     #[test]
     fn a_parameter_keeps_its_value_under_the_known_name() {
         let names = names_of::<Wanted>().unwrap();
-        let query = |text: &str| query_of(&Uri::try_from(text).unwrap(), names);
+        let query = |text: &str| query_of(&Uri::try_from(text).unwrap(), names, &[]);
         assert!(query("/x").unwrap().is_none() && query("/x?tenantId=a%26b&limit=1").unwrap().is_none());
         let renamed = query("/x?&tenant_id=a%26b&limit=1").unwrap().unwrap();
         assert_eq!(renamed.query(), Some("tenantId=a%26b&limit=1"));

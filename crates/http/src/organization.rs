@@ -1,4 +1,4 @@
-//! The organization of a request: the tenant of the credential, or the one in `X-Organization-ID`.
+//! The organization of a request: the tenant of the credential, or the one in `X-Organization-ID` or a read's `tenant_id`.
 //!
 //! A credential with all rights over every tenant may omit the header: then a list covers all organizations, and a
 //! trigger or a delivery is found in any of them.
@@ -48,9 +48,15 @@ impl Member {
         let organization = match named {
             Some(text) => {
                 let id = text.parse().map_err(|_| ApiError::field(HEADER, "is no UUID"))?;
+                if !principal.scope.includes_tenant(TenantId::new(id)) {
+                    return Err(ApiError::field("tenant_id", format!("differs from {HEADER}")));
+                }
                 Some(TenantId::new(id))
             }
-            None => Some(principal.tenant_id).filter(|tenant| *tenant != TenantId::NIL),
+            None => principal
+                .scope
+                .tenant_id
+                .or(Some(principal.tenant_id).filter(|tenant| *tenant != TenantId::NIL)),
         };
         Ok(Self { principal, organization })
     }

@@ -120,7 +120,7 @@ pub(super) async fn pending(
     principal.require_everything()?;
     let limit = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
     room.reserve(limit * LISTED_BYTES).await?;
-    let (records, total) = state.anchors.pending(limit).await?;
+    let (records, total) = state.anchors.pending(principal.scope, limit).await?;
     Ok(Json(PendingCommitments { commitments: records.iter().map(shown).collect(), total }))
 }
 

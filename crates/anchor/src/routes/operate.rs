@@ -35,10 +35,10 @@ pub(super) async fn status(
 ) -> Result<Json<VisibleStatus>, ApiError> {
     principal.require(Permission::Admin)?;
     let mut status = state.anchors.status().await?;
+    status.blocked.retain(|blocked| principal.selects(blocked.stream));
     if principal.require_everything().is_ok() {
         return Ok(Json(VisibleStatus::Node(Box::new(status))));
     }
-    status.blocked.retain(|blocked| principal.may_read(blocked.stream));
     Ok(Json(VisibleStatus::Tenant(status.into())))
 }
 

@@ -53,6 +53,12 @@ pub(super) struct AnchorPage {
     store_id: StoreId,
     /// The commitments.
     data: Vec<CommitmentAnchor>,
+    /// Deprecated: use `data`, which has the same items.
+    #[schema(deprecated)]
+    anchors: Vec<CommitmentAnchor>,
+    /// Deprecated: use the length of `data`.
+    #[schema(deprecated)]
+    count: usize,
     /// `cursor` of the next page; null on the last one.
     next: Option<u64>,
 }
@@ -194,12 +200,13 @@ pub(super) async fn list(
     let stream = StreamId::new(query.tenant_id, query.store_id);
     principal.require_stream(Permission::Read, stream)?;
     let limit = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
-    room.reserve(limit * LISTED_BYTES).await?;
+    room.reserve(2 * limit * LISTED_BYTES).await?;
     let rows = state.anchors.rows(AnchorFilter { stream, after: query.cursor.unwrap_or(0), limit }).await?;
     let last = rows.last().filter(|_| rows.len() == limit);
     let next = last.map(|row| row.commitment.chain.position);
     let StreamId { tenant_id, store_id } = stream;
-    Ok(Json(AnchorPage { tenant_id, store_id, data: rows.iter().map(row).collect(), next }))
+    let items = || rows.iter().map(row).collect();
+    Ok(Json(AnchorPage { tenant_id, store_id, data: items(), anchors: items(), count: rows.len(), next }))
 }
 
 /// One commitment with every transaction that was ever sent for it.

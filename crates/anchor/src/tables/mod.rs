@@ -20,6 +20,7 @@ pub use self::records::{
     AnchorTransaction, AnchoredEnd, MinedAt, PendingStream, ReportOutcome, ReportedAnchor, SendChange,
     SendOrigin, SendState,
 };
+use bowline_http::ReadScope;
 use bowline_store::{ChangeKind, CommitmentRecord, Engine, Lease, StoreError};
 
 /// The kind of change that wakes the anchoring process.
@@ -58,9 +59,13 @@ pub trait AnchorStore: Debug + Send + Sync + 'static {
     /// A stream's pending commitments in the order of its chain.
     async fn pending_of(&self, stream: StreamId, limit: usize) -> Result<Vec<CommitmentRecord>, StoreError>;
 
-    /// Pending commitments of all streams, the oldest first, and in the order of the chain within a stream; with
+    /// Pending commitments of the streams in scope, the oldest first, and in the order of the chain within a stream; with
     /// how many there are.
-    async fn pending(&self, limit: usize) -> Result<(Vec<CommitmentRecord>, u64), StoreError>;
+    async fn pending(
+        &self,
+        scope: ReadScope,
+        limit: usize,
+    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError>;
 
     /// Raises [`ANCHORS`]: the anchoring process, wherever it runs, looks at once.
     async fn wake_anchoring(&self) -> Result<(), StoreError>;

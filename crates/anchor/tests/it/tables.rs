@@ -332,7 +332,7 @@ pub(crate) async fn what_waits_keeps_the_order_of_its_chain(database: Arc<TestDa
     let (early, firsts) = committed(&store, &[7, 8]).await;
     assert_eq!(pending_of(&store, stream).await, ids);
     assert_eq!(pending(&store).await, [firsts[0], firsts[1], ids[0], ids[1], ids[2]]);
-    let (page, count) = tables(&store).pending(3).await.unwrap();
+    let (page, count) = tables(&store).pending(bowline_http::ReadScope::default(), 3).await.unwrap();
     assert_eq!((page.len(), count), (3, 5));
     assert_eq!(page[2].commitment.batch_id, ids[0]);
     let streams = tables(&store).pending_streams(9).await.unwrap();

@@ -173,12 +173,13 @@ impl FromRequestParts<Desk> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, desk: &Desk) -> Result<Self, Refusal> {
         let caller = Self::known(parts, desk).await?;
-        let query = parts.uri.query().filter(|query| !query.is_empty());
-        match query.filter(|_| parts.extensions.get::<WithoutQuery>().is_some()) {
+        if !bowline_http::ReadScope::of(parts)?.includes_tenant(caller.tenant_id) {
+            return Err(Refusal::field("tenant_id", "differs from the session's organization"));
+        }
+        match parts.extensions.get::<WithoutQuery>().and_then(|_| bowline_http::unexpected_parameter(parts)) {
             None => Ok(caller),
-            Some(query) => {
-                let name: String =
-                    query.chars().take_while(|letter| !"=&".contains(*letter)).take(64).collect();
+            Some(name) => {
+                let name: String = name.chars().take(64).collect();
                 Err(Refusal::field(&name, "is no parameter of this path, which has none"))
             }
         }

@@ -22,7 +22,7 @@ pub(crate) enum Command {
     List(ListOptions),
     /// Show one API key, without its secret
     Show(KeyOptions),
-    /// Revoke an API key for ever, and those that were made with it
+    /// Revoke an API key permanently and, except in a rotation, the keys that it created
     Revoke(RevokeOptions),
 }
 
@@ -82,9 +82,12 @@ pub(crate) struct KeyOptions {
 pub(crate) struct RevokeOptions {
     #[command(flatten)]
     key: KeyOptions,
-    /// Keep the API keys that were made with this one; they are revoked with it if left out
+    /// Keep the API keys that this one created; the default if your own key is one of them (a rotation)
     #[arg(long)]
     keep_made: bool,
+    /// Also revoke the API keys that this one created, even your own; the default in all other cases
+    #[arg(long, conflicts_with = "keep_made")]
+    revoke_made: bool,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
@@ -191,10 +194,10 @@ async fn show(context: &Context, options: KeyOptions) -> Outcome {
 }
 
 async fn revoke(context: &Context, options: RevokeOptions) -> Outcome {
-    let RevokeOptions { key: options, keep_made } = options;
+    let RevokeOptions { key: options, keep_made, revoke_made } = options;
     let call = Call::delete(&["api", "v1", "api-keys", &options.prefix])
         .query("tenant_id", Some(context.tenant(options.tenant)?))
-        .query("keep_made", keep_made.then_some(true));
+        .query("keep_made", (keep_made || revoke_made).then_some(keep_made));
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     match context.is_json() {
         true => output::line(&text)?,

@@ -158,11 +158,9 @@ pub(crate) async fn a_key_gets_no_more_than_the_one_that_makes_it(site: Arc<Test
     let delete = async |api: &Api, prefix: &str, more: &str| {
         api.ask("DELETE", &format!("{}{more}", keys_path(&author, &format!("/{prefix}"))), "").await
     };
-    // A key can't keep alive what it made, nor can that key keep itself alive.
-    for own in [&admin, &deputy] {
-        let kept = delete(own, &admin_prefix, "&keep_made=true").await;
-        assert_eq!((kept.status, kept.header("x-error-code")), (400, "INVALID_FIELD_VALUE"), "{}", kept.text);
-    }
+    // A key that revokes itself cannot keep the keys that it created.
+    let kept = delete(&admin, &admin_prefix, "&keep_made=true").await;
+    assert_eq!((kept.status, kept.header("x-error-code")), (400, "INVALID_FIELD_VALUE"), "{}", kept.text);
     let (other, other_prefix) = make(&api, &author, json!({"admin": true})).await;
     let (kept, _) = make(&other, &author, json!({})).await;
     let answer = delete(&api, &other_prefix, "&keep_made=true").await.json();

@@ -58,7 +58,8 @@ impl ConsumerRoutes {
         principal.require(permission)?;
         let key = ConsumerKey { tenant_id: owner_of(principal, owner.tenant_id)?, name };
         let record = self.consumers.find(&key).await?;
-        match principal.may_read(record.selection.stream) {
+        let stream = record.selection.stream;
+        match principal.may_read(stream) && principal.scope.includes_store(stream.store_id) {
             true => Ok(record),
             false => Err(ConsumerError::Absent { name: key.name }.into()),
         }

@@ -55,7 +55,7 @@ pub(super) struct KeysQuery {
 }
 
 /// An agent's signing key.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, ToSchema)]
 pub(super) struct AgentKey {
     /// The agent's tenant.
     #[schema(value_type = String, format = "uuid")]
@@ -95,6 +95,12 @@ pub(super) struct AgentKey {
 pub(super) struct AgentKeyList {
     /// The keys.
     data: Vec<AgentKey>,
+    /// Deprecated: use `data`, which has the same items.
+    #[schema(deprecated)]
+    keys: Vec<AgentKey>,
+    /// Deprecated: use the length of `data`.
+    #[schema(deprecated)]
+    count: usize,
     /// `cursor` of the next page; null on the last one.
     next: Option<String>,
 }
@@ -159,12 +165,13 @@ pub(super) async fn list_keys(
         // One more than the page tells whether another page follows.
         limit: limit + 1,
     };
-    room.reserve(limit * LISTED_BYTES).await?;
+    room.reserve(2 * limit * LISTED_BYTES).await?;
     let mut keys = api.line.store.agent_keys(filter).await?;
     let has_more = keys.len() > limit;
     keys.truncate(limit);
     let next = keys.last().filter(|_| has_more).map(mark_of);
-    Ok(Json(AgentKeyList { data: keys.iter().map(|key| shown(&api, key)).collect(), next }))
+    let data: Vec<_> = keys.iter().map(|key| shown(&api, key)).collect();
+    Ok(Json(AgentKeyList { keys: data.clone(), count: data.len(), data, next }))
 }
 
 /// The place of a key on the list of its tenant.

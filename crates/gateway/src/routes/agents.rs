@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::agent_keys::{conflict, revoked_bytes};
-use super::api_keys::prefix;
+use super::api_keys::{drop_revoked_ancestor, prefix};
 use super::possession::NewKey;
 use crate::metrics::AGENT_KEYS;
 use crate::state::Api;
@@ -231,7 +231,11 @@ pub(super) async fn create_api_key(
         }
         (end, last) => end.or(last),
     };
-    if principal.api_keys.len() > KEY_MAKERS_MAX {
+    let mut makers = principal.api_keys.clone();
+    if makers.len() > KEY_MAKERS_MAX {
+        drop_revoked_ancestor(&api, &mut makers).await.map_err(ApiError::for_agents)?;
+    }
+    if makers.len() > KEY_MAKERS_MAX {
         return Err(refuse(&format!(
             "{KEY_MAKERS_MAX} API keys were made one with another to get this one; make the next with an earlier one"
         )));
@@ -272,7 +276,7 @@ pub(super) async fn create_api_key(
         expires_at,
         revoked_at: None,
         rate_limit: request.rate_limit,
-        makers: principal.api_keys.clone(),
+        makers,
         created_at: api.line.clock.now(),
     };
     api.line.store.put_api_key(record).await.map_err(|error| ApiError::from(error).for_agents())?;

@@ -2,12 +2,13 @@
 //! is not stored.
 //!
 //! A credential for certain stores sees and revokes only keys whose scope is within its own. A revocation includes the keys that
-//! were made with the revoked one: otherwise a thief would keep access by a key of his own.
+//! were made with the revoked one: otherwise a thief would keep access by a key of his own. The exception is a rotation,
+//! in which a key revokes one from which it descends.
 
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal};
-use bowline_store::{ApiKeyFilter, ApiKeyRecord, HashPrefix, MadeKeys, Permission, RevokedApiKey};
+use bowline_store::{ApiKeyFilter, ApiKeyRecord, HashPrefix, KeyMaker, MadeKeys, Permission, RevokedApiKey};
 use bowline_types::{AgentId, Code, StoreId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
@@ -53,14 +54,13 @@ pub(super) struct RevokeQuery {
     /// The tenant; the caller's own if absent. The bootstrap key must name one.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// `true` for keeping the API keys that were made with this one, for instance while an administrator's key is replaced.
-    /// A credential that is this key, or was made with it, can't.
-    #[serde(default)]
-    keep_made: bool,
+    /// Whether the API keys that were created with this one stay valid. The default is `false`, unless the request's own key is
+    /// one of them (a rotation). A key that revokes itself cannot pass `true`.
+    keep_made: Option<bool>,
 }
 
 /// An API key, without its secret.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, ToSchema)]
 pub(super) struct ApiKey {
     /// The first digits of its hash, which name it.
     key_prefix: String,
@@ -99,6 +99,12 @@ pub(super) struct ApiKey {
 pub(super) struct ApiKeyList {
     /// The keys; fewer than the limit if others are for stores that the credential does not open.
     data: Vec<ApiKey>,
+    /// Deprecated: use `data`, which has the same items.
+    #[schema(deprecated)]
+    api_keys: Vec<ApiKey>,
+    /// Deprecated: use the length of `data`.
+    #[schema(deprecated)]
+    count: usize,
     /// `cursor` of the next page; null on the last one.
     next: Option<String>,
 }
@@ -173,7 +179,7 @@ pub(super) async fn get_any(
     Ok(Json(shown(&api, &key)))
 }
 
-/// Revoke an agent's API key for ever, and those that were made with it: in this process at once, in all others within a second.
+/// Revoke an agent's API key for ever, and depending on `keep_made` those that it created: in this process at once, in all others within a second.
 #[utoipa::path(delete, path = "/api/v1/agents/{agent_id}/api-keys/{key_prefix}", operation_id = "revoke_agent_api_key", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the key is bound to"),
         ("key_prefix" = String, Path, description = "16 to 64 hex digits of the key's hash"), RevokeQuery),
@@ -213,13 +219,13 @@ async fn list(
     let after = query.cursor.as_deref().map(parse_mark).transpose()?;
     // One more than the page tells whether another page follows.
     let filter = ApiKeyFilter { tenant_id, agent_id, hashes: None, after, limit: limit + 1 };
-    room.reserve(LIST_BYTES).await?;
+    room.reserve(2 * LIST_BYTES).await?;
     let mut keys = api.line.store.api_keys(filter).await?;
     let has_more = keys.len() > limit;
     keys.truncate(limit);
     let next = keys.last().filter(|_| has_more).map(mark_of);
-    let data = keys.iter().filter(|key| covers(principal, key)).map(|key| shown(api, key)).collect();
-    Ok(Json(ApiKeyList { data, next }))
+    let data: Vec<_> = keys.iter().filter(|key| covers(principal, key)).map(|key| shown(api, key)).collect();
+    Ok(Json(ApiKeyList { api_keys: data.clone(), count: data.len(), data, next }))
 }
 
 /// The place of a key on the list of its tenant.
@@ -244,12 +250,14 @@ async fn revoke(
 ) -> Result<Json<RevokedKey>, ApiError> {
     let found =
         find(api, principal, query.tenant_id, agent_id, key_prefix).await.map_err(ApiError::for_agents)?;
-    let is_own = principal.api_keys.iter().any(|key| key.key_hash == found.key_hash);
-    if query.keep_made && is_own {
-        let problem = "the credential is this key or was made with it, and can't outlive it; use another one";
+    // 0 for the caller's own key, 1 for the key that created it, and so on.
+    let generation = principal.api_keys.iter().rev().position(|key| key.key_hash == found.key_hash);
+    let keep_made = query.keep_made.unwrap_or(generation > Some(0));
+    if keep_made && generation == Some(0) {
+        let problem = "is not allowed when a key revokes itself; send the request with its replacement";
         return Err(ApiError::field("keep_made", problem).for_agents());
     }
-    let made_with_it = if query.keep_made { MadeKeys::Keep } else { MadeKeys::Revoke };
+    let made_with_it = if keep_made { MadeKeys::Keep } else { MadeKeys::Revoke };
     let revoked = api.line.store.revoke_api_key(found.key_hash, made_with_it, api.line.clock.now()).await;
     let revoked = revoked.map_err(|error| ApiError::from(error).for_agents())?;
     let RevokedApiKey { key, made_revoked } = revoked.ok_or_else(|| missing().for_agents())?;
@@ -258,6 +266,8 @@ async fn revoke(
         if found.active { "the API key is revoked" } else { "the API key was revoked before" }.to_owned();
     if made_revoked > 0 {
         message.push_str(&format!("; {made_revoked} that were made with it are revoked, too"));
+    } else if keep_made {
+        message.push_str("; the keys that it created stay valid");
     }
     Ok(Json(RevokedKey { success: true, message, key: shown(api, &key), made_revoked }))
 }
@@ -297,10 +307,28 @@ fn tenant(principal: &Principal, tenant_id: Option<TenantId>) -> Result<TenantId
     Ok(tenant_id)
 }
 
-/// Whether the key's scope is within the principal's.
+/// Whether the key's scope is within the principal's, and includes the store that the request selects.
 fn covers(principal: &Principal, key: &ApiKeyRecord) -> bool {
     let within = |stores: &[StoreId]| stores.iter().all(|store| principal.store_ids.contains(store));
-    principal.store_ids.is_empty() || (!key.store_ids.is_empty() && within(&key.store_ids))
+    if key.store_ids.is_empty() {
+        return principal.store_ids.is_empty();
+    }
+    let is_selected = key.store_ids.iter().any(|store| principal.scope.includes_store(*store));
+    is_selected && (principal.store_ids.is_empty() || within(&key.store_ids))
+}
+
+/// Removes one revoked key from a full list of ancestors, so that a key can be rotated any number of times.
+///
+/// The first ancestor stays, so revoking it still reaches every descendant. So do the direct creator and the lowest rate limit.
+pub(super) async fn drop_revoked_ancestor(api: &Api, ancestors: &mut Vec<KeyMaker>) -> Result<(), ApiError> {
+    let lowest = (0..ancestors.len()).min_by_key(|index| ancestors[*index].rate_limit.unwrap_or(u32::MAX));
+    for index in (1..ancestors.len().saturating_sub(1)).filter(|index| Some(*index) != lowest) {
+        if api.line.store.api_key(ancestors[index].key_hash).await?.is_some_and(|key| !key.active) {
+            ancestors.remove(index);
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// The first digits of a key's hash, which name the key.

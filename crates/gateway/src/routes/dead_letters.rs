@@ -129,6 +129,12 @@ pub(super) struct DeadLetterAnswer {
 pub(super) struct DeadLetterPage {
     /// The letters.
     data: Vec<DeadLetterAnswer>,
+    /// Deprecated: use `data`, which has the same items.
+    #[schema(deprecated)]
+    dead_letters: Vec<DeadLetterAnswer>,
+    /// Deprecated: use the length of `data`.
+    #[schema(deprecated)]
+    count: usize,
     /// `cursor` of the next page; null on the last one.
     next: Option<String>,
     /// All that match.
@@ -196,11 +202,12 @@ pub(super) async fn list(
     let filter = LetterFilter { without_events: true, ..wanted.filter(&principal, Permission::Read)? };
     let limit = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
     let order = LetterOrder::Newest(query.cursor.as_deref().map(parse_mark).transpose()?);
-    room.reserve(limit * LISTED_BYTES).await?;
+    room.reserve(2 * limit * LISTED_BYTES).await?;
     let letters = api.line.letters.list(filter.clone(), order, limit).await?;
     let total = api.line.letters.count(filter).await?;
     let next = letters.last().filter(|_| letters.len() == limit).map(mark_of);
-    Ok(Json(DeadLetterPage { data: letters.iter().map(shown).collect(), next, total }))
+    let items = || letters.iter().map(shown).collect();
+    Ok(Json(DeadLetterPage { data: items(), dead_letters: items(), count: letters.len(), next, total }))
 }
 
 /// One letter with its event as it was sent.
@@ -341,7 +348,7 @@ impl LetterParams<'_> {
 async fn readable(api: &Api, principal: &Principal, id: LetterId) -> Result<DeadLetter, ApiError> {
     let letter = api.line.letters.get(id).await?;
     // A principal that may not read the stream does not learn that the letter exists.
-    letter.filter(|letter| principal.may_read(letter.letter.stream)).ok_or_else(|| missing(id))
+    letter.filter(|letter| principal.selects(letter.letter.stream)).ok_or_else(|| missing(id))
 }
 
 fn missing(id: LetterId) -> ApiError {

@@ -90,43 +90,46 @@ impl AnswerSource for EventPage {
     }
 }
 
-/// All streams that a principal may read.
+/// All streams that a request selects, as `data` and again as the deprecated `streams`.
+///
+/// A list that is longer than one piece is read twice instead of being kept in memory, so its second copy may be newer.
 pub(super) struct StreamList {
     api: Api,
     principal: Principal,
-    /// The tenants whose streams are still to come, ascending; none for those of every tenant.
+    /// The tenants whose streams are still to come, the next one last; none for those of every tenant.
     tenants: Vec<Option<TenantId>>,
     after: Option<StreamId>,
     count: usize,
     has_begun: bool,
+    is_second_copy: bool,
 }
 
 impl StreamList {
     pub(super) fn new(api: Api, principal: Principal) -> Self {
-        let mut tenants = match principal.tenant_id {
-            TenantId::NIL => vec![None],
-            own => vec![Some(own), Some(public_tenant())],
+        let tenants = Self::tenants_of(&principal);
+        Self { api, principal, tenants, after: None, count: 0, has_begun: false, is_second_copy: false }
+    }
+
+    fn tenants_of(principal: &Principal) -> Vec<Option<TenantId>> {
+        let mut tenants = match (principal.scope.tenant_id, principal.tenant_id) {
+            (Some(selected), _) => vec![Some(selected)],
+            (None, TenantId::NIL) => vec![None],
+            (None, own) => vec![Some(own), Some(public_tenant())],
         };
         tenants.sort_unstable();
         tenants.dedup();
-        // The next one is the last of the list.
         tenants.reverse();
-        Self { api, principal, tenants, after: None, count: 0, has_begun: false }
+        tenants
     }
-}
 
-impl AnswerSource for StreamList {
-    async fn next(&mut self) -> Result<Piece, ApiError> {
+    /// The next items of the current copy, which is complete once `tenants` is empty.
+    async fn items(&mut self) -> Result<String, ApiError> {
         let mut text = String::new();
-        if !std::mem::replace(&mut self.has_begun, true) {
-            text.push_str("{\"data\":[");
-        }
-        let mut is_last = true;
         // Small tenants come with the ones behind them.
         while let Some(tenant_id) = self.tenants.last().copied() {
             let query = HeadsQuery { tenant_id, after: self.after, limit: PIECE_ITEMS };
             let heads = self.api.line.reader.heads(query).await?;
-            for head in heads.iter().filter(|head| self.principal.may_read(head.stream)) {
+            for head in heads.iter().filter(|head| self.principal.selects(head.stream)) {
                 if self.count > 0 {
                     text.push(',');
                 }
@@ -135,15 +138,31 @@ impl AnswerSource for StreamList {
             }
             if heads.len() == PIECE_ITEMS {
                 self.after = heads.last().map(|head| head.stream);
-                is_last = false;
                 break;
             }
             self.tenants.pop();
             self.after = None;
         }
-        if is_last {
-            text.push_str(&format!("],\"count\":{}}}", self.count));
-        }
+        Ok(text)
+    }
+}
+
+impl AnswerSource for StreamList {
+    async fn next(&mut self) -> Result<Piece, ApiError> {
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        let begin = if is_first { "{\"data\":[" } else { "" };
+        let items = self.items().await?;
+        let count = self.count;
+        let (text, is_last) = if !self.tenants.is_empty() {
+            (format!("{begin}{items}"), false)
+        } else if self.is_second_copy {
+            (format!("{items}]}}"), true)
+        } else if is_first {
+            (format!("{begin}{items}],\"count\":{count},\"streams\":[{items}]}}"), true)
+        } else {
+            (self.tenants, self.count, self.is_second_copy) = (Self::tenants_of(&self.principal), 0, true);
+            (format!("{items}],\"count\":{count},\"streams\":["), false)
+        };
         Ok(Piece { bytes: text.into(), is_last })
     }
 }

@@ -222,7 +222,8 @@ pub(super) async fn head(
 #[utoipa::path(get, path = "/api/v1/ves/streams", operation_id = "list_streams", tag = "read", responses(
     (status = 200, description = "The streams", body = answers::StreamHeads)))]
 pub(super) async fn streams(State(api): State<Api>, reader: Reader) -> Result<Response, ApiError> {
-    reader.principal.require(Permission::Read)?;
+    let principal = &reader.principal;
+    principal.require_tenant(Permission::Read, principal.scope.tenant_id.unwrap_or(principal.tenant_id))?;
     let streams = StreamList::new(api, reader.principal.clone());
     Ok(json_text(reader.answer(streams).await?))
 }

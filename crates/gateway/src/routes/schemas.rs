@@ -297,8 +297,10 @@ async fn find(
     permission: Permission,
 ) -> Result<SchemaRecord, ApiError> {
     let record = api.schemas.schema(schema_id).await?;
-    let visible =
-        record.filter(|record| principal.require_tenant(Permission::Read, record.tenant_id).is_ok());
+    let visible = record.filter(|record| {
+        principal.require_tenant(Permission::Read, record.tenant_id).is_ok()
+            && principal.scope.includes_tenant(record.tenant_id)
+    });
     let record = visible
         .ok_or_else(|| ApiError::new(Code::SchemaNotFound, format!("there is no schema {schema_id}")))?;
     require(principal, permission, record.tenant_id)?;

@@ -31,6 +31,7 @@ use self::sessions::Sessions;
 pub use self::token::{TokenClaims, sign_token};
 use crate::config::{AuthConfig, AuthMode};
 use crate::error::ApiError;
+use crate::read_scope::ReadScope;
 
 /// The owner of a request's credential.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub struct Principal {
     /// The API key, after those that it was made with, the first one first; empty for any other credential. Each
     /// request counts for the limits of all of them.
     pub api_keys: Vec<KeyMaker>,
+    /// The tenant and store to which the request restricts itself.
+    pub scope: ReadScope,
 }
 
 impl Principal {
@@ -59,6 +62,7 @@ impl Principal {
             store_ids: Vec::new(),
             expires_at: None,
             api_keys: Vec::new(),
+            scope: ReadScope::default(),
         }
     }
 
@@ -147,6 +151,11 @@ impl Principal {
     /// Whether the principal may read the stream.
     pub fn may_read(&self, stream: StreamId) -> bool {
         self.require_stream(Permission::Read, stream).is_ok()
+    }
+
+    /// Whether the principal may read the stream, and the request's scope includes it.
+    pub fn selects(&self, stream: StreamId) -> bool {
+        self.may_read(stream) && self.scope.includes(stream)
     }
 }
 
@@ -295,7 +304,15 @@ impl Authenticator {
         let ApiKeyRecord { tenant_id, agent_id, permissions, store_ids, expires_at, rate_limit, .. } = record;
         let mut api_keys = record.makers;
         api_keys.push(KeyMaker { key_hash: hash, rate_limit });
-        let principal = Principal { tenant_id, agent_id, permissions, store_ids, expires_at, api_keys };
+        let principal = Principal {
+            tenant_id,
+            agent_id,
+            permissions,
+            store_ids,
+            expires_at,
+            api_keys,
+            scope: ReadScope::default(),
+        };
         self.remember(hash, Cached { since, epoch, expires_at, principal: principal.clone() });
         Ok(principal)
     }
@@ -376,6 +393,7 @@ mod tests {
             store_ids: vec![stream.store_id],
             expires_at: None,
             api_keys: Vec::new(),
+            scope: ReadScope::default(),
         };
         assert!(narrow.require_stream(Permission::Read, stream).is_ok());
         assert!(narrow.require_stream(Permission::Write, stream).is_err());

@@ -105,6 +105,7 @@ fn principal(key_limit: Option<u32>) -> Principal {
         store_ids: Vec::new(),
         expires_at: None,
         api_keys: vec![KeyMaker { key_hash: Hash::new([2; 32]), rate_limit: key_limit }],
+        scope: crate::ReadScope::default(),
     }
 }
 

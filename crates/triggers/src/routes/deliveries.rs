@@ -7,8 +7,8 @@ use axum::Json;
 use axum::extract::State;
 use bowline_deliveries::tables::{AttemptRecord, JobFilter, JobRecord, JobState};
 use bowline_http::{
-    AnswerRoom, ApiError, Data, JsonBody, Member, NoMembers, Params, PathParams, data, json_or_text, limit,
-    schemas,
+    AnswerRoom, ApiError, Data, JsonBody, Member, NoMembers, Params, PathParams, ReadScope, data,
+    json_or_text, limit, schemas,
 };
 use bowline_store::Permission;
 use bowline_types::{Code, EventId, StreamId, TenantId, Timestamp};
@@ -146,6 +146,20 @@ pub(super) struct DeliveryPage {
     pub(super) data: Vec<Delivery>,
     /// `cursor` of the next page; null on the last one.
     pub(super) next: Option<String>,
+    /// Deprecated: use `next`.
+    pagination: DeliveryPagination,
+}
+
+/// Deprecated: use the page's `next`.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(deprecated)]
+pub(super) struct DeliveryPagination {
+    /// The maximum number of deliveries on the page.
+    limit: usize,
+    /// Whether another page follows.
+    has_more: bool,
+    /// The same as `next`.
+    next_cursor: Option<String>,
 }
 
 /// Deliveries that are repeated.
@@ -193,15 +207,17 @@ pub(super) async fn list(
         without_events: true,
         ..JobFilter::default()
     };
-    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit)))
+    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope)))
 }
 
-/// A page of jobs, of which one more than is shown was read.
-pub(super) fn page_of(mut jobs: Vec<JobRecord>, limit: usize) -> DeliveryPage {
+/// A page of jobs, of which one more than is shown was read. Jobs of other stores are omitted, so the page may be short.
+pub(super) fn page_of(mut jobs: Vec<JobRecord>, limit: usize, scope: ReadScope) -> DeliveryPage {
     let has_more = jobs.len() > limit;
     jobs.truncate(limit);
     let next = jobs.last().filter(|_| has_more).map(mark_of);
-    DeliveryPage { data: jobs.iter().map(summary).collect(), next }
+    jobs.retain(|record| scope.includes_store(record.job.stream.store_id));
+    let pagination = DeliveryPagination { limit, has_more, next_cursor: next.clone() };
+    DeliveryPage { data: jobs.iter().map(summary).collect(), next, pagination }
 }
 
 /// One delivery with the event that templates see, and its last 50 attempts.
@@ -218,6 +234,12 @@ pub(super) async fn get(
     let tenant_id = member.any(Permission::Read)?;
     room.reserve(SHOWN_BYTES).await?;
     let job = find(&state, tenant_id, id).await?;
+    if !member.principal.scope.includes_store(job.job.stream.store_id) {
+        return Err(ApiError::new(
+            Code::DeliveryNotFound,
+            format!("delivery {id} is not for an event of that store"),
+        ));
+    }
     let attempts = state.triggers.jobs().attempts(id).await?;
     let event = event_of(state.line.store.as_ref(), &job.job).await?;
     let event = Some(json_or_text(event.as_deref().unwrap_or(&job.job.event)));

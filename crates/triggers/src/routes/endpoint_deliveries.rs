@@ -101,7 +101,7 @@ pub(super) async fn messages(
 ) -> Result<Json<DeliveryPage>, ApiError> {
     let (filter, limit) = query.filter(&state, &member, id).await?;
     room.reserve(limit * LISTED_BYTES).await?;
-    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit)))
+    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope)))
 }
 
 /// The last 50 attempts at each of an endpoint's messages, a page of messages at a time.
@@ -118,7 +118,8 @@ pub(super) async fn attempts(
 ) -> Result<Json<AttemptPage>, ApiError> {
     let (filter, limit) = query.filter(&state, &member, id).await?;
     room.reserve(limit * ATTEMPTS_BYTES).await?;
-    let DeliveryPage { data: messages, next } = page_of(state.triggers.jobs().jobs(filter).await?, limit);
+    let DeliveryPage { data: messages, next, .. } =
+        page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope);
     let ids: Vec<Uuid> = messages.iter().map(|message| message.id).collect();
     let found = state.triggers.jobs().attempts_at(ids.clone()).await?;
     let of_message = |id: Uuid| {

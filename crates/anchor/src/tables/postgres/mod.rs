@@ -22,6 +22,7 @@ use crate::tables::records::{
     PendingStream, ReportOutcome, ReportedAnchor, SendChange,
 };
 use crate::tables::{ANCHORS, AnchorStore};
+use bowline_http::ReadScope;
 use bowline_store::PostgresStore;
 use bowline_store::tables::postgres::bump;
 use bowline_store::tables::postgres::{Transaction, refuse, refuse_commit};
@@ -115,9 +116,13 @@ impl PostgresAnchors {
         Ok(transaction)
     }
 
-    async fn pending_page(&self, limit: usize) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
+    async fn pending_page(
+        &self,
+        scope: ReadScope,
+        limit: usize,
+    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
         let mut transaction = self.begin_reading().await?;
-        read::pending(&mut transaction, limit).await.map_err(|e| refuse(&e))
+        read::pending(&mut transaction, scope, limit).await.map_err(|e| refuse(&e))
     }
 
     async fn rows(&self, filter: AnchorFilter) -> Result<Vec<AnchorRow>, StoreError> {
@@ -153,8 +158,12 @@ impl AnchorStore for PostgresAnchors {
         self.0.counted(read::pending_of(self.0.connections()?, stream, limit).await.map_err(|e| refuse(&e)))
     }
 
-    async fn pending(&self, limit: usize) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
-        self.0.counted(self.pending_page(limit).await)
+    async fn pending(
+        &self,
+        scope: ReadScope,
+        limit: usize,
+    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
+        self.0.counted(self.pending_page(scope, limit).await)
     }
 
     async fn wake_anchoring(&self) -> Result<(), StoreError> {

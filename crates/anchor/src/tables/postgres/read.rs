@@ -14,6 +14,7 @@ use super::rows::{Depth, TO_PRESENT, holds, is_anchored, is_pending, select_send
 use crate::tables::records::{
     AnchorBacklog, AnchorFilter, AnchorRow, AnchorSend, AnchoredEnd, PendingStream,
 };
+use bowline_http::ReadScope;
 use bowline_store::CommitmentRecord;
 use bowline_store::tables::postgres::{
     COMMITMENT_COLUMNS, COMMITMENT_MARKS, Pool, commitment, hash, moment, signed, stream, unsigned,
@@ -62,21 +63,27 @@ pub(crate) async fn pending_of(
 /// A commitment waits as long as the longest one before it in its chain: a clock that went back changes no order.
 pub(crate) async fn pending(
     connection: &mut PgConnection,
+    scope: ReadScope,
     limit: usize,
 ) -> sqlx::Result<(Vec<CommitmentRecord>, u64)> {
-    let is_pending = is_pending();
+    let is_pending = format!(
+        "{} AND ($1::uuid IS NULL OR tenant_id = $1) AND ($2::uuid IS NULL OR store_id = $2)",
+        is_pending()
+    );
+    let (tenant_id, store_id) = (scope.tenant_id.map(|id| id.uuid()), scope.store_id.map(|id| id.uuid()));
+    let query = |sql: String| sqlx::query(AssertSqlSafe(sql)).bind(tenant_id).bind(store_id);
     let sql = format!("SELECT count(*) AS count FROM ves_commitments WHERE {is_pending}");
-    let count = unsigned(&sqlx::query(AssertSqlSafe(sql)).fetch_one(&mut *connection).await?, "count")?;
+    let count = unsigned(&query(sql).fetch_one(&mut *connection).await?, "count")?;
     let sql = format!(
         "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS}
          FROM (SELECT batch_id AS first_id, max(committed_at) OVER (
                           PARTITION BY tenant_id, store_id ORDER BY chain_position) AS waits
                FROM ves_commitments WHERE {is_pending}
-               ORDER BY waits, tenant_id, store_id, chain_position LIMIT $1) first,
+               ORDER BY waits, tenant_id, store_id, chain_position LIMIT $3) first,
          LATERAL (SELECT * FROM ves_commitments c WHERE c.batch_id = first_id LIMIT 1) ves_commitments
          ORDER BY waits, tenant_id, store_id, chain_position"
     );
-    let rows = sqlx::query(AssertSqlSafe(sql)).bind(signed(limit as u64)).fetch_all(connection).await?;
+    let rows = query(sql).bind(signed(limit as u64)).fetch_all(connection).await?;
     Ok((rows.iter().map(commitment).collect::<sqlx::Result<_>>()?, count))
 }
 

@@ -22,6 +22,7 @@ use crate::tables::records::{
     PendingStream, ReportOutcome, ReportedAnchor, SendChange,
 };
 use crate::tables::{ANCHORS, AnchorStore};
+use bowline_http::ReadScope;
 use bowline_store::SqliteStore;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::tables::sqlite::bump;
@@ -96,8 +97,12 @@ impl AnchorStore for SqliteAnchors {
         self.0.with_reader(move |connection| read::pending_of(connection, stream, limit)).await
     }
 
-    async fn pending(&self, limit: usize) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
-        self.0.with_reader(move |connection| read::pending(connection, limit)).await
+    async fn pending(
+        &self,
+        scope: ReadScope,
+        limit: usize,
+    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
+        self.0.with_reader(move |connection| read::pending(connection, scope, limit)).await
     }
 
     async fn wake_anchoring(&self) -> Result<(), StoreError> {

@@ -11,6 +11,7 @@ use super::rows::{Depth, TO_PRESENT, holds, is_pending, send, sends};
 use crate::tables::records::{
     AnchorBacklog, AnchorFilter, AnchorRow, AnchorSend, AnchoredEnd, PendingStream,
 };
+use bowline_http::ReadScope;
 use bowline_store::CommitmentRecord;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::tables::sqlite::{
@@ -58,23 +59,30 @@ pub(crate) fn pending_of(
 /// A commitment waits as long as the longest one before it in its chain: a clock that went back changes no order.
 pub(crate) fn pending(
     connection: &mut Connection,
+    scope: ReadScope,
     limit: usize,
 ) -> Result<(Vec<CommitmentRecord>, u64), Failure> {
     let transaction = connection.transaction()?;
-    let is_pending = is_pending();
+    let is_pending = format!(
+        "{} AND (coalesce(?1, ?2) IS NULL OR EXISTS (SELECT 1 FROM streams s WHERE s.stream_no = ves_commitments.stream_no
+             AND (?1 IS NULL OR s.tenant_id = ?1) AND (?2 IS NULL OR s.store_id = ?2)))",
+        is_pending()
+    );
+    let (tenant_id, store_id) =
+        (scope.tenant_id.map(|id| *id.as_bytes()), scope.store_id.map(|id| *id.as_bytes()));
     let sql = format!("SELECT count(*) FROM ves_commitments WHERE {is_pending}");
-    let count = transaction.prepare_cached(&sql)?.query_row((), |row| unsigned(row, 0))?;
+    let count = transaction.prepare_cached(&sql)?.query_row((tenant_id, store_id), |row| unsigned(row, 0))?;
     let sql = format!(
         "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS}, tenant_id, store_id
          FROM (SELECT batch_id AS first_id, chain_position AS first_position,
                       max(committed_at) OVER (PARTITION BY stream_no ORDER BY chain_position) AS waits
                FROM ves_commitments WHERE {is_pending}
-               ORDER BY waits, stream_no, chain_position LIMIT ?1)
+               ORDER BY waits, stream_no, chain_position LIMIT ?3)
          CROSS JOIN ves_commitments ON batch_id = first_id
          CROSS JOIN streams USING (stream_no) ORDER BY waits, stream_no, first_position"
     );
     let mut statement = transaction.prepare_cached(&sql)?;
-    let rows = statement.query_map([signed(limit as u64)], |row| {
+    let rows = statement.query_map((tenant_id, store_id, signed(limit as u64)), |row| {
         let stream = stream_columns(row, AFTER_MARKS)?;
         commitment(row, stream)
     })?;

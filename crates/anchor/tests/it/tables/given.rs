@@ -146,7 +146,7 @@ pub(crate) async fn pending_of(store: &Arc<dyn LineStore>, stream: StreamId) -> 
 }
 
 pub(crate) async fn pending(store: &Arc<dyn LineStore>) -> Vec<BatchId> {
-    let (found, count) = tables(store).pending(10_000).await.unwrap();
+    let (found, count) = tables(store).pending(bowline_http::ReadScope::default(), 10_000).await.unwrap();
     assert_eq!(found.len() as u64, count);
     found.into_iter().map(|record| record.commitment.batch_id).collect()
 }
