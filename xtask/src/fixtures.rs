@@ -4,12 +4,14 @@
 //! commit. A recording replaces the previous one only after the release itself has reopened it and returned the
 //! data of every subsystem that it has. `fixtures/README.md` describes the files.
 
+mod declarations;
 mod files;
 mod http;
 mod interface;
 mod manifest;
 mod mock;
 mod process;
+mod public_names;
 mod reads;
 mod recording;
 mod release;
@@ -47,6 +49,9 @@ pub(crate) struct Options {
     /// The folder in which the release's folder is created [default: fixtures]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
+    /// Only list the public names of the libraries again, in an existing recording
+    #[arg(long, conflicts_with = "binary")]
+    names_only: bool,
 }
 
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
@@ -58,6 +63,9 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         "{} exists and is not a recording; remove it or choose another --output",
         destination.display()
     );
+    if options.names_only {
+        return record_names(workspace, &destination).map(|()| true);
+    }
     release::check_namespaces()?;
     let build = match &options.binary {
         Some(binary) => Build::of_file(binary)?,
@@ -80,6 +88,13 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     Ok(true)
 }
 
+fn record_names(workspace: &Workspace, recording: &Path) -> Result<()> {
+    let mut manifest: Manifest = files::read_json(&recording.join(manifest::FILE))?;
+    public_names::save(workspace.root(), &manifest.commit, recording)?;
+    manifest.files.extend(files::checksums(recording)?.remove_entry(public_names::FILE));
+    files::write_json(&recording.join(manifest::FILE), &manifest)
+}
+
 fn record(workspace: &Workspace, release: &Release, scratch: &Path, output: &Path) -> Result<()> {
     let interface = Interface::discover(release, scratch)?;
     let (present, absent) = subsystems::partition(&interface)?;
@@ -95,6 +110,7 @@ fn record(workspace: &Workspace, release: &Release, scratch: &Path, output: &Pat
         metrics.extend(recorder.record(store).with_context(|| format!("on {}", store.name()))?);
     }
     interface.save(output)?;
+    public_names::save(workspace.root(), &release.commit, output)?;
     files::write_lines(&output.join("interface/metrics.txt"), &metrics)?;
     files::reject_paths(output, &[scratch, workspace.root(), &release.binary])?;
 

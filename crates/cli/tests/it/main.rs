@@ -26,6 +26,8 @@ mod approvals_paths;
 mod approvals_people;
 mod author;
 mod automatic;
+mod backup_history;
+mod backup_links;
 mod backups;
 mod browser;
 mod casper;
@@ -49,6 +51,7 @@ mod client;
 mod clients;
 mod clock;
 mod commands;
+mod compatibility;
 mod console;
 mod console_agents;
 mod console_approvals;
@@ -66,6 +69,7 @@ mod demo_casper;
 mod demo_chain;
 mod demo_triggers;
 mod deploy_contract;
+mod distant_database;
 mod docs_page;
 mod doctor;
 mod endpoints;
@@ -73,6 +77,7 @@ mod evm;
 mod exactly_once;
 mod explain;
 mod faults;
+mod file_faults;
 mod filesystem;
 mod follow;
 mod full;
@@ -96,13 +101,18 @@ mod rate_limits;
 mod receiver;
 mod redis;
 mod registry;
+mod released_data;
+mod released_interface;
+mod released_node;
 mod rights;
 mod roles;
 mod runbook;
+mod schema_changes;
 mod schemas;
 mod separate;
 mod server;
 mod site;
+mod stalled_work;
 mod stopping;
 mod strace;
 mod terminal;
@@ -143,10 +153,21 @@ macro_rules! on_both {
 mod agents_page;
 mod external;
 mod of_agents;
+mod of_backups;
 mod of_casper;
 mod of_chain;
+mod of_compatibility;
 
 on_both! {
+    schema_changes {
+        a_node_runs_on_the_expanded_schema_of_the_next_release,
+    }
+    stalled_work {
+        due_jobs_are_reported_despite_recent_successes,
+        a_stalled_follower_is_reported_until_it_advances,
+        followers_wait_at_a_damaged_event,
+        damaged_trigger_state_is_not_an_empty_state,
+    }
     line {
         what_is_ingested_is_read_committed_proven_and_exported,
     }

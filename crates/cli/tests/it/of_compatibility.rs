@@ -1,0 +1,37 @@
+//! The tests of compatibility with earlier releases.
+//!
+//! Those that open the recordings in `fixtures/` need anvil, so they are in `external`.
+
+on_both! {
+    compatibility {
+        an_api_key_is_rotated_repeatedly,
+        reads_honour_a_redundant_tenant_and_store,
+        a_trigger_beyond_current_limits_fires_and_a_damaged_one_is_reported,
+    }
+}
+
+tests! { Sqlite:
+    compatibility {
+        a_long_list_of_streams_has_both_members,
+        a_path_without_its_event_is_valid,
+        scripts_delete_without_a_prompt,
+        bench_runs_the_separate_program,
+        a_setting_selects_version_2_attestations,
+        verifiers_ask_for_an_upgrade,
+        a_payload_keeps_its_own_signed_event,
+        ordinary_schema_patterns_work,
+        the_version_includes_the_commit,
+    }
+    released_interface {
+        no_released_setting_or_variable_is_missing,
+    }
+}
+
+mod external {
+    on_both! {
+        released_data {
+            every_release_opens_with_its_recorded_contents,
+            every_release_resumes_its_work,
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Opens the data of every release, compares it with the recorded responses, and continues its work.
+//!
+//! A response may gain members. A versioned file may not, unless its version marker changes too.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::node::{Node, bowline};
+use crate::released_interface::{assert_routes, items, members, missing_metrics};
+use crate::released_node::{Recording, output_of, read, read_json, releases};
+use crate::site::{TestSite, until};
+
+/// A worker would deliver the pending webhook, and change the responses.
+const ROLES_WITHOUT_WORKER: &str = "gateway,sidecar,chain,agents,indexer,triggers";
+
+pub(crate) async fn every_release_opens_with_its_recorded_contents(site: Arc<TestSite>) {
+    for release in releases() {
+        let recording = Recording::unpack(&site, &release).await;
+        let node = recording.start(ROLES_WITHOUT_WORKER).await;
+        until_empty(async || changed_responses(&site, &recording, &node).await).await;
+        assert_routes(&recording, &node).await;
+        assert_formats(&site, &recording, &node).await;
+        for (name, verification) in members(&recording.context["verifications"]) {
+            let command = verification["command"].as_str().unwrap();
+            let command = command.replace("${EVM_PORT}", &recording.ports["EVM_PORT"].to_string());
+            let words: Vec<_> = command.split(' ').chain(["--output", "json"]).collect();
+            let report = bowline(&recording.folder, &words).await.json(0);
+            assert_eq!(losses(&verification["report"], &report, "", &[]), [""; 0], "{name}");
+        }
+    }
+}
+
+pub(crate) async fn every_release_resumes_its_work(site: Arc<TestSite>) {
+    for release in releases() {
+        let recording = Recording::unpack(&site, &release).await;
+        let (recorded, own) = (&recording.context["receiver_port"], recording.ports["RECEIVER_PORT"]);
+        let redirect =
+            format!("UPDATE trigger_actions SET config = replace(config, ':{recorded}/', ':{own}/')");
+        site.execute_past("data", &redirect).await;
+        let node = recording.start("all").await;
+        let (api, administrator) = (recording.api(&node, "API_PORT"), recording.administrator(&site, &node));
+        for (key, status) in [("api_key", 200), ("revoked_api_key", 401)] {
+            assert_eq!(api.with_key(recording.text(key)).get("/api/v1/ves/streams").await.status, status);
+        }
+        let stream =
+            format!("--tenant {} --store {}", recording.text("tenant_id"), recording.text("store_id"));
+        let append = async |event_type: &str, payload: Value| {
+            let event = json!({"event_type": event_type, "entity_type": "order", "entity_id": "new", "payload": payload});
+            administrator.pipes(&event.to_string(), &format!("append {stream}")).await
+        };
+        let was_accepted = |name: &str| recording.context["accepted_edge_cases"][name] != false;
+        for (event_type, expected) in [
+            ("order.shipped", r#""id":"upgraded""#),
+            ("action_with_300_expressions", r#""f299":"upgraded""#),
+            ("unescaped_telegram_text", r#""text":"Done.""#),
+        ] {
+            if was_accepted(event_type) {
+                append(event_type, json!({"id": "upgraded"})).await.must(0);
+                until(async || recording.receiver.received().iter().any(|call| call.body.contains(expected)))
+                    .await;
+            }
+        }
+        if was_accepted("schema_with_word_boundary") {
+            append("schema_with_word_boundary", json!({"note": "é ".repeat(50_000) + "paid"})).await.must(0);
+            append("schema_with_word_boundary", json!({"note": "unpaid"})).await.must(1);
+        }
+        for trigger in api.get("/api/v1/triggers").await.json()["data"].as_array().unwrap() {
+            let path = format!("/api/v1/triggers/{}", trigger["id"].as_str().unwrap());
+            for change in [json!({"name": "Renamed"}), json!({"enabled": false}), json!({"enabled": true})] {
+                let changed = api.ask("PUT", &path, change.to_string()).await.json();
+                assert_eq!(losses(&change, &changed["data"], "", &[]), [""; 0]);
+                assert_eq!(changed["data"]["actions"], trigger["actions"]);
+            }
+        }
+        // Some metrics appear only after the first operation of their kind.
+        append("order.refunded", json!(0)).await.must(1);
+        administrator.asks(&format!("commitments create {stream}")).await;
+        if recording.ports.contains_key("CHAIN_METRICS_PORT") {
+            administrator.asks("chain call acc://counter.acme get --query").await;
+        }
+        if recording.ports.contains_key("AGENTS_METRICS_PORT") {
+            administrator
+                .asks(&format!("agent --organization {} resume counter", recording.text("tenant_id")))
+                .await;
+            let add_nothing =
+                async || api.post("/api/v1/agents/counter/invoke", r#"{"content":{"add":0}}"#).await;
+            until(async || add_nothing().await.text.contains(r#""total":117"#)).await;
+        }
+        // The OpenAPI documents do not list the members that subsystems add.
+        for path in ["/status", "/health/detailed"] {
+            let has_members = |status: Value| status.get("chains").and(status.get("deliveries")).is_some();
+            until(async || has_members(api.get(path).await.body())).await;
+        }
+        until_empty(async || missing_metrics(&recording, &node).await).await;
+    }
+}
+
+/// Waits until there are no findings, and prints them whenever they change.
+async fn until_empty(mut findings: impl AsyncFnMut() -> Vec<String>) {
+    let mut last = Vec::new();
+    until(async || {
+        let previous = std::mem::replace(&mut last, findings().await);
+        if last != previous {
+            println!("Differences from the release: {last:#?}");
+        }
+        last.is_empty()
+    })
+    .await;
+}
+
+async fn changed_responses(site: &TestSite, recording: &Recording, node: &Node) -> Vec<String> {
+    let mut changes = Vec::new();
+    for recorded in read_json(&recording.folder.join("responses.json.gz")).as_array().unwrap() {
+        let request = &recorded["request"];
+        let text = |name: &str| request[name].as_str().unwrap();
+        let response = match request["command"].as_str() {
+            Some(command) => {
+                recording.administrator(site, node).types(&format!("--output json {command}")).await.stdout
+            }
+            None => recording.api(node, text("port")).get(text("path")).await.text,
+        };
+        let current = serde_json::from_str(&response).unwrap_or(Value::String(response));
+        let released = serde_json::from_str(recorded["response"].as_str().unwrap()).unwrap();
+        let mut volatile = recorded["differs_after_restore"].as_array().unwrap().clone();
+        if request["path"] == "/bridge/stats" {
+            // The Accumulate simulator is not part of a recording.
+            volatile.extend(["/endpoints/0/name", "/endpoints/0/breaker", "/last_error"].map(Value::from));
+        }
+        changes.extend(
+            losses(&released, &current, "", &volatile).iter().map(|loss| format!("{request} {loss}")),
+        );
+    }
+    changes
+}
+
+/// The recorded values that are missing or different. Those at a `volatile` pointer only have to exist.
+fn losses(released: &Value, current: &Value, pointer: &str, volatile: &[Value]) -> Vec<String> {
+    let child = |name: &str, released, current: Option<&Value>| match current {
+        Some(current) => losses(released, current, &format!("{pointer}/{name}"), volatile),
+        None => vec![format!("{pointer}/{name} is missing")],
+    };
+    match (released, current) {
+        _ if released == current || volatile.iter().any(|known| known == pointer) => Vec::new(),
+        (Value::Object(old), Value::Object(new)) => {
+            old.iter().flat_map(|(name, value)| child(name, value, new.get(name))).collect()
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => old
+            .iter()
+            .enumerate()
+            .flat_map(|(index, value)| child(&index.to_string(), value, new.get(index)))
+            .collect(),
+        _ => vec![format!("{pointer} was {released}, is {current}")],
+    }
+}
+
+/// Writes each kind of file again from the same data. Released verifiers reject members that they do not know.
+async fn assert_formats(site: &TestSite, recording: &Recording, node: &Node) {
+    let (api, administrator) = (recording.api(node, "API_PORT"), recording.administrator(site, node));
+    let tenant = recording.text("tenant_id");
+    let mut files = Vec::new();
+    for name in ["export.ndjson", "export-edge-cases.ndjson"] {
+        let parse = |text: &str| text.lines().map(|line| line.parse::<Value>().unwrap()).collect::<Value>();
+        let released = read(&recording.folder.join(name));
+        let store = parse(&released)[0]["store_id"].take();
+        let current = api
+            .get(&format!("/api/v1/ves/export?tenant_id={tenant}&store_id={}", store.as_str().unwrap()))
+            .await
+            .text;
+        for event in released.lines().filter(|line| line.starts_with(r#"{"event""#)) {
+            assert!(current.contains(event), "the bytes of an event have changed: {event}");
+        }
+        files.push((parse(&released), parse(&current), "/0/bowline_export"));
+    }
+    let proof = |name: &str| read_json(&recording.folder.join(format!("proofs/{name}.json")));
+    let inclusion =
+        format!("/api/v1/ves/proofs/1?tenant_id={tenant}&store_id={}", recording.text("store_id"));
+    assert_eq!(api.get(&inclusion).await.json(), proof("inclusion"));
+    if let Some(id) = recording.context["approvals"]["approved"].as_str() {
+        let (url, file) = (recording.url("APPROVALS_PORT"), format!("{id}.json"));
+        administrator
+            .types(&format!(
+                "approvals --approvals-url {url} --organization {tenant} proof {id} --out {file}"
+            ))
+            .await
+            .must(0);
+        files.push((proof("approval"), read_json(&site.path(&file)), "/format"));
+    }
+    if recording.ports.contains_key("CHAIN_METRICS_PORT") {
+        files.push((
+            proof("state"),
+            administrator.asks("chain proof acc://counter.acme count").await,
+            "/proof/version",
+        ));
+    }
+    let database = site.database_url().map(|url| format!("--database-url {url}")).unwrap_or_default();
+    let backup = administrator
+        .asks(&format!("backup create --config data.yaml --include-keys --destination backup {database}"))
+        .await;
+    let mut current =
+        read_json(&site.path(&format!("backup/{}/manifest.json", backup["id"].as_str().unwrap())));
+    if current["format_version"] == 1 {
+        // 612256ba released this member as part of version 1, whose first reader ignores it.
+        current.as_object_mut().unwrap().remove("parts");
+    }
+    let mut tar = Command::new("tar");
+    tar.arg("xzOf")
+        .arg(recording.folder.join("backup.tar.gz"))
+        .args(["--wildcards", "backup/*/manifest.json"]);
+    files.push((output_of(&mut tar).parse().unwrap(), current, "/format_version"));
+    for (released, current, marker) in files {
+        assert_eq!(
+            unmarked_changes(&released, &current, marker),
+            [""; 0],
+            "{marker} must change with the format"
+        );
+    }
+}
+
+/// The members that only one of two files has, if both have the same version marker.
+fn unmarked_changes(released: &Value, current: &Value, marker: &str) -> Vec<String> {
+    fn paths(value: &Value, path: &str) -> BTreeSet<String> {
+        let of_members = members(value).flat_map(|(name, member)| paths(member, &format!("{path}/{name}")));
+        of_members.chain(items(value).flat_map(|item| paths(item, path))).chain([path.to_owned()]).collect()
+    }
+    if released.pointer(marker).unwrap() != current.pointer(marker).unwrap() {
+        return Vec::new();
+    }
+    Vec::from_iter(&paths(released, "") ^ &paths(current, ""))
+}
+
+#[test]
+fn lost_contents_and_unmarked_format_changes_are_reported() {
+    let released = json!({"version": 1, "data": [{"id": 1, "age": 2}]});
+    for (data, count) in [
+        (json!([{"id": 1, "age": 3, "added": 0}]), 0),
+        (json!([{"id": 2, "age": 2}]), 1),
+        (json!([{"id": 1}]), 1),
+        (json!([]), 1),
+    ] {
+        let current = json!({"version": 1, "data": data});
+        assert_eq!(losses(&released, &current, "", &[json!("/data/0/age")]).len(), count, "{current}");
+    }
+    let extended = |version: u32| json!({"version": version, "data": [{"id": 1, "age": 2, "added": 0}]});
+    assert_eq!(unmarked_changes(&released, &extended(1), "/version"), ["/data/added"]);
+    assert!(unmarked_changes(&released, &extended(2), "/version").is_empty());
+}
