@@ -54,7 +54,10 @@ fn no_released_command_or_flag_is_missing() {
         });
         found.is_none()
     };
-    let lines = [released("commands.txt"), released("flags.txt")].concat();
+    // `bowline admin` forwards its arguments to that program's parser.
+    let forward = |line: &String| line.replace("bowline admin ", "stateset-sequencer-admin ");
+    let lines: Vec<_> =
+        [released("commands.txt"), released("flags.txt")].iter().flatten().map(forward).collect();
     let canaries = ["bowline schemas removed", "bowline schemas put --removed", "caxton -Z"];
     assert_eq!(
         lines.iter().map(String::as_str).chain(canaries).filter(is_missing).collect::<Vec<_>>(),
