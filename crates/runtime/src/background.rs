@@ -41,7 +41,6 @@ thread_local! {
 struct Background {
     runtime: Runtime,
     foreground: Handle,
-    give_way: fn(),
     rest: Mutex<Rest>,
 }
 
@@ -62,7 +61,7 @@ pub fn start(give_way: fn(), share_percent: u32) -> io::Result<()> {
         give_way();
     });
     let rest = Mutex::new(Rest::new(share_percent));
-    let background = Background { runtime: builder.build()?, foreground, give_way, rest };
+    let background = Background { runtime: builder.build()?, foreground, rest };
     if let Err(second) = BACKGROUND.set(background) {
         second.runtime.shutdown_background();
     }
@@ -72,13 +71,6 @@ pub fn start(give_way: fn(), share_percent: u32) -> io::Result<()> {
 /// Whether the calling thread is one of the background.
 pub fn is_current() -> bool {
     IS_BACKGROUND.get()
-}
-
-/// Gives the calling thread, which belongs to no runtime, the background's priority for the rest of its life.
-pub fn lower_thread() {
-    if let Some(background) = BACKGROUND.get() {
-        (background.give_way)();
-    }
 }
 
 /// Notes that a tenant does bulk work while another one is active.
@@ -115,11 +107,6 @@ pub fn note_small_write(taken: Duration) {
     if let Some(mut rest) = rest() {
         rest.note_small(taken);
     }
-}
-
-/// Whether there is a bulky tenant, and small appends of others hold it to its share.
-pub fn is_pacing() -> bool {
-    has_bulky_tenant() && rest().is_some_and(|rest| rest.is_pacing())
 }
 
 /// The time until which bulky tenants begin no write, unless others write again; none if they may write now.

@@ -51,6 +51,8 @@ pub(crate) enum Call {
     Write,
     /// Making durable.
     Sync,
+    /// A sync of the main database file, which ends a checkpoint. Faults of `Sync` strike it, too.
+    CheckpointSync,
 }
 
 /// The fault to cause.
@@ -154,17 +156,19 @@ impl Disk {
     /// Starts again after the power failed: files hold what is durable, and of the rest what the seed says.
     pub(crate) fn restart(&self) {
         let mut state = self.lock();
-        let State { files, rng, retired, .. } = &mut *state;
+        let State { files, rng, .. } = &mut *state;
         // One power failure keeps all, nothing, or some of what waited.
         let keep_percent = [0, 100, 30, 70][rng.index(4)];
         for file in files.values_mut() {
-            retired.append(&mut file.take_shared());
             file.lose(keep_percent, rng);
         }
-        files.retain(|_, file| file.is_kept());
-        state.life += 1;
-        state.is_powered = true;
-        state.faults.clear();
+        state.end_process();
+        state.files.retain(|_, file| file.is_kept());
+    }
+
+    /// Starts again after only the process died: the cache keeps every write, including those that a failed sync dropped.
+    pub(crate) fn restart_process(&self) {
+        self.lock().end_process();
     }
 
     /// Another disk that holds what is durable of this one: what would be left if the power failed now, at the worst.
@@ -198,6 +202,15 @@ impl Disk {
 }
 
 impl State {
+    fn end_process(&mut self) {
+        for file in self.files.values_mut() {
+            self.retired.append(&mut file.close_all());
+        }
+        self.life += 1;
+        self.is_powered = true;
+        self.faults.clear();
+    }
+
     /// Whether a call fails now.
     fn strike(&mut self, call: Call) -> Option<DiskError> {
         if !self.is_powered {
@@ -206,7 +219,9 @@ impl State {
         let mut failed = None;
         for fault in &mut self.faults {
             match fault {
-                Fault::Failing { call: struck, after, times } if *struck == call => {
+                Fault::Failing { call: struck, after, times }
+                    if *struck == call || (*struck, call) == (Call::Sync, Call::CheckpointSync) =>
+                {
                     if *after > 0 {
                         *after -= 1;
                     } else if *times > 0 {
@@ -214,7 +229,7 @@ impl State {
                         failed = Some(match call {
                             Call::Read => DiskError::Read,
                             Call::Write => DiskError::Write,
-                            Call::Sync => DiskError::Sync,
+                            Call::Sync | Call::CheckpointSync => DiskError::Sync,
                         });
                     }
                 }

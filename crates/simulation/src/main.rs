@@ -52,6 +52,8 @@ enum Planted {
     SkipNumber,
     /// Move a follower's cursor before its effects
     MoveCursorBeforeEffects,
+    /// Keep writing after a checkpoint has failed
+    IgnoreFailedCheckpoint,
 }
 
 #[cfg(feature = "instrumented")]
@@ -61,6 +63,7 @@ impl Planted {
             Self::AcknowledgeBeforeCommit => Defect::AcknowledgeBeforeCommit,
             Self::SkipNumber => Defect::SkipNumber,
             Self::MoveCursorBeforeEffects => Defect::MoveCursorBeforeEffects,
+            Self::IgnoreFailedCheckpoint => Defect::IgnoreFailedCheckpoint,
         }
     }
 }

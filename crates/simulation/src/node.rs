@@ -183,11 +183,9 @@ async fn open(ground: &Ground, schema: Schema) -> Result<Arc<dyn LineStore>> {
     let config = SqliteConfig {
         schema,
         execution: Execution::Tasks(Arc::clone(&ground.latency) as _),
+        checkpoint_pages: FOLDED_PAGES,
         ..SqliteConfig::at(&ground.database)
     };
     let (store, _) = SqliteStore::open(config).await?;
-    store
-        .with_writer(|connection| Ok(connection.pragma_update(None, "wal_autocheckpoint", FOLDED_PAGES)?))
-        .await?;
     Ok(Arc::new(store))
 }

@@ -143,7 +143,12 @@ impl Run {
         let end = runtime.block_on(self.live());
         self.disk.cut_power();
         drop(runtime);
-        self.disk.restart();
+        if self.rng.percent(30) {
+            self.say("the operating system keeps its cache");
+            self.disk.restart_process();
+        } else {
+            self.disk.restart();
+        }
         end
     }
 

@@ -14,6 +14,8 @@ pub enum Defect {
     SkipNumber,
     /// A projection moves its cursor in a transaction before that of its effects (against invariant 5).
     MoveCursorBeforeEffects,
+    /// SQLite keeps writing after a checkpoint has failed (against invariant 1).
+    IgnoreFailedCheckpoint,
 }
 
 static PLANTED: OnceLock<Defect> = OnceLock::new();

@@ -178,6 +178,11 @@ impl Node {
         self.said.lock().unwrap().clone()
     }
 
+    /// The lines that it has logged at the level ERROR.
+    pub(crate) fn logged_errors(&self) -> Vec<String> {
+        self.said().lines().filter(|line| line.contains(" ERROR ")).map(str::to_owned).collect()
+    }
+
     /// Waits until it has said that.
     pub(crate) async fn until_said(&self, words: &str) {
         until(async || self.said().contains(words)).await;

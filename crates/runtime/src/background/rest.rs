@@ -47,11 +47,6 @@ impl Rest {
         self.expected_until = Some((from + taken * ANTICIPATION_FACTOR).min(now + ANTICIPATION_MAX));
     }
 
-    /// Whether a bulky write would be followed by a rest now.
-    pub(super) fn is_pacing(&self) -> bool {
-        self.share_percent < 100 && self.expected_until.is_some_and(|until| until > Instant::now())
-    }
-
     /// The end of the rest, unless other tenants write again; none if it is over.
     pub(super) fn end(&self) -> Option<Instant> {
         Some(self.due?.min(self.expected_until?)).filter(|end| *end > Instant::now())

@@ -109,9 +109,6 @@ impl Stored {
             self.is_named = true;
         }
         self.now = Arc::clone(&self.durable);
-        self.locks.clear();
-        self.users.clear();
-        (self.exclusive, self.shared) = Default::default();
     }
 
     pub(super) fn durable(&self) -> &[u8] {
@@ -122,7 +119,11 @@ impl Stored {
         self.is_named
     }
 
-    pub(super) fn take_shared(&mut self) -> Vec<SharedPage> {
+    /// Releases all locks and returns the shared memory.
+    pub(super) fn close_all(&mut self) -> Vec<SharedPage> {
+        self.locks.clear();
+        self.users.clear();
+        (self.exclusive, self.shared) = Default::default();
         std::mem::take(&mut self.pages)
     }
 
@@ -249,7 +250,8 @@ impl OpenFile {
     }
 
     pub(crate) fn sync(&self) -> Result<(), DiskError> {
-        self.on(Some(Call::Sync), |file, _| {
+        let call = if self.name.ends_with(".db") { Call::CheckpointSync } else { Call::Sync };
+        self.on(Some(call), |file, _| {
             file.sync();
             Ok(())
         })

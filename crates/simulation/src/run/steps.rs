@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::{End, Run};
 use crate::batches::Batch;
-use crate::checks::Extent;
+use crate::checks::{Extent, open};
 use crate::disk::{Call, Fault};
 use crate::foreign;
 use crate::invariant::{Invariant, Violation};
@@ -42,7 +42,8 @@ impl Run {
     /// One step; how the life ends, if it does.
     pub(super) async fn step(&mut self, node: &Node) -> Result<Option<End>, Violation> {
         match self.rng.below(100) {
-            0..52 => self.burst(node, Kill::Never).await,
+            0..50 => self.burst(node, Kill::Never).await,
+            50..52 => Box::pin(self.failing_checkpoint(node)).await,
             52..57 => {
                 let after = Duration::from_millis(self.rng.below(KILL_MS_MAX));
                 self.burst(node, Kill::After(after)).await
@@ -147,6 +148,23 @@ impl Run {
         self.disk.heal();
         node.make_room();
         Ok(end)
+    }
+
+    /// A long read, as of a backup, cuts a checkpoint short. Then the sync of the next checkpoint fails.
+    async fn failing_checkpoint(&mut self, node: &Node) -> Result<Option<End>, Violation> {
+        self.say("a long read delays a checkpoint, whose sync will fail");
+        let reader = open(&self.disk)?;
+        let snapshot = reader
+            .execute_batch("BEGIN")
+            .and_then(|()| reader.query_row("SELECT count(*) FROM streams", (), |_| Ok(())));
+        snapshot.map_err(|error| Violation::new(Invariant::Alive, format!("a read failed: {error}")))?;
+        self.burst(node, Kill::Never).await?;
+        drop(reader);
+        self.disk.arm(Fault::Failing { call: Call::CheckpointSync, after: 0, times: self.rng.among(1, 4) });
+        self.burst(node, Kill::Never).await?;
+        self.disk.heal();
+        self.check(Extent::Whole)?;
+        Ok(None)
     }
 
     /// Nothing is asked for a while; followers and timers go on.

@@ -35,3 +35,8 @@ fn a_node_that_skips_numbers_is_found() {
 fn a_follower_that_moves_its_cursor_first_is_found() {
     assert_found("move-cursor-before-effects", "invariant 5 ");
 }
+
+#[test]
+fn a_node_that_ignores_a_failed_checkpoint_is_found() {
+    assert_found("ignore-failed-checkpoint", "invariant 1 ");
+}

@@ -4,17 +4,17 @@
 //! a busy database; reads use a small pool of their own connections and never block it. The file belongs to
 //! one process, the one that holds the data folder's lock (the node sees to that).
 
-mod checkpoints;
 pub(crate) mod copy;
 pub(crate) mod execution;
-pub(crate) mod frames;
 pub(crate) mod pool;
 mod private;
 pub(crate) mod rows;
+mod wal;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use rusqlite::Connection;
@@ -22,11 +22,15 @@ use rusqlite::Connection;
 use self::execution::Execution;
 use self::pool::{Failure, Readers, Writer};
 use self::private::make_private;
+use self::wal::WriteConnection;
 use crate::engine::GroupCommit;
 use crate::events::prepared::Unwritten;
 use crate::events::sqlite::id_filter::IdFilter;
-use crate::migrations::{AppliedMigration, Schema};
+use crate::migrations::{AppliedMigration, History, Schema};
 use crate::{Changes, Engine, LineStore, StoreError, Tail, WriteGate, metrics};
+
+/// How long a write waits for another process's lock.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where the file is and how it is opened.
 #[derive(Debug, Clone)]
@@ -41,6 +45,8 @@ pub struct SqliteConfig {
     pub schema: Schema,
     /// Where calls run.
     pub execution: Execution,
+    /// The length of the write-ahead log, in pages of 4 KiB, at which it is checkpointed.
+    pub checkpoint_pages: u32,
 }
 
 impl SqliteConfig {
@@ -52,6 +58,7 @@ impl SqliteConfig {
             migrate: true,
             schema: Schema::default(),
             execution: Execution::default(),
+            checkpoint_pages: 4_000,
         }
     }
 }
@@ -84,17 +91,17 @@ impl SqliteStore {
         let readers = Readers::new(config.path.clone(), config.readers, execution.clone());
         let deciding = Readers::new(config.path.clone(), 1, execution.clone());
         let changes = Changes::default();
-        let (known, schema, path) = (changes.clone(), config.schema.clone(), config.path.clone());
-        let early = readers.clone();
+        let (known, schema) = (changes.clone(), config.schema.clone());
+        let all_readers = [readers.clone(), deciding.clone()];
         let opened = execution.run(move || {
-            let mut connection = connect(&config.path, &early)?;
-            let applied = migrate(&mut connection, &config.schema, config.migrate)?;
-            crate::changes::sqlite::load(&connection, &known).map_err(|e| pool::refuse(&e))?;
+            let mut connection = WriteConnection::open(config.path, all_readers, config.checkpoint_pages)?;
+            let applied = migrate(connection.writable()?, &config.schema, config.migrate)?;
+            crate::changes::sqlite::load(connection.writable()?, &known).map_err(|e| pool::refuse(&e))?;
             Ok::<_, StoreError>((connection, applied))
         });
         let (connection, applied) = opened.await.map_err(|e| StoreError::Internal(e.to_string()))??;
         let gate = WriteGate::default();
-        let writer = Writer::start(connection, path, gate.clone(), execution)?;
+        let writer = Writer::start(connection, gate.clone(), execution)?;
         let (tail, unwritten, id_filter) = (Tail::default(), Unwritten::default(), IdFilter::default());
         let groups = Arc::default();
         let store =
@@ -130,17 +137,16 @@ impl SqliteStore {
     }
 }
 
-fn connect(path: &Path, readers: &Readers) -> Result<Connection, StoreError> {
+fn connect(path: &Path) -> Result<Connection, StoreError> {
     // A file that is there may be another program's: it is not touched before it was looked at.
     let is_there = std::fs::metadata(path).is_ok_and(|found| found.len() > 0);
     if !is_there {
         make_private(path);
     }
     let connection = Connection::open(path).map_err(|e| pool::refuse(&e))?;
+    connection.busy_timeout(BUSY_TIMEOUT).map_err(|e| pool::refuse(&e))?;
     if is_there {
-        // This recovers the log, for which a second connection would wait. Then both read the schema at the same time.
-        connection.query_row("PRAGMA schema_version", (), |_| Ok(())).map_err(|e| pool::refuse(&e))?;
-        readers.open_one_beside(|| refuse_foreign(&connection, path))?;
+        refuse_foreign(&connection, path)?;
         make_private(path);
     }
     connection
@@ -148,10 +154,9 @@ fn connect(path: &Path, readers: &Readers) -> Result<Connection, StoreError> {
             "PRAGMA journal_mode = WAL;
              PRAGMA synchronous = FULL;
              PRAGMA foreign_keys = ON;
-             PRAGMA busy_timeout = 10000;
              PRAGMA temp_store = MEMORY;
              PRAGMA cache_size = -32768;
-             PRAGMA wal_autocheckpoint = 4000;
+             PRAGMA wal_autocheckpoint = 0;
              PRAGMA journal_size_limit = 67108864;",
         )
         .map_err(|e| pool::refuse(&e))?;
@@ -178,7 +183,7 @@ fn migrate(
     schema: &Schema,
     apply: bool,
 ) -> Result<Vec<AppliedMigration>, StoreError> {
-    let known = applied_versions(connection).map_err(|e| pool::refuse(&e))?;
+    let known = schema.without_compatible(&history(connection).map_err(|e| pool::refuse(&e))?);
     let pending = schema.pending(&known, apply)?;
     let mut applied = Vec::with_capacity(pending.len());
     for &(subsystem, migration) in &pending {
@@ -209,16 +214,21 @@ fn migrate(
 
 /// The numbers of the migrations that a file has had; none if it holds no store.
 pub(crate) fn applied_versions(connection: &Connection) -> rusqlite::Result<BTreeSet<i64>> {
+    Ok(history(connection)?.into_keys().collect())
+}
+
+/// The same with their names.
+pub(crate) fn history(connection: &Connection) -> rusqlite::Result<History> {
     let exists: bool = connection.query_row(
         "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'schema_migrations')",
         (),
         |row| row.get(0),
     )?;
     if !exists {
-        return Ok(BTreeSet::new());
+        return Ok(History::new());
     }
-    let mut statement = connection.prepare("SELECT version FROM schema_migrations")?;
-    statement.query_map((), |row| row.get(0))?.collect()
+    let mut statement = connection.prepare("SELECT version, name FROM schema_migrations")?;
+    statement.query_map((), |row| Ok((row.get(0)?, row.get(1)?)))?.collect()
 }
 
 /// The schema version of a file: its highest number; 0 if it holds no store.

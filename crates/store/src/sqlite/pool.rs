@@ -8,7 +8,7 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use bowline_runtime::background;
@@ -20,9 +20,9 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::checkpoints::Checkpoints;
 use super::execution::{DiskLatency, Execution};
-use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_error};
+use super::wal::{WriteConnection, keep_wal_on_close};
+use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_damage, count_error};
 use crate::{Room, StoreError, WriteGate};
 
 /// Writes that wait for the writer's thread; one more makes its caller wait.
@@ -79,6 +79,13 @@ impl From<Failure> for StoreError {
 
 /// The store's error for an error of SQLite.
 pub(crate) fn refuse(error: &rusqlite::Error) -> StoreError {
+    if let rusqlite::Error::FromSqlConversionFailure(..)
+    | rusqlite::Error::IntegralValueOutOfRange(..)
+    | rusqlite::Error::InvalidColumnType(..)
+    | rusqlite::Error::Utf8Error(..) = error
+    {
+        return StoreError::damaged(error);
+    }
     // A full disk can't hold a larger index of the log either, which SQLite calls an I/O error.
     let code = error.sqlite_error().map(|failed| failed.extended_code);
     if code == Some(ffi::SQLITE_IOERR_SHMSIZE) {
@@ -87,6 +94,7 @@ pub(crate) fn refuse(error: &rusqlite::Error) -> StoreError {
     match error.sqlite_error_code() {
         Some(ErrorCode::DiskFull) => StoreError::Full(error.to_string()),
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
+            count_damage();
             StoreError::Unfit(format!("its file is damaged, or was never one of a database: {error}"))
         }
         Some(ErrorCode::ReadOnly) => StoreError::Unfit(format!("its file may not be written: {error}")),
@@ -127,15 +135,13 @@ pub(crate) fn typed<T: 'static>(answer: Answer) -> Result<T, StoreError> {
     Ok(*answer)
 }
 
-type Work = Box<dyn FnOnce(&mut Connection) + Send>;
+type Work = Box<dyn FnOnce(&mut WriteConnection) + Send>;
 
 /// The only connection that writes, on a thread of its own.
 #[derive(Debug, Clone)]
 pub(crate) struct Writer {
     queue: mpsc::Sender<Message>,
     gate: WriteGate,
-    /// Whether the disk failed the last write that it was asked for.
-    failing: Arc<AtomicBool>,
     /// The background has one write in the queue at a time, so another write mostly waits for one of them at most.
     background_turn: Arc<Semaphore>,
 }
@@ -146,9 +152,8 @@ enum Message {
 }
 
 impl Writer {
-    pub(crate) fn start(
-        connection: Connection,
-        path: PathBuf,
+    pub(super) fn start(
+        connection: WriteConnection,
         gate: WriteGate,
         execution: Execution,
     ) -> Result<Self, StoreError> {
@@ -158,16 +163,14 @@ impl Writer {
         let writing = Writing { connection, inbox };
         match execution {
             Execution::Threads => {
-                let checkpoints =
-                    Checkpoints::take_over(&writing.connection, path).map_err(|e| refuse(&e))?;
                 std::thread::Builder::new()
                     .name("sqlite-writer".to_owned())
-                    .spawn(move || writing.serve_on_thread(checkpoints))
+                    .spawn(move || writing.serve_on_thread())
                     .map_err(|e| StoreError::Internal(format!("the writer's thread did not start: {e}")))?;
             }
             Execution::Tasks(latency) => drop(tokio::spawn(writing.serve_in_task(latency))),
         }
-        Ok(Self { queue, gate, failing: Arc::default(), background_turn: Arc::new(Semaphore::new(1)) })
+        Ok(Self { queue, gate, background_turn: Arc::new(Semaphore::new(1)) })
     }
 
     /// Runs `work` after all that was handed over before it.
@@ -192,10 +195,10 @@ impl Writer {
             false => None,
         };
         let (reply, answer) = oneshot::channel();
-        let (gate, failing) = (self.gate.clone(), Arc::clone(&self.failing));
+        let gate = self.gate.clone();
         let work: Work = Box::new(move |connection| {
             let began = Instant::now();
-            let result = contained(connection, work).map_err(refuse_write);
+            let result = connection.writable().and_then(|open| contained(open, work).map_err(refuse_write));
             if is_bulky {
                 background::note_bulky_write(began.elapsed());
             }
@@ -204,7 +207,9 @@ impl Writer {
             {
                 tracing::error!(component = "store", %problem, "Disk full, no events are taken until there is room");
             }
-            failing.store(matches!(result, Err(StoreError::OutcomeUnknown(_))), Ordering::Relaxed);
+            if let Err(error @ StoreError::OutcomeUnknown(_)) = &result {
+                connection.report_failed_write(error);
+            }
             drop(reply.send(result));
             drop(turn);
         });
@@ -220,17 +225,9 @@ impl Writer {
         turn
     }
 
-    /// Answers if the thread takes writes and they reach the disk. The disk is only asked if the last write failed there, by
-    /// a write that changes nothing.
+    /// Succeeds if writes are accepted. After a disk error, this also retries the recovery.
     pub(crate) async fn ping(&self) -> Result<(), StoreError> {
-        let failing = Arc::clone(&self.failing);
-        self.run(move |connection| {
-            if failing.load(Ordering::Relaxed) {
-                connection.pragma_update(None, "user_version", 0)?;
-            }
-            Ok(connection.execute_batch("BEGIN IMMEDIATE; ROLLBACK")?)
-        })
-        .await
+        self.run(|connection| Ok(connection.execute_batch("BEGIN IMMEDIATE; ROLLBACK")?)).await
     }
 
     /// Finishes what was handed over, then closes the file.
@@ -268,26 +265,20 @@ fn panicked(panic: &(dyn Any + Send)) -> Failure {
 
 /// The connection that writes, and what is asked of it, in order.
 struct Writing {
-    connection: Connection,
+    connection: WriteConnection,
     inbox: mpsc::Receiver<Message>,
 }
 
 impl Writing {
-    fn serve_on_thread(mut self, mut checkpoints: Checkpoints) {
-        let done = loop {
-            match self.inbox.blocking_recv() {
-                Some(Message::Work(work)) => work(&mut self.connection),
-                Some(Message::Stop(done)) => break Some(done),
-                None => break None,
+    fn serve_on_thread(mut self) {
+        while let Some(message) = self.inbox.blocking_recv() {
+            match message {
+                Message::Work(work) => work(&mut self.connection),
+                Message::Stop(done) => return self.close(done),
             }
-            checkpoints.advance(&self.connection);
-        };
-        checkpoints.finish();
-        self.end();
-        drop(checkpoints);
-        if let Some(done) = done {
-            done.send(()).ok();
+            self.connection.maintain();
         }
+        self.connection.close();
     }
 
     async fn serve_in_task(mut self, latency: Arc<dyn DiskLatency>) {
@@ -298,24 +289,20 @@ impl Writing {
                 Message::Stop(done) => return self.close(done),
             }
             #[cfg(feature = "defects")]
-            if !self.connection.is_autocommit() {
+            if let Ok(connection) = self.connection.writable()
+                && !connection.is_autocommit()
+            {
                 latency.elapse().await;
-                drop(self.connection.execute_batch("COMMIT"));
+                drop(connection.execute_batch("COMMIT"));
             }
+            self.connection.maintain();
         }
-        self.end();
+        self.connection.close();
     }
 
     fn close(self, done: oneshot::Sender<()>) {
-        self.end();
+        self.connection.close();
         done.send(()).ok();
-    }
-
-    /// A closed database has its log folded in, so a copy of the one file is whole.
-    fn end(self) {
-        if let Err((_, error)) = self.connection.close() {
-            tracing::warn!(component = "store", %error, "Database closed uncleanly, its log is replayed next time");
-        }
     }
 }
 
@@ -329,6 +316,8 @@ pub(crate) struct Readers {
     /// The background has half of the connections at most, so that other reads do not wait behind its slow threads.
     background_share: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<Connection>>>,
+    /// Shared by every read, and exclusive during a recovery.
+    access: Arc<RwLock<()>>,
     opened_at: Instant,
     start_turn: Arc<Semaphore>,
 }
@@ -344,25 +333,19 @@ impl Readers {
             permits: Arc::new(Semaphore::new(count as usize)),
             background_share: Arc::new(Semaphore::new(count.div_ceil(2) as usize)),
             idle: Arc::default(),
+            access: Arc::default(),
             opened_at: Instant::now(),
             start_turn: Arc::new(Semaphore::new(1)),
         }
     }
 
-    /// Opens a connection on another thread while `work` runs. If that fails, the first read tries again and has the error.
-    pub(super) fn open_one_beside<T>(&self, work: impl FnOnce() -> T) -> T {
-        let open = || {
-            if let Ok(connection) = open_reader(&self.path) {
-                self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
-                gauge!(DB_POOL_IDLE).increment(1.0);
-            }
-        };
-        std::thread::scope(|scope| {
-            if let Execution::Threads = self.execution {
-                drop(std::thread::Builder::new().spawn_scoped(scope, open));
-            }
-            work()
-        })
+    /// Waits for the reads in flight and closes every connection. New reads wait until the guard is dropped.
+    pub(super) fn suspend(&self) -> RwLockWriteGuard<'_, ()> {
+        let exclusive = self.access.write().unwrap_or_else(PoisonError::into_inner);
+        let closed = self.idle.lock().unwrap_or_else(PoisonError::into_inner).drain(..).count();
+        gauge!(DB_POOL_IDLE).decrement(closed as f64);
+        gauge!(DB_POOL_CONNECTIONS).decrement(closed as f64);
+        exclusive
     }
 
     /// Runs `work` on a connection of its own for that time.
@@ -391,10 +374,11 @@ impl Readers {
             false => None,
         };
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(closed)?;
-        let (path, idle) = (self.path.clone(), Arc::clone(&self.idle));
+        let (path, idle, access) = (self.path.clone(), Arc::clone(&self.idle), Arc::clone(&self.access));
         let caller = Caller::default();
         let has_gone = Arc::clone(&caller.has_gone);
         let read = move || {
+            let _shared = access.read().unwrap_or_else(PoisonError::into_inner);
             if has_gone.load(Ordering::Relaxed) {
                 return Err(StoreError::Unavailable("its caller has gone".to_owned()));
             }
@@ -451,6 +435,7 @@ pub(super) fn keep_statements(connection: &Connection) -> Result<(), StoreError>
 fn open_reader(path: &std::path::Path) -> Result<Connection, StoreError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags).map_err(|e| refuse(&e))?;
+    keep_wal_on_close(&connection, true)?;
     connection
         .execute_batch("PRAGMA query_only = ON; PRAGMA busy_timeout = 10000; PRAGMA cache_size = -4096;")
         .map_err(|e| refuse(&e))?;

@@ -3,13 +3,13 @@
 
 use bowline_types::{AgentId, BatchId, CommandId, EventId, EvmHash, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{Commitment, Envelope, Hash, Signature};
-use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, ValueRef};
+use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, Type, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Row};
 use uuid::Uuid;
 
 use super::pool::Failure;
 use crate::events::records::KnownEvent;
-use crate::payloads::stored_payload;
+use crate::payloads::{check_payload, stored_payload};
 use crate::{
     AnchorMark, ChainPlace, CommitmentOrigin, CommitmentRecord, ReceiptSignatures, StoreError, StoredEvent,
     StoredReceipt,
@@ -49,6 +49,11 @@ impl<const N: usize> FromSql for Fixed<N> {
             .map(Self)
             .map_err(|_| FromSqlError::InvalidBlobSize { expected_size: N, blob_size: bytes.len() })
     }
+}
+
+/// The error for a text column with an invalid value.
+pub(crate) fn corrupt(column: usize, problem: &str) -> rusqlite::Error {
+    rusqlite::Error::FromSqlConversionFailure(column, Type::Text, problem.into())
 }
 
 /// Bytes of a fixed length in a column.
@@ -150,7 +155,10 @@ pub(crate) fn stored_event(row: &Row<'_>, stream: StreamId) -> rusqlite::Result<
         key_version: row.get(21)?,
         signatures,
     };
-    Ok(StoredEvent { envelope, signing_hash: hash(row, 13)?, entity_version: unsigned(row, 18)?, receipt })
+    let event =
+        StoredEvent { envelope, signing_hash: hash(row, 13)?, entity_version: unsigned(row, 18)?, receipt };
+    check_payload(&event).map_err(|problem| corrupt(10, &problem))?;
+    Ok(event)
 }
 
 fn receipt_signatures(row: &Row<'_>) -> rusqlite::Result<ReceiptSignatures> {

@@ -17,7 +17,6 @@ use crate::changes::sqlite as changes;
 use crate::events::prepared::{Decision, Plan, PreparedBatch};
 use crate::events::records::{AppendReport, VerifiedBatch};
 use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, entity_key, sequence};
-use crate::sqlite::frames;
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{EVENT_COLUMNS, fixed, known_event, moment, position, signed, stream_no, unsigned};
 use crate::{ChangeKind, Changes, StoreError};
@@ -123,7 +122,7 @@ fn write(
 }
 
 pub(crate) fn commit(transaction: Transaction<'_>) -> Result<(), Failure> {
-    frames::commit(&transaction).map_err(commit_failed)
+    transaction.commit().map_err(commit_failed)
 }
 
 /// When the disk fails during a commit, the log may hold the batch all the same.
