@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use crate::test::{self, Outcome};
+use crate::tidy::migrations::RELEASED_SCHEMA;
 use crate::workspace::Workspace;
 
 #[derive(Args)]
@@ -146,7 +147,7 @@ fn rename(text: &str, name: &str, number: u32) -> String {
     let (first, rest) = name.split_at(1);
     let capitalized = format!("{}{rest}", first.to_uppercase());
     text.replace("migrations![28 ", &format!("migrations![{number} "))
-        .replace("0028_", &format!("{number:04}_"))
+        .replace("0028_census", &format!("{number:04}_census_min_{RELEASED_SCHEMA}"))
         .replace("CENSUS", &name.to_uppercase())
         .replace("Census", &capitalized)
         .replace(SAMPLE, name)
@@ -209,7 +210,7 @@ mod tests {
         }
         let number = next_migration(workspace.root()).unwrap();
         assert!(files.contains_key(Path::new(&format!(
-            "crates/sample/src/tables/migrations/postgres/{number:04}_sample.sql"
+            "crates/sample/src/tables/migrations/postgres/{number:04}_sample_min_{RELEASED_SCHEMA}.sql"
         ))));
         assert!(
             files[Path::new("crates/sample/src/tables/mod.rs")].contains(&format!("migrations![{number} "))

@@ -14,7 +14,7 @@ mod glossary;
 mod json;
 mod licences;
 mod links;
-mod migrations;
+pub(crate) mod migrations;
 mod sources;
 mod spdx;
 mod tree;

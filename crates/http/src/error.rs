@@ -138,6 +138,9 @@ impl From<StoreError> for ApiError {
             StoreError::Unavailable(_) | StoreError::BreakerOpen => {
                 "the database is unavailable; nothing was done, try again"
             }
+            StoreError::SchemaChanged => {
+                "this node cannot use the database's schema; nothing was done, try another node"
+            }
             StoreError::ReadOnly(_) => "the database takes no writes at present; nothing was done, try again",
             StoreError::OutcomeUnknown(_) => {
                 "the database broke off during the commit; send the same events again to learn the outcome"

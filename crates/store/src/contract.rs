@@ -4,6 +4,7 @@
 //! each sentence of them on each implementation.
 
 use std::fmt::Debug;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -62,6 +63,11 @@ pub trait LineStore:
     /// Answers what a write would: it makes one that changes nothing of the line. The answer may be up to a second old.
     async fn try_write(&self) -> Result<(), StoreError> {
         self.ping().await
+    }
+
+    /// What a timeout must allow for the measured distance to the database: enough round trips to connect and run a query.
+    fn network_allowance(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// The wake-ups of waiters when a stream grows, also by other processes.

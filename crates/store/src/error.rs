@@ -13,6 +13,9 @@ pub enum StoreError {
     /// The store did not answer a moment ago and was not asked: its circuit breaker is open, and probes go on.
     #[error("the store is unavailable: its circuit breaker is open, probes go on")]
     BreakerOpen,
+    /// Another process has changed the schema to one that this binary cannot use. Another node may serve the call.
+    #[error("the database's schema has changed, and this binary cannot use it")]
+    SchemaChanged,
     /// The connection's server takes no writes: it is a standby since a fail-over, or read-only on purpose. Nothing was done,
     /// and a new connection may lead to another server.
     #[error("the database takes no writes: {0}")]
@@ -72,10 +75,16 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// The error for a stored record that cannot be decoded. It is counted, which fails the doctor's check `store_errors`.
+    pub fn damaged(record: impl std::fmt::Display) -> Self {
+        crate::metrics::count_damage();
+        Self::Internal(format!("damaged record: {record}"))
+    }
+
     /// Whether the call was refused because the store is known to be unavailable.
     /// The outage was logged when it was found, so the many calls that are refused because of it need not log it again.
     pub const fn is_known_absence(&self) -> bool {
-        matches!(self, Self::BreakerOpen)
+        matches!(self, Self::BreakerOpen | Self::SchemaChanged)
     }
 
     /// The code that a client sees.
@@ -83,6 +92,7 @@ impl StoreError {
         match self {
             Self::Unavailable(_)
             | Self::BreakerOpen
+            | Self::SchemaChanged
             | Self::ReadOnly(_)
             | Self::LeaseLost(_)
             | Self::SourceMoved(_)
@@ -101,6 +111,7 @@ impl StoreError {
         match self {
             Self::Unavailable(_)
             | Self::BreakerOpen
+            | Self::SchemaChanged
             | Self::ReadOnly(_)
             | Self::OutcomeUnknown(_)
             | Self::Full(_)

@@ -22,7 +22,9 @@ pub(crate) fn declare() {
     for name in [DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX] {
         gauge!(name).set(0.0);
     }
-    for kind in ["unavailable", "outcome_unknown", "full", "keys_changed", "lease_lost", "internal"] {
+    for kind in
+        ["unavailable", "outcome_unknown", "full", "keys_changed", "lease_lost", "internal", "damaged"]
+    {
         counter!(ERRORS, "kind" => kind).absolute(0);
     }
     drop((histogram!(APPEND_SECONDS), histogram!(GROUP_EVENTS)));
@@ -35,11 +37,17 @@ pub(crate) fn record_append(took: Duration, written: usize) {
     histogram!(GROUP_EVENTS).record(written as f64);
 }
 
+/// Counts a read that found damaged data.
+pub(crate) fn count_damage() {
+    counter!(ERRORS, "kind" => "damaged").increment(1);
+}
+
 /// Counts a refusal and hands it on.
 pub(crate) fn count_error(error: crate::StoreError) -> crate::StoreError {
     let kind = match &error {
         crate::StoreError::Unavailable(_)
         | crate::StoreError::BreakerOpen
+        | crate::StoreError::SchemaChanged
         | crate::StoreError::ReadOnly(_) => "unavailable",
         crate::StoreError::OutcomeUnknown(_) => "outcome_unknown",
         crate::StoreError::Full(_) => "full",

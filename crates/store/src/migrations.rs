@@ -5,8 +5,11 @@
 //! keeps which were applied. A database that knows more than this binary is refused: an older binary must not write
 //! into a newer schema. A binary that was built without a subsystem names that one's numbers ([`Schema::leaving_out`]): they
 //! may be there, since nothing of what it writes is theirs, and are applied by a binary that has the subsystem.
+//!
+//! The exception to that refusal is a migration whose name ends in `_min_N`: every binary that knows schema version N can still
+//! use the database. The name is stored with the migration, so an older binary can read it. See `docs/upgrading.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::StoreError;
@@ -23,6 +26,20 @@ pub struct Migration {
     /// The statements for PostgreSQL.
     pub postgres: &'static str,
 }
+
+impl Migration {
+    /// The lowest schema version that a binary must know to use a database with this migration.
+    pub fn binary_version_min(&self) -> i64 {
+        binary_version_min(self.version, self.name)
+    }
+}
+
+fn binary_version_min(version: i64, name: &str) -> i64 {
+    name.rsplit_once("_min_").and_then(|(_, number)| number.parse().ok()).unwrap_or(version)
+}
+
+/// The names of a database's applied migrations, by version.
+pub(crate) type History = BTreeMap<i64, String>;
 
 /// The migrations of one subsystem, ascending by number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +162,29 @@ impl Schema {
             true => Ok(pending),
             false => Err(StoreError::NeedsMigration { found, needed: self.version() }),
         }
+    }
+
+    /// The applied versions, except for those of later releases that this binary can ignore.
+    pub(crate) fn without_compatible(&self, history: &History) -> BTreeSet<i64> {
+        let known = self.version().max(self.left_out.last().copied().unwrap_or(0));
+        let matters =
+            |version: i64, name: &str| version <= known || binary_version_min(version, name) > known;
+        history
+            .iter()
+            .filter(|(version, name)| matters(**version, name))
+            .map(|(version, _)| *version)
+            .collect()
+    }
+
+    /// Whether the pending migrations would break a node that runs on a database with the versions `applied`.
+    pub(crate) fn breaks_running_nodes(&self, applied: &BTreeSet<i64>) -> bool {
+        let found = applied.last().copied().unwrap_or(0);
+        let is_in_use = |subsystem: &str| {
+            self.migrations()
+                .any(|(owner, migration)| *owner == subsystem && applied.contains(&migration.version))
+        };
+        self.migrations()
+            .any(|(subsystem, migration)| migration.binary_version_min() > found && is_in_use(subsystem))
     }
 
     /// Refuses a database that knows more than this binary.

@@ -1,8 +1,8 @@
 //! Both engines migrate in step: a migration of one has a file of the same name for the other, in whichever crate it lies,
 //! and no two have one number, since a database has one history.
 //!
-//! The contents differ, since each engine has its own native SQL. The stores themselves, which remember each checksum,
-//! refuse a changed migration.
+//! The contents differ, since each engine has its own native SQL. An unreleased migration must also leave the database usable
+//! for the last release, so that both can run side by side.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,22 @@ use super::tree::Tree;
 use super::{Finding, Repo};
 
 const FOLDERS: [&str; 2] = ["/migrations/sqlite/", "/migrations/postgres/"];
+
+/// The schema version of the last release. Raise it when a release's fixtures are recorded.
+pub(crate) const RELEASED_SCHEMA: u32 = 75;
+
+/// Statements that can break a running release, as sequences of keywords.
+const CONTRACTING: [&str; 9] = [
+    "DROP TABLE",
+    "DROP COLUMN",
+    "DROP VIEW",
+    "DROP INDEX",
+    "DROP DEFAULT",
+    "RENAME",
+    "SET NOT NULL",
+    "ADD CONSTRAINT",
+    "TYPE",
+];
 
 /// Each migration exists for both engines, under a number of its own.
 pub(super) fn same_names(repo: &Repo) -> Vec<Finding> {
@@ -29,6 +45,9 @@ fn check(tree: &Tree) -> Vec<Finding> {
                 findings.push(Finding::new(&twin, 1, "this migration exists for the other engine only", fix));
             }
             let number = name.split('_').next().unwrap_or(name);
+            if number.parse().is_ok_and(|version: u32| version > RELEASED_SCHEMA) {
+                findings.extend(check_compatibility(path, &file.text));
+            }
             let first = numbers.entry(number).or_insert(name);
             if *first != name {
                 let fault = format!("{first} has the same number");
@@ -37,6 +56,27 @@ fn check(tree: &Tree) -> Vec<Finding> {
         }
     }
     findings
+}
+
+fn check_compatibility(path: &str, sql: &str) -> Option<Finding> {
+    if !path.ends_with(&format!("_min_{RELEASED_SCHEMA}.sql")) {
+        let fault =
+            format!("the name does not end in `_min_{RELEASED_SCHEMA}`, so the last release would stop");
+        return Some(Finding::new(
+            path,
+            1,
+            fault,
+            "make it compatible and rename it; see docs/adding-a-subsystem.md",
+        ));
+    }
+    let code = sql.lines().filter_map(|line| line.split("--").next());
+    let words = format!(" {} ", code.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" "))
+        .replace([';', ','], " ");
+    let statement =
+        CONTRACTING.iter().find(|statement| words.to_uppercase().contains(&format!(" {statement} ")))?;
+    let fix = "add first and remove one release later, in a migration with `_contract_` in its name";
+    (!path.contains("_contract_"))
+        .then(|| Finding::new(path, 1, format!("`{statement}` can break the last release"), fix))
 }
 
 #[cfg(test)]
@@ -52,6 +92,25 @@ mod tests {
         for (path, missing) in [(SQLITE, POSTGRES), (POSTGRES, SQLITE)] {
             let findings = check(&Tree::of(&[(path, "")]));
             assert_eq!(findings.iter().map(|finding| finding.path.as_str()).collect::<Vec<_>>(), [missing]);
+        }
+    }
+
+    #[test]
+    fn an_unreleased_migration_must_be_compatible_with_the_last_release() {
+        for (name, sql, is_accepted) in [
+            ("9000_notes", "CREATE TABLE notes (id uuid);", false),
+            ("9000_notes_min_9000", "CREATE TABLE notes (id uuid);", false),
+            ("9000_notes_min_N", "-- Do not rename it.\nCREATE TABLE notes (id uuid);", true),
+            ("9000_notes_min_N", "alter table notes drop\n  column text;", false),
+            ("9000_contract_notes_min_N", "ALTER TABLE notes DROP COLUMN text;", true),
+        ] {
+            let name = name.replace('N', &RELEASED_SCHEMA.to_string());
+            let paths = [SQLITE, POSTGRES].map(|path| path.replace("0001_line", &name));
+            assert_eq!(
+                check(&Tree::of(&[(&paths[0], sql), (&paths[1], sql)])).is_empty(),
+                is_accepted,
+                "{name}: {sql}"
+            );
         }
     }
 

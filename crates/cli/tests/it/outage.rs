@@ -70,6 +70,8 @@ pub(crate) async fn a_node_outlives_its_database(site: Arc<TestSite>) {
     // A probe comes once a second at the latest; the rest is for a machine that is busy.
     assert!(returned.elapsed() < Duration::from_secs(30), "{:?}", returned.elapsed());
     assert_eq!(breaker(&api).await, Some(0.0));
+    let errors = node.logged_errors();
+    assert!(matches!(&errors[..], [only] if only.contains("Database does not answer")), "{errors:?}");
     let mut acknowledged = done.acknowledged;
     assert!(!done.unsettled.is_empty());
     for body in done.unsettled {

@@ -1,6 +1,7 @@
 //! Leases: one row each, whose lock orders takeovers and what is written under the lease.
 //! The database's clock alone decides when one has run out; what is done under a lease is not looked at here.
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -92,6 +93,7 @@ impl LeaseStore for PostgresStore {
         ttl: Duration,
         _now: Timestamp,
     ) -> Result<Option<Lease>, StoreError> {
+        self.lease_holders.lock().unwrap_or_else(PoisonError::into_inner).insert(holder);
         self.counted(take(self.pool()?, name, holder, ttl).await)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! It never calls a store unavailable where a change may have been made.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,13 @@ use crate::StoreError;
 
 /// Between two lines of the log that say the same of the pool: under load every call could write one.
 const EXHAUSTED_PAUSE: Duration = Duration::from_secs(1);
+
+static IS_OUTAGE: AtomicBool = AtomicBool::new(false);
+
+/// During an outage, which has been logged, timeouts of the pool are a consequence and are not logged.
+pub(super) fn set_outage(is_outage: bool) {
+    IS_OUTAGE.store(is_outage, Ordering::Relaxed);
+}
 
 /// An error before the commit: nothing was changed.
 pub fn refuse(error: &sqlx::Error) -> StoreError {
@@ -20,6 +28,7 @@ pub fn refuse(error: &sqlx::Error) -> StoreError {
         | sqlx::Error::PoolClosed
         | sqlx::Error::WorkerCrashed => StoreError::Unavailable(error.to_string()),
         sqlx::Error::PoolTimedOut => exhausted(error),
+        sqlx::Error::ColumnDecode { .. } => StoreError::damaged(error),
         sqlx::Error::Database(database) => {
             let code = database.code().unwrap_or_default();
             let text = format!("{} ({code})", database.message());
@@ -30,6 +39,8 @@ pub fn refuse(error: &sqlx::Error) -> StoreError {
                 "25006" => StoreError::ReadOnly(text),
                 // A statement that this session prepared is unknown, or one that it did not prepare is there.
                 "26000" | "42P05" => StoreError::Unfit(format!("{SESSIONS_LENT}; {text}")),
+                // Corrupted data, and a corrupted index.
+                "XX001" | "XX002" => StoreError::damaged(text),
                 // Deadlock and serialization, lock and statement timeouts: try again.
                 "40001" | "40P01" | "55P03" | "57014" => StoreError::Unavailable(text),
                 // Connections, logins, resources, and a server that starts or stops.
@@ -54,7 +65,7 @@ fn exhausted(error: &sqlx::Error) -> StoreError {
         }
         told => Some(told.map_or(0, |(_, untold)| *untold)),
     };
-    if let Some(untold) = untold {
+    if let Some(untold) = untold.filter(|_| !IS_OUTAGE.load(Ordering::Relaxed)) {
         *told = Some((Instant::now(), 0));
         tracing::error!(component = "store", cause = %error, untold, "Failed to acquire connection from pool");
     }

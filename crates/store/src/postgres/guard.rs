@@ -10,20 +10,28 @@
 //! the pool keeps its connections, and the task alone opens new ones until one takes writes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bowline_runtime::{BreakerPolicy, BreakerState, CircuitBreaker, SystemClock};
 use sqlx::{Connection, PgConnection};
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
 
+use super::error::set_outage;
 use super::sessions::Sessions;
 use crate::StoreError;
 
 /// The breaker's name in the metrics.
 pub(crate) const BREAKER: &str = "store";
 
-/// The maximum time until a new connection answers.
+/// The maximum time until a new connection answers, in addition to the time that it spends on the network.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// How long a probe keeps running after it counted as failed. A late success ends the outage, too.
+const LATE_PROBE_TIME_MAX: Duration = Duration::from_secs(15);
+
+const TIMED_OUT: &str = "connecting timed out";
 
 /// Pause before the next suspicion is looked into.
 const SUSPICION_PAUSE: Duration = Duration::from_millis(100);
@@ -45,7 +53,7 @@ const POLICY: BreakerPolicy = BreakerPolicy {
     open_ms_max: 1_000,
     jitter_percent: 20,
     successes_min: 1,
-    probe_ms_max: 5_000,
+    probe_ms_max: 20_000,
 };
 
 /// Whether the database is there; cheap to clone.
@@ -55,6 +63,7 @@ pub(crate) struct Guard {
     suspicion: Arc<Notify>,
     refused_write: Arc<Notify>,
     retirement: Arc<watch::Sender<Retirement>>,
+    is_schema_usable: Arc<AtomicBool>,
 }
 
 /// Which connections are not used again.
@@ -85,7 +94,23 @@ impl Retirement {
 impl Guard {
     pub(crate) fn new() -> Self {
         let breaker = CircuitBreaker::new(BREAKER, POLICY, Arc::new(SystemClock));
-        Self { breaker, suspicion: Arc::default(), refused_write: Arc::default(), retirement: Arc::default() }
+        Self {
+            breaker,
+            suspicion: Arc::default(),
+            refused_write: Arc::default(),
+            retirement: Arc::default(),
+            is_schema_usable: Arc::new(true.into()),
+        }
+    }
+
+    /// Records whether this binary can use the database's schema, and returns whether that has changed.
+    pub(crate) fn set_schema_usable(&self, is_usable: bool) -> bool {
+        let has_changed = self.is_schema_usable.swap(is_usable, Ordering::Relaxed) != is_usable;
+        if has_changed && is_usable {
+            // Their prepared statements may refer to tables that were replaced.
+            self.retire_connections();
+        }
+        has_changed
     }
 
     /// Retires every connection that there is now.
@@ -140,7 +165,8 @@ impl Guard {
     /// Refuses at once while the database is unavailable.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         match self.breaker.passes() {
-            true => Ok(()),
+            true if self.is_schema_usable.load(Ordering::Relaxed) => Ok(()),
+            true => Err(StoreError::SchemaChanged),
             false => Err(StoreError::BreakerOpen),
         }
     }
@@ -215,6 +241,7 @@ impl Guard {
     async fn settle(&self, sessions: &Sessions) {
         // An outage's cause is logged when it changes, as while an operator replaces certificates one by one.
         let mut logged = None;
+        let mut probes = JoinSet::new();
         loop {
             let pass = match self.breaker.try_pass() {
                 Ok(pass) => pass,
@@ -223,22 +250,37 @@ impl Guard {
                     continue;
                 }
             };
-            match probe(sessions).await {
+            match probe(sessions, &mut probes).await {
                 Ok(()) => pass.succeed(),
                 Err(cause) => {
                     self.retire_connections();
                     pass.fail();
                     if self.breaker.state() == BreakerState::Open && logged.as_ref() != Some(&cause) {
-                        tracing::warn!(component = "store", %cause, "Database does not answer, calls are refused until it does");
+                        log_outage(&cause, logged.is_none());
                         logged = Some(cause);
                     }
                     continue;
                 }
             }
             if self.breaker.state() == BreakerState::Closed {
+                if logged.is_some() {
+                    set_outage(false);
+                    tracing::info!(component = "store", "Database is reachable again");
+                }
                 return;
             }
         }
+    }
+}
+
+/// An outage is one error; a change of its cause is a warning.
+fn log_outage(cause: &str, is_new: bool) {
+    const MESSAGE: &str = "Database does not answer, calls are refused until it does";
+    set_outage(true);
+    if is_new {
+        tracing::error!(component = "store", cause, "{MESSAGE}");
+    } else {
+        tracing::warn!(component = "store", cause, "{MESSAGE}");
     }
 }
 
@@ -250,7 +292,7 @@ async fn probe_writes(sessions: &Sessions) -> sqlx::Result<Option<&'static str>>
         connection.close().await.map(|()| cause)
     };
     let late = |_| sqlx::Error::Io(std::io::ErrorKind::TimedOut.into());
-    tokio::time::timeout(PROBE_TIME_MAX, ask).await.map_err(late)?
+    tokio::time::timeout(PROBE_TIME_MAX + sessions.network_allowance(), ask).await.map_err(late)?
 }
 
 async fn read_only_cause(connection: &mut PgConnection) -> sqlx::Result<Option<&'static str>> {
@@ -262,13 +304,29 @@ async fn read_only_cause(connection: &mut PgConnection) -> sqlx::Result<Option<&
     }))
 }
 
-async fn probe(sessions: &Sessions) -> Result<(), String> {
+/// Starts a probe and waits for the first result, which may be that of an earlier probe that is still running.
+async fn probe(sessions: &Sessions, probes: &mut JoinSet<Result<(), String>>) -> Result<(), String> {
+    while let Some(finished) = probes.try_join_next() {
+        if matches!(finished, Ok(Ok(()))) {
+            return Ok(());
+        }
+    }
+    probes.spawn(try_connection(sessions.clone()));
+    match tokio::time::timeout(PROBE_TIME_MAX + sessions.network_allowance(), probes.join_next()).await {
+        Ok(Some(Ok(result))) => result,
+        Ok(Some(Err(error))) => Err(error.to_string()),
+        Ok(None) | Err(_) => Err(TIMED_OUT.to_owned()),
+    }
+}
+
+async fn try_connection(sessions: Sessions) -> Result<(), String> {
     let ask = async {
         let mut connection = sessions.connect().await?;
-        sqlx::query("SELECT 1").execute(&mut connection).await?;
+        // After a failover, the server may be farther away than before.
+        sessions.measure_round_trip(&mut connection).await?;
         connection.close().await
     };
-    match tokio::time::timeout(PROBE_TIME_MAX, ask).await {
+    match tokio::time::timeout(LATE_PROBE_TIME_MAX, ask).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(sqlx::Error::Database(answer))) => {
             // Class 57P: the server shuts down, has crashed, or is starting and accepts no connections yet.
@@ -276,7 +334,7 @@ async fn probe(sessions: &Sessions) -> Result<(), String> {
             if away { Err(answer.to_string()) } else { Ok(()) }
         }
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", PROBE_TIME_MAX.as_secs())),
+        Err(_) => Err(TIMED_OUT.to_owned()),
     }
 }
 

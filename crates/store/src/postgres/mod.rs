@@ -13,9 +13,10 @@ pub(crate) mod listen;
 pub(crate) mod pool;
 pub(crate) mod reading;
 pub(crate) mod rows;
+mod schema;
 pub(crate) mod sessions;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bowline_types::StreamId;
 use sqlx::postgres::PgPoolOptions;
-use sqlx::{Connection, PgConnection, PgPool};
+use sqlx::{Connection, PgPool};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
@@ -32,6 +33,8 @@ use self::growth::Growth;
 pub(crate) use self::guard::BREAKER;
 use self::guard::Guard;
 use self::kept::ConnectionSlot;
+use self::schema::{LeaseHolders, SchemaWatch, migrate};
+pub(crate) use self::schema::{applied_versions, history};
 use self::sessions::Sessions;
 use crate::events::postgres::append::Contention;
 use crate::events::prepared::Unwritten;
@@ -111,6 +114,8 @@ pub struct PostgresStore {
     pub(crate) changes: Changes,
     guard: Guard,
     pub(crate) schema: Schema,
+    pub(crate) lease_holders: LeaseHolders,
+    sessions: Arc<Sessions>,
     companions: Arc<Companions>,
     trial: Arc<Trial>,
 }
@@ -132,6 +137,8 @@ struct Companions {
     watch: JoinHandle<()>,
     /// Has the pool read its certificates again.
     renewal: JoinHandle<()>,
+    /// Notices migrations by other processes.
+    schema_watch: JoinHandle<()>,
 }
 
 impl Companions {
@@ -139,6 +146,7 @@ impl Companions {
         self.listener.abort();
         self.watch.abort();
         self.renewal.abort();
+        self.schema_watch.abort();
     }
 }
 
@@ -164,7 +172,7 @@ impl PostgresStore {
         let (settled, opened_by, used_by) = (sessions.clone(), guard.clone(), guard.clone());
         let pool = PgPoolOptions::new()
             .max_connections(config.connections_max.max(2))
-            .acquire_timeout(acquire_time_max)
+            .acquire_timeout(acquire_time_max + sessions.network_allowance())
             .after_connect(move |connection, _| {
                 let (sessions, guard) = (settled.clone(), opened_by.clone());
                 Box::pin(async move {
@@ -197,8 +205,17 @@ impl PostgresStore {
         let listener =
             tokio::spawn(listen::listen(pool.clone(), tail.clone(), changes.clone(), guard.clone()));
         let renewal = tokio::spawn(sessions.clone().renew_certificates(pool.clone()));
-        let watch = tokio::spawn(guard.clone().watch(sessions));
-        let companions = Arc::new(Companions { listener, watch, renewal });
+        let watch = tokio::spawn(guard.clone().watch(sessions.clone()));
+        let sessions = Arc::new(sessions);
+        let lease_holders = LeaseHolders::default();
+        let schema_watch = SchemaWatch {
+            schema: config.schema.clone(),
+            pool: pool.clone(),
+            guard: guard.clone(),
+            lease_holders: Arc::clone(&lease_holders),
+        };
+        let schema_watch = tokio::spawn(schema_watch.run());
+        let companions = Arc::new(Companions { listener, watch, renewal, schema_watch });
         let (rows_written, contention) = (Arc::default(), Arc::default());
         let schema = config.schema;
         let trial =
@@ -216,6 +233,8 @@ impl PostgresStore {
             changes,
             guard,
             schema,
+            lease_holders,
+            sessions,
             companions,
             trial,
         };
@@ -304,72 +323,6 @@ impl PostgresStore {
     }
 }
 
-async fn migrate(
-    sessions: &Sessions,
-    schema: &Schema,
-    apply: bool,
-) -> Result<Vec<AppliedMigration>, StoreError> {
-    let mut connection = sessions.connect().await.map_err(|e| refuse(&e))?;
-    let migrated = migrate_locked(&mut connection, schema, apply).await;
-    drop(connection.close().await);
-    migrated
-}
-
-/// Several processes may start at once: the lock lets one migrate while the others wait. Neither has a time limit: an index
-/// of a large table takes as long as it takes.
-async fn migrate_locked(
-    connection: &mut PgConnection,
-    schema: &Schema,
-    apply: bool,
-) -> Result<Vec<AppliedMigration>, StoreError> {
-    let mut transaction = connection.begin().await.map_err(|e| refuse(&e))?;
-    let run = async {
-        sqlx::raw_sql("SET LOCAL lock_timeout = 0; SET LOCAL statement_timeout = 0; SET LOCAL client_min_messages = warning")
-            .execute(&mut *transaction)
-            .await?;
-        sqlx::query("SELECT pg_advisory_xact_lock($1)")
-            .bind(MIGRATION_LOCK)
-            .execute(&mut *transaction)
-            .await?;
-        applied_versions(&mut transaction).await
-    };
-    let known = run.await.map_err(|e: sqlx::Error| refuse(&e))?;
-    let mut applied = Vec::new();
-    for (subsystem, migration) in schema.pending(&known, apply)? {
-        let step = async {
-            sqlx::raw_sql(
-                "CREATE TABLE IF NOT EXISTS schema_migrations (
-                     version bigint PRIMARY KEY, name text NOT NULL, applied_at timestamptz NOT NULL DEFAULT now())",
-            )
-            .execute(&mut *transaction)
-            .await?;
-            sqlx::raw_sql(migration.postgres).execute(&mut *transaction).await?;
-            sqlx::query("INSERT INTO schema_migrations (version, name) VALUES ($1, $2)")
-                .bind(migration.version)
-                .bind(migration.name)
-                .execute(&mut *transaction)
-                .await
-        };
-        step.await.map_err(|e| refuse(&e))?;
-        applied.push(AppliedMigration { version: migration.version, name: migration.name, subsystem });
-    }
-    transaction.commit().await.map_err(|e| refuse(&e))?;
-    Ok(applied)
-}
-
-/// The numbers of the migrations that the tables on the search path have had; none if there is no store.
-pub(crate) async fn applied_versions(connection: &mut PgConnection) -> sqlx::Result<BTreeSet<i64>> {
-    let exists: bool = sqlx::query_scalar("SELECT to_regclass('schema_migrations') IS NOT NULL")
-        .fetch_one(&mut *connection)
-        .await?;
-    if !exists {
-        return Ok(BTreeSet::new());
-    }
-    let versions: Vec<i64> =
-        sqlx::query_scalar("SELECT version FROM schema_migrations").fetch_all(connection).await?;
-    Ok(versions.into_iter().collect())
-}
-
 #[async_trait]
 impl LineStore for PostgresStore {
     fn engine(&self) -> Engine {
@@ -401,6 +354,10 @@ impl LineStore for PostgresStore {
         };
         *last = Some((Instant::now(), answer.clone()));
         answer
+    }
+
+    fn network_allowance(&self) -> Duration {
+        self.sessions.network_allowance()
     }
 
     fn tail(&self) -> &Tail {

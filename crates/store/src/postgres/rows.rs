@@ -7,7 +7,7 @@ use chrono::{DateTime, Utc};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use crate::payloads::stored_payload;
+use crate::payloads::{check_payload, stored_payload};
 use crate::{
     AnchorMark, ChainPlace, CommitmentOrigin, CommitmentRecord, ReceiptSignatures, StoredEvent, StoredReceipt,
 };
@@ -121,7 +121,10 @@ pub(crate) fn stored_event(row: &PgRow) -> sqlx::Result<StoredEvent> {
         signatures,
     };
     let signing_hash = hash(row, "event_signing_hash")?;
-    Ok(StoredEvent { envelope, signing_hash, entity_version: unsigned(row, "entity_version")?, receipt })
+    let event =
+        StoredEvent { envelope, signing_hash, entity_version: unsigned(row, "entity_version")?, receipt };
+    check_payload(&event).map_err(|problem| corrupt("payload", &problem))?;
+    Ok(event)
 }
 
 /// A commitment of [`COMMITMENT_COLUMNS`] and [`COMMITMENT_MARKS`].

@@ -4,16 +4,21 @@
 //! one connection's own for its whole life; a pooler that lends it out between transactions is refused, since settings,
 //! notifications and prepared statements would be another connection's. It writes nothing.
 
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Row};
 
 use super::error::refuse;
+use super::history;
 use crate::StoreError;
 
-/// The encoding that holds every letter of an event.
-const ENCODING: &str = "UTF8";
+/// The encodings that can store any event. With SQL_ASCII, the server stores the client's UTF-8 unconverted.
+const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
+
+/// Round trips for TCP, TLS, authentication, session settings and a first query, with a margin.
+const CONNECTION_ROUND_TRIPS: u32 = 16;
 
 /// How long the pool opens connections with certificates that it has read once.
 const CERTIFICATES_AGE_MAX: Duration = Duration::from_secs(1);
@@ -49,6 +54,8 @@ pub(crate) struct Sessions {
     options: PgConnectOptions,
     /// The statements that every session begins with.
     settings: String,
+    /// The last measured round-trip time, shared by all clones.
+    round_trip: Arc<Mutex<Duration>>,
 }
 
 impl Sessions {
@@ -76,7 +83,11 @@ impl Sessions {
              -- `on`, such as `remote_apply`, stays.
              SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'"
         );
-        Ok(Self { options: parse_url(url)?.application_name(application_name), settings })
+        Ok(Self {
+            options: parse_url(url)?.application_name(application_name),
+            settings,
+            round_trip: Arc::default(),
+        })
     }
 
     /// Options whose first connection reads the URL's certificates and key from their files.
@@ -105,17 +116,42 @@ impl Sessions {
         Ok(connection)
     }
 
+    /// Measures the round-trip time as the fastest of three pings, which excludes most scheduling delays.
+    pub(crate) async fn measure_round_trip(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
+        let mut fastest = Duration::MAX;
+        for _ in 0..3 {
+            let started = Instant::now();
+            connection.ping().await?;
+            fastest = fastest.min(started.elapsed());
+        }
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner) = fastest;
+        Ok(())
+    }
+
+    /// The time that a new connection and its first query spend on the network.
+    pub(crate) fn network_allowance(&self) -> Duration {
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner) * CONNECTION_ROUND_TRIPS
+    }
+
     /// Refuses a server that can't keep the line, and a pooler that lends sessions out. `time_max` is what a second
     /// connection may take.
     pub(crate) async fn check_server(&self, time_max: Duration) -> Result<(), StoreError> {
         let mut first = self.connect().await.map_err(|e| refuse(&e))?;
         let (session, encoding) = identity(&mut first).await.map_err(|e| refuse(&e))?;
-        if encoding != ENCODING {
-            return Err(StoreError::Unfit(format!(
-                "its encoding is {encoding}, which lacks letters that events have: make one with \
-                 CREATE DATABASE … ENCODING 'UTF8' TEMPLATE template0"
-            )));
+        if !ENCODINGS.contains(&encoding.as_str()) {
+            if history(&mut first).await.map_err(|e| refuse(&e))?.is_empty() {
+                return Err(StoreError::Unfit(format!(
+                    "its encoding is {encoding}, which lacks letters that events have: make one with \
+                     CREATE DATABASE … ENCODING 'UTF8' TEMPLATE template0"
+                )));
+            }
+            tracing::warn!(
+                component = "store",
+                encoding,
+                "Writes with characters outside the database's encoding will fail; restore a backup into a UTF8 database"
+            );
         }
+        self.measure_round_trip(&mut first).await.map_err(|e| refuse(&e))?;
         // The first one stays open: a session of the server that both have is no connection's own.
         let second = async {
             let mut second = self.connect().await?;
@@ -123,7 +159,7 @@ impl Sessions {
             second.close().await?;
             Ok(session)
         };
-        let second = tokio::time::timeout(time_max, second).await;
+        let second = tokio::time::timeout(time_max + self.network_allowance(), second).await;
         let second = second.map_err(|_| {
             StoreError::Unavailable("it gives no second connection in time: a node needs several".to_owned())
         })?;

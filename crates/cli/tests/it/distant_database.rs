@@ -1,0 +1,72 @@
+//! A node whose PostgreSQL is far away recovers from an outage.
+//!
+//! A proxy delays the server's responses, so that connecting takes longer than a local probe may.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use reqwest::Url;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use crate::author::{Author, INGEST};
+use crate::site::{TestSite, until};
+
+/// Without TLS and a password, this makes connecting about as slow as it is with them at 130 ms.
+const ROUND_TRIP: Duration = Duration::from_millis(260);
+
+/// Returns the proxy's URL and its delay, where `None` is an outage. Every change cuts all connections.
+async fn start_proxy(database_url: &str) -> (Url, watch::Sender<Option<Duration>>) {
+    let mut url = Url::parse(database_url).unwrap();
+    let upstream = url.socket_addrs(|| None).unwrap()[0];
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    url.set_port(Some(listener.local_addr().unwrap().port())).unwrap();
+    let (control, state) = watch::channel(Some(Duration::ZERO));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let mut state = state.clone();
+            let Some(delay) = *state.borrow_and_update() else { continue };
+            let server = TcpStream::connect(upstream).await.unwrap();
+            tokio::spawn(async move {
+                tokio::select! {
+                    _ = forward(client, server, delay) => {}
+                    _ = state.changed() => {}
+                }
+            });
+        }
+    });
+    (url, control)
+}
+
+async fn forward(mut client: TcpStream, mut server: TcpStream, delay: Duration) -> std::io::Result<()> {
+    let ((mut requests, mut to_client), (mut responses, mut to_server)) = (client.split(), server.split());
+    let respond = async {
+        let mut buffer = vec![0; 1 << 16];
+        while responses.peek(&mut buffer).await? > 0 {
+            tokio::time::sleep(delay).await;
+            let length = responses.read(&mut buffer).await?;
+            to_client.write_all(&buffer[..length]).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        ended = respond => ended,
+        ended = tokio::io::copy(&mut requests, &mut to_server) => ended.map(drop),
+    }
+}
+
+pub(crate) async fn a_node_recovers_when_its_database_returns_far_away(site: Arc<TestSite>) {
+    let (url, delay) = start_proxy(&site.database_url().unwrap()).await;
+    let node =
+        site.node("data").env("DATABASE_URL", url.as_str()).env("MAX_DB_CONNECTIONS", "10").start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    delay.send_replace(None);
+    node.until_said("Database does not answer").await;
+    delay.send_replace(Some(ROUND_TRIP));
+    until(async || api.get("/ready").await.status == 200).await;
+    until(async || api.get("/api/v1/health").await.status == 200).await;
+    let body = author.body(&author.events(1));
+    until(async || api.post(INGEST, body.clone()).await.status == 200).await;
+}

@@ -1,0 +1,171 @@
+//! Migrates the shared database, and notices when another process changes its schema.
+//!
+//! Migrations that would break a running node are not applied while one is connected. A node that finds a schema it cannot use
+//! rejects every call and releases its leases, so that the nodes that can use it take over.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use sqlx::{Connection, PgConnection, PgPool};
+use uuid::Uuid;
+
+use super::MIGRATION_LOCK;
+use super::error::refuse;
+use super::guard::Guard;
+use super::listen::CHANNEL;
+use super::sessions::Sessions;
+use crate::StoreError;
+use crate::migrations::{AppliedMigration, History, Schema};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The sessions of a node that has just stopped take a moment to end, so they are counted for up to two seconds.
+const DISCONNECT_CHECKS_MAX: u32 = 20;
+const DISCONNECT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The IDs under which this process has requested leases.
+pub(crate) type LeaseHolders = Arc<Mutex<BTreeSet<Uuid>>>;
+
+/// Compares the database's schema with this binary's for as long as the store is open.
+pub(super) struct SchemaWatch {
+    pub(super) schema: Schema,
+    pub(super) pool: PgPool,
+    pub(super) guard: Guard,
+    pub(super) lease_holders: LeaseHolders,
+}
+
+impl SchemaWatch {
+    pub(super) async fn run(self) {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Err(error) = self.check().await {
+                // The guard reports outages.
+                tracing::debug!(component = "store", %error, "Schema check failed");
+            }
+        }
+    }
+
+    async fn check(&self) -> sqlx::Result<()> {
+        let mut connection = self.pool.acquire().await?;
+        let applied = self.schema.without_compatible(&history(&mut connection).await?);
+        let Err(error) = self.schema.pending(&applied, false) else {
+            if self.guard.set_schema_usable(true) {
+                tracing::info!(component = "store", "Database schema is usable again");
+            }
+            return Ok(());
+        };
+        if self.guard.set_schema_usable(false) {
+            tracing::error!(
+                component = "store",
+                %error,
+                "Database schema changed; this node releases its leases and rejects requests"
+            );
+        }
+        // Repeated on every check, because a renewal may have been in flight.
+        let holders: Vec<Uuid> =
+            self.lease_holders.lock().unwrap_or_else(PoisonError::into_inner).iter().copied().collect();
+        let release = sqlx::query("UPDATE leases SET holder = NULL WHERE holder = ANY($1)");
+        release.bind(holders).execute(&mut *connection).await.map(drop)
+    }
+}
+
+pub(super) async fn migrate(
+    sessions: &Sessions,
+    schema: &Schema,
+    apply: bool,
+) -> Result<Vec<AppliedMigration>, StoreError> {
+    let mut connection = sessions.connect().await.map_err(|e| refuse(&e))?;
+    let migrated = migrate_locked(&mut connection, schema, apply).await;
+    drop(connection.close().await);
+    migrated
+}
+
+/// Several processes may start at once: the lock lets one migrate while the others wait. Neither has a time limit: an index
+/// of a large table takes as long as it takes.
+async fn migrate_locked(
+    connection: &mut PgConnection,
+    schema: &Schema,
+    apply: bool,
+) -> Result<Vec<AppliedMigration>, StoreError> {
+    let mut transaction = connection.begin().await.map_err(|e| refuse(&e))?;
+    let run = async {
+        sqlx::raw_sql("SET LOCAL lock_timeout = 0; SET LOCAL statement_timeout = 0; SET LOCAL client_min_messages = warning")
+            .execute(&mut *transaction)
+            .await?;
+        sqlx::query("SELECT pg_advisory_xact_lock($1)")
+            .bind(MIGRATION_LOCK)
+            .execute(&mut *transaction)
+            .await?;
+        history(&mut transaction).await
+    };
+    let known = schema.without_compatible(&run.await.map_err(|e: sqlx::Error| refuse(&e))?);
+    let pending = schema.pending(&known, apply)?;
+    if schema.breaks_running_nodes(&known) {
+        require_no_nodes(&mut transaction).await?;
+    }
+    let mut applied = Vec::new();
+    for (subsystem, migration) in pending {
+        let step = async {
+            sqlx::raw_sql(
+                "CREATE TABLE IF NOT EXISTS schema_migrations (
+                     version bigint PRIMARY KEY, name text NOT NULL, applied_at timestamptz NOT NULL DEFAULT now())",
+            )
+            .execute(&mut *transaction)
+            .await?;
+            sqlx::raw_sql(migration.postgres).execute(&mut *transaction).await?;
+            sqlx::query("INSERT INTO schema_migrations (version, name) VALUES ($1, $2)")
+                .bind(migration.version)
+                .bind(migration.name)
+                .execute(&mut *transaction)
+                .await
+        };
+        step.await.map_err(|e| refuse(&e))?;
+        applied.push(AppliedMigration { version: migration.version, name: migration.name, subsystem });
+    }
+    transaction.commit().await.map_err(|e| refuse(&e))?;
+    Ok(applied)
+}
+
+/// The numbers of the migrations that the tables on the search path have had; none if there is no store.
+pub(crate) async fn applied_versions(connection: &mut PgConnection) -> sqlx::Result<BTreeSet<i64>> {
+    Ok(history(connection).await?.into_keys().collect())
+}
+
+/// The same with their names.
+pub(crate) async fn history(connection: &mut PgConnection) -> sqlx::Result<History> {
+    let exists: bool = sqlx::query_scalar("SELECT to_regclass('schema_migrations') IS NOT NULL")
+        .fetch_one(&mut *connection)
+        .await?;
+    if !exists {
+        return Ok(History::new());
+    }
+    let versions: Vec<(i64, String)> =
+        sqlx::query_as("SELECT version, name FROM schema_migrations").fetch_all(connection).await?;
+    Ok(versions.into_iter().collect())
+}
+
+/// Fails while a node is connected. In every release, a node has one session that listens for new events.
+async fn require_no_nodes(connection: &mut PgConnection) -> Result<(), StoreError> {
+    let mut nodes: Vec<String> = Vec::new();
+    for _ in 0..DISCONNECT_CHECKS_MAX {
+        // A transaction otherwise keeps seeing the sessions that it saw first.
+        sqlx::raw_sql("SELECT pg_stat_clear_snapshot()")
+            .execute(&mut *connection)
+            .await
+            .map_err(|e| refuse(&e))?;
+        let listeners = sqlx::query_scalar(
+            "SELECT application_name || ' at ' || coalesce(host(client_addr), 'a local socket') FROM pg_stat_activity
+             WHERE datname = current_database() AND query LIKE 'LISTEN %' || $1 || '%' ORDER BY 1 LIMIT 10",
+        );
+        nodes = listeners.bind(CHANNEL).fetch_all(&mut *connection).await.map_err(|e| refuse(&e))?;
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        tokio::time::sleep(DISCONNECT_INTERVAL).await;
+    }
+    Err(StoreError::Unavailable(format!(
+        "migrating it would break the older nodes that still use it ({}); stop them first, see docs/upgrading.md",
+        nodes.join(", ")
+    )))
+}
