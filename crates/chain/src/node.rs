@@ -294,6 +294,7 @@ pub(crate) fn open(
         block_gas_max: config.block_gas_max,
         timeout: Duration::from_millis(config.execution.timeout_ms),
     };
+    rebuild::set_aside_empty_files(&dir)?;
     let state = open_state(&dir, state, config.id.as_ref().zip(height_max))?;
     let pool = match Pool::open(&dir, pool.clone()) {
         Err(damage @ (PoolError::Damaged { .. } | PoolError::Record { .. })) => {

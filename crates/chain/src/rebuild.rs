@@ -39,6 +39,16 @@ impl RebuildableFile {
     }
 }
 
+/// Sets aside files that were truncated to nothing, which redb would silently initialize as new ones.
+pub(crate) fn set_aside_empty_files(dir: &Path) -> io::Result<()> {
+    let is_empty =
+        |file: &RebuildableFile| dir.join(file.name).metadata().is_ok_and(|found| found.len() == 0);
+    [STATE, POOL, BRIDGE]
+        .into_iter()
+        .filter(is_empty)
+        .try_for_each(|file| file.set_aside(dir, &"it is empty"))
+}
+
 /// Describes each file that was set aside and that no operator has removed yet.
 pub(crate) fn losses(dir: &Path) -> impl Iterator<Item = String> {
     [STATE, POOL, BRIDGE].into_iter().filter_map(move |RebuildableFile { name, loss }| {

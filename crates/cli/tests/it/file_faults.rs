@@ -120,7 +120,7 @@ pub(crate) async fn damaged_files_of_the_chain_are_set_aside_and_rebuilt(site: A
     let wallet = Wallet::with_counter(&node.api()).await;
     wallet.submit(&wallet.sign(9, increment())).await.unwrap();
     let files = ["pool", "state", "bridge"].map(|name| format!("data/chain/{name}.redb"));
-    for round in 1..=3 {
+    for round in 1..=4 {
         until_anchored(&node).await;
         stop(node).await;
         for file in &files {
@@ -128,6 +128,7 @@ pub(crate) async fn damaged_files_of_the_chain_are_set_aside_and_rebuilt(site: A
             match round {
                 1 => damage(&site, file, b".acme"),
                 2 => drop(site.write(file, &bytes[..bytes.len() / 2])),
+                3 => drop(site.write(file, "")),
                 _ => drop(site.write(file, vec![0; bytes.len()])),
             }
         }
