@@ -136,6 +136,9 @@ fn place(data: &Path, folder: &Path, label: &BackupId) -> Result<Vec<PlacedPart>
         let (part, live) = (entry.file_name().to_string_lossy().into_owned(), data.join(entry.file_name()));
         let aside = beside(&live, &format!("before-{label}"));
         if live.exists() {
+            if part == "agents" {
+                keep_signing_keys(&live, &entry.path())?;
+            }
             fs::rename(&live, &aside).map_err(refused(&live))?;
         }
         fs::rename(entry.path(), &live).map_err(refused(&live))?;
@@ -144,6 +147,19 @@ fn place(data: &Path, folder: &Path, label: &BackupId) -> Result<Vec<PlacedPart>
     sync(data)?;
     fs::remove_dir(folder).map_err(refused(folder))?;
     Ok(placed)
+}
+
+/// Copies the CLI's signing keys (`NAME.json`), which share the agents' folder but are not part of a backup.
+fn keep_signing_keys(live: &Path, restored: &Path) -> Result<(), DataError> {
+    for entry in fs::read_dir(live).map_err(refused(live))? {
+        let entry = entry.map_err(refused(live))?;
+        let copy = restored.join(entry.file_name());
+        if copy.extension().is_some_and(|extension| extension == "json") {
+            fs::copy(entry.path(), &copy).map_err(refused(&copy))?;
+            sync(&copy)?;
+        }
+    }
+    sync(restored)
 }
 
 /// This path with a suffix.
@@ -197,5 +213,19 @@ mod tests {
             assert_eq!(files.map(|file| fs::read_to_string(file).unwrap()), [expected; 2]);
             assert!(!is_pending(data.path()).unwrap());
         }
+    }
+
+    #[test]
+    fn a_restore_keeps_the_signing_keys_of_the_cli() {
+        let data = tempfile::tempdir().unwrap();
+        let staged =
+            Staged::new(data.path(), EMBEDDED, &"20240115T020012345Z-0a1b2c3d".parse().unwrap()).unwrap();
+        for folder in [data.path(), staged.folder()] {
+            fs::create_dir(folder.join("agents")).unwrap();
+        }
+        let key = data.path().join("agents/default.json");
+        fs::write(&key, "secret").unwrap();
+        staged.place().unwrap();
+        assert_eq!(fs::read_to_string(key).unwrap(), "secret");
     }
 }
