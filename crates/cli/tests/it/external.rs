@@ -29,6 +29,7 @@ on_both! {
     }
     procedures {
         every_block_of_the_runbook_runs,
+        every_block_of_the_upgrading_page_runs,
         every_block_of_the_anchors_page_runs,
         every_block_of_the_triggers_page_runs,
         every_block_of_the_casper_page_runs,
@@ -162,6 +163,14 @@ tests! { Sqlite:
 }
 
 tests! { Postgres:
+    distant_database {
+        a_node_recovers_when_its_database_returns_far_away,
+    }
+    schema_changes {
+        a_node_that_cannot_use_the_schema_releases_its_leases,
+        only_compatible_migrations_run_while_a_node_is_connected,
+        a_sql_ascii_database_stores_any_text,
+    }
     terminal {
         the_first_start_is_quiet,
     }

@@ -12,6 +12,7 @@ mod page;
 mod sidecar;
 mod triggering;
 mod tutorial;
+mod upgrading;
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -36,6 +37,7 @@ pub(crate) use hosting::every_block_of_the_agents_page_runs;
 pub(crate) use sidecar::every_block_of_the_casper_page_runs;
 pub(crate) use triggering::every_block_of_the_triggers_page_runs;
 pub(crate) use tutorial::every_block_of_the_tutorial_runs;
+pub(crate) use upgrading::every_block_of_the_upgrading_page_runs;
 
 /// A page of the runbooks.
 struct Page {

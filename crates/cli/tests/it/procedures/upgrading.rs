@@ -1,0 +1,79 @@
+//! Runs `docs/upgrading.md` on the data of the oldest release: upgrade, roll back, and upgrade again.
+//!
+//! The old binary is not available here, so a rollback counts as complete if it leaves exactly the old tables and migrations.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::sync::Arc;
+
+use sqlx::{Connection, PgConnection};
+
+use super::Shift;
+use super::page::blocks;
+use crate::author::Author;
+use crate::node::BINARY;
+use crate::released_node::{FIXTURES, Recording};
+use crate::site::{Engine, TestSite};
+
+const PAGE: &str = include_str!("../../../../../docs/upgrading.md");
+
+pub(crate) async fn every_block_of_the_upgrading_page_runs(site: Arc<TestSite>) {
+    let release = Recording::unpack(&site, &Path::new(FIXTURES).join("125fd1f8")).await;
+    let original = layout(&site, site.database_url()).await;
+    std::fs::create_dir(site.path("programs")).unwrap();
+    symlink(BINARY, site.path("programs/bowline")).unwrap();
+    let path = |name: &str| site.path(name).to_str().unwrap().to_owned();
+    let mut shift = Shift {
+        site: Arc::clone(&site),
+        spec: release.spec.clone().env("BOWLINE_ROLES", "gateway"),
+        node: None,
+        author: Author::new(),
+        words: vec![("/var/backups/bowline", path("backups"))],
+        environment: vec![
+            ("BOWLINE_API_KEY", release.text("admin_key").to_owned()),
+            ("BOWLINE_OUTPUT", "wide".to_owned()),
+            ("BOWLINE_DATA", path("data")),
+        ],
+        chain: None,
+        beside: None,
+        faults: Vec::new(),
+    };
+    let engine = site.database_url().map_or(Engine::Sqlite, |url| {
+        shift.knows_the_database(&url);
+        Engine::Postgres
+    });
+    for (heading, is_original) in [("Upgrade", false), ("Roll back", true), ("Upgrade", false)] {
+        for block in blocks(PAGE) {
+            assert!(["Upgrade", "Roll back"].contains(&block.heading.as_str()), "{block:?}");
+            if block.heading == heading && block.engine.is_none_or(|only| only == engine) {
+                shift.paste(&block, "").await;
+            }
+        }
+        assert!(shift.faults.is_empty(), "{}", shift.faults.join("\n\n"));
+        assert_eq!(layout(&site, site.database_url()).await == original, is_original, "after {heading}");
+    }
+    shift.stop().await;
+    if let Some((_, url)) = shift.environment.iter().find(|(name, _)| *name == "RESTORED_URL") {
+        assert_eq!(layout(&site, Some(url.clone())).await, original);
+        let (code, output) = shift.shell(&["-c", "DATABASE_URL=$RESTORED_URL bowline migrate"], "").await;
+        assert_eq!(code, Some(0), "{output}");
+        site.execute(&shift.meant("DROP DATABASE stateset_restored WITH (FORCE)")).await;
+    }
+}
+
+/// The database's table definitions, applied migrations and number of events.
+async fn layout(site: &TestSite, database_url: Option<String>) -> Vec<String> {
+    let common = "UNION SELECT name FROM schema_migrations UNION SELECT count(*) || ' events' FROM ves_events ORDER BY 1";
+    let Some(url) = database_url else {
+        let connection = rusqlite::Connection::open(site.path("data/bowline.db")).unwrap();
+        let mut statement = connection
+            .prepare(&format!("SELECT sql FROM sqlite_schema WHERE sql NOT NULL {common}"))
+            .unwrap();
+        return statement.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect();
+    };
+    let sql = format!(
+        "SELECT table_name || '.' || column_name FROM information_schema.columns WHERE table_schema = 'public' {common}"
+    );
+    let mut connection = PgConnection::connect(&url).await.unwrap();
+    sqlx::query_scalar(sqlx::AssertSqlSafe(sql)).fetch_all(&mut connection).await.unwrap()
+}
