@@ -16,7 +16,7 @@ case "${1:-}" in
 esac
 
 SERVICES="postgres redis api-gateway event-processor action-workers ponder-indexers"
-CHECKS="processes migrations lock_contention redis matching indexer_lag indexer_endpoints queue_depth"
+CHECKS="processes migrations lock_contention redis matching progress indexer_lag indexer_endpoints queue_depth"
 QUEUE_MAX=1000
 DOCTOR_SECS_MAX=10
 LOG_SECS_MAX=8
@@ -139,7 +139,7 @@ fi
 
 # 5. The event processor says no error, and matches.
 case "$errors" in
-    "" | 0) ask "event-processor" matching ;;
+    "" | 0) ask "event-processor" matching progress ;;
     *[!0-9]*) tell "event-processor" fail "could not look: $errors" ;;
     *) tell "event-processor" fail "$errors errors in the log of the last 5 minutes" ;;
 esac
@@ -147,7 +147,7 @@ esac
 # 6. and 7. The chains, and the queue.
 ask "indexer" indexer_lag indexer_endpoints
 depth=$(sed -n 's/^ *jobs that wait: \([0-9]*\).*/\1/p' <<<"$said" | head -n 1)
-if [ -z "$depth" ]; then
+if [ -z "$depth" ] || { [ "$depth" -lt $QUEUE_MAX ] && [ "$(status_of queue_depth)" != ok ]; }; then
     ask "queue" queue_depth
 elif [ "$depth" -lt $QUEUE_MAX ]; then
     tell "queue" ok "$depth jobs wait"

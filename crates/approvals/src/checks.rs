@@ -18,7 +18,7 @@ use crate::tables::{Staffing, Timers, parse};
 use crate::wallet::wallet_key;
 
 /// Seconds after which time should have acted.
-pub(crate) const GRACE_SECS: i64 = 300;
+pub(crate) const GRACE_SECS: i64 = 90;
 
 /// Every check.
 pub(crate) const CHECKS: &[Check<Fact<Timers>>] = &[

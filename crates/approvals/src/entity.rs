@@ -3,9 +3,9 @@
 //! The projection and the service use the same fold. An event with a forbidden action changes only the version; the node writes
 //! none, and it alone writes these streams.
 
-use bowline_store::StoredEvent;
+use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{AgentId, StoreId, StreamId, TenantId, Timestamp, parse_foreign};
-use bowline_ves::Hash;
+use bowline_ves::{Hash, check_hashes};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -60,6 +60,17 @@ pub(crate) trait Entity: Sized + Serialize + DeserializeOwned + Send + Sync + 's
     /// The news for people about its last event.
     fn news(&self, _event: &StoredEvent) -> Option<News> {
         None
+    }
+}
+
+/// Rejects events whose payload no longer matches its hash. A fold would ignore them, and so lose a vote or a rejection.
+pub(crate) fn check_intact(events: &[StoredEvent]) -> Result<(), StoreError> {
+    match events.iter().find(|event| check_hashes(&event.envelope).is_err()) {
+        None => Ok(()),
+        Some(StoredEvent { envelope, receipt, .. }) => Err(StoreError::damaged(format_args!(
+            "event {} in stream {} does not match its hash",
+            receipt.sequence_number, envelope.stream
+        ))),
     }
 }
 

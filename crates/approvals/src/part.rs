@@ -13,7 +13,7 @@ use bowline_part::{
 };
 use bowline_projection::{Leader, Projector, Settings};
 use bowline_runtime::{Checked, Shutdown};
-use bowline_store::{Migration, Snapshot, StoreError};
+use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError, is_json};
 use bowline_types::{Limits, Secret, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use serde_json::{Value, json};
@@ -115,6 +115,26 @@ impl Part for ApprovalsPart {
 
     fn problems(&self) -> Vec<String> {
         self.config.problems()
+    }
+
+    fn encoded_columns(&self) -> &'static [EncodedColumn] {
+        &[
+            EncodedColumn { table: "approval_entries", key: "entry_id", column: "body", is_valid: is_json },
+            EncodedColumn { table: "approval_people", key: "person_id", column: "person", is_valid: is_json },
+            EncodedColumn { table: "approval_news", key: "tenant_id", column: "news", is_valid: is_json },
+            EncodedColumn {
+                table: "approval_senders",
+                key: "tenant_id",
+                column: "sender",
+                is_valid: is_json,
+            },
+            EncodedColumn {
+                table: "approval_digests",
+                key: "person_id",
+                column: "digest",
+                is_valid: is_json,
+            },
+        ]
     }
 
     fn migrations(&self) -> &'static [Migration] {

@@ -15,7 +15,7 @@ use bowline_types::{StreamId, TenantId};
 use rayon::prelude::*;
 use uuid::Uuid;
 
-use crate::entity::{Entity, STORE_ID, Workflow};
+use crate::entity::{Entity, STORE_ID, Workflow, check_intact};
 use crate::instance::Instance;
 use crate::messages::News;
 use crate::tables::{self, Entry, messages};
@@ -50,6 +50,7 @@ impl Approvals {
         if stream.store_id != STORE_ID {
             return Ok(effects(|_| Box::pin(async { Ok(()) })));
         }
+        check_intact(events)?;
         let tenant_id = stream.tenant_id;
         let last = events.last().map_or(0, |event| event.receipt.sequence_number);
         let told = messages::sender(&self.engine, tenant_id).await?.map(|(_, told)| told);

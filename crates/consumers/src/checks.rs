@@ -7,7 +7,7 @@ use crate::figures::secs_since;
 use crate::tables::ConsumerRecord;
 
 /// Seconds after which a consumer that has events and does not move stands still.
-pub(crate) const STILL_SECS: i64 = 3_600;
+pub(crate) const STILL_SECS: i64 = 120;
 
 /// Consumers that are looked at; with more the finding says so.
 pub(crate) const LOOKED_AT_MAX: usize = 100;

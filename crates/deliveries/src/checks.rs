@@ -58,7 +58,9 @@ mod threshold {
     /// Attempts below which a rate says nothing.
     pub(super) const ATTEMPTS_MIN: u64 = 10;
     /// That a job may be due while none is delivered.
-    pub(super) const STILL_SECS: i64 = 300;
+    pub(super) const STILL_SECS: i64 = 60;
+    /// How long a job may be due in a short queue while other jobs are delivered.
+    pub(super) const OVERDUE_SECS: i64 = 120;
     /// Of Redis.
     pub(super) const REDIS_BYTES: u64 = 500_000_000;
 }

@@ -13,14 +13,16 @@ use bowline_part::{
     TraceKeeper,
 };
 use bowline_runtime::{Checked, Clock, Fact, TraceContext};
-use bowline_store::{Diagnostics, Engine, LineStore, Migration, Snapshot, StoreError};
+use bowline_store::{
+    Diagnostics, EncodedColumn, Engine, LineStore, Migration, Snapshot, StoreError, is_json,
+};
 use bowline_types::{EventId, Secret, StreamId, TenantId};
 use futures_util::future::BoxFuture;
 
 use crate::audit::QueueBreak;
 use crate::checks::{CHECKS, DeliveryFacts, RedisFacts};
 use crate::secrets_key::{SETTING, parse_secrets_key};
-use crate::tables::{MIGRATIONS, QueueFacts, traces};
+use crate::tables::{JobState, MIGRATIONS, QueueFacts, traces};
 use crate::{
     Config, Deliveries, DeliveryChapters, JobOwners, RedisConfig, RedisQueue, RedisSettings, Transport, audit,
 };
@@ -161,6 +163,18 @@ impl Part for DeliveryPart {
             problems.push(format!("{SETTING} {problem}"));
         }
         problems
+    }
+
+    fn encoded_columns(&self) -> &'static [EncodedColumn] {
+        &[
+            EncodedColumn { table: "action_jobs", key: "job_id", column: "event", is_valid: is_json },
+            EncodedColumn {
+                table: "action_jobs",
+                key: "job_id",
+                column: "state",
+                is_valid: |word| JobState::parse(word).is_some(),
+            },
+        ]
     }
 
     fn migrations(&self) -> &'static [Migration] {

@@ -62,7 +62,7 @@ mod threshold {
     /// Blocks that a chain may be behind.
     pub(super) const LAG_BLOCKS: u64 = 100;
     /// That a chain's checkpoint may stand still.
-    pub(super) const STILL_WARN_SECS: i64 = 300;
+    pub(super) const STILL_WARN_SECS: i64 = 120;
     /// That a chain's checkpoint may stand still.
     pub(super) const STILL_FAIL_SECS: i64 = 3_600;
 }
@@ -188,8 +188,8 @@ mod tests {
     #[test]
     fn each_trouble_is_found_by_its_check_alone() {
         let well = [BreakerState::Closed; 2];
-        assert_eq!(found(&facts(299, 100, well)), [Status::Ok, Status::Ok]);
-        assert_eq!(found(&facts(300, 0, well)), [Status::Warn, Status::Ok]);
+        assert_eq!(found(&facts(119, 100, well)), [Status::Ok, Status::Ok]);
+        assert_eq!(found(&facts(120, 0, well)), [Status::Warn, Status::Ok]);
         assert_eq!(found(&facts(3_600, 0, well)), [Status::Fail, Status::Ok]);
         assert_eq!(found(&facts(0, 101, well)), [Status::Warn, Status::Ok]);
         assert_eq!(

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::{Clock, Shutdown, background};
+use bowline_runtime::{Clock, FailureStreak, Shutdown, background};
 use bowline_store::{
     CommitmentFilter, CommitmentOrigin, GrownStreams, LineStore, ReadQuery, StoreError, StreamHead,
 };
@@ -111,10 +111,12 @@ impl Committer {
         };
         gauge!(FOLLOWER_LAG, "follower" => FOLLOWER).set(0.0);
         counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).absolute(0);
+        let mut failures = FailureStreak::new(FOLLOWER);
         while !shutdown.has_begun() {
             grown.borrow_and_update();
             let Pass { has_progressed, failure } = self.activate(&mut open).await;
             counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).increment(u64::from(failure.is_some()));
+            failures.record(failure.is_some());
             if has_progressed && !open.unfinished.is_empty() {
                 continue;
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ::metrics::{counter, gauge};
 use async_trait::async_trait;
-use bowline_runtime::{Clock, Shutdown};
+use bowline_runtime::{Clock, FailureStreak, Shutdown};
 use bowline_store::{
     CursorLag, CursorStep, DeadLetter, Lease, LetterReason, LineStore, ReadQuery, RetryEnd, StoreError,
     StoredEvent,
@@ -371,6 +371,7 @@ impl<P: Projection> Term for Projector<P> {
         let mut wake_ups = self.store.tail().watch_any();
         let grown = self.store.tail().grown_streams();
         let mut listed_at: Option<Instant> = None;
+        let mut failures = FailureStreak::new(name);
         loop {
             wake_ups.borrow_and_update();
             // Each poll asks for all streams: it finds what no wake-up told, and cursors that a rebuild took back.
@@ -379,7 +380,9 @@ impl<P: Projection> Term for Projector<P> {
             if streams.is_none() {
                 listed_at = Some(Instant::now());
             }
-            match self.pass_over(streams.map(|streams| streams.into_keys().collect()), lease).await {
+            let passed = self.pass_over(streams.map(|streams| streams.into_keys().collect()), lease).await;
+            failures.record(passed.is_err());
+            match passed {
                 Ok(lag) if lag > 0 => {}
                 Ok(_) => {
                     drop(tokio::time::timeout(self.settings.poll, wake_ups.changed()).await);

@@ -45,6 +45,8 @@ pub use commitments::records::{
 pub use contract::LineStore;
 pub use cursors::{CursorLag, CursorRecord, CursorStep, CursorStore};
 pub use diagnostics::Diagnostics;
+pub use diagnostics::columns::{ColumnScan, EncodedColumn, is_json};
+pub use diagnostics::overdue::OverdueFollower;
 pub use diagnostics::postgres::PostgresInspector;
 pub use diagnostics::reader::{FileReader, Reader, ServerReader};
 pub use diagnostics::records::{

@@ -14,7 +14,7 @@ use bowline_part::{
     Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError, PartTasks, Role,
 };
 use bowline_runtime::{Checked, Clock, Fact, MetricsHandle};
-use bowline_store::{Diagnostics, LineStore, Migration, Snapshot, StoreError};
+use bowline_store::{Diagnostics, EncodedColumn, LineStore, Migration, Snapshot, StoreError, is_json};
 use bowline_types::{StoreId, StreamId};
 use serde_json::{Value, json};
 
@@ -23,6 +23,7 @@ use crate::checks::{CHECKS, TriggerFacts};
 use crate::figures::MatchingFigures;
 use crate::metrics::RULES;
 use crate::routes::{TriggerRoutes, pages, routes};
+use crate::rules::State;
 use crate::tables::{MIGRATIONS, MatchingFacts, TriggerFilter, TriggerStore, outages};
 use crate::{Config, NOTICES, Outages, Service, TriggerChapters, TriggerOwners, audit, tables};
 
@@ -72,6 +73,29 @@ impl Part for TriggerPart {
 
     fn problems(&self) -> Vec<String> {
         self.config.problems()
+    }
+
+    fn encoded_columns(&self) -> &'static [EncodedColumn] {
+        &[
+            EncodedColumn {
+                table: "trigger_actions",
+                key: "trigger_id",
+                column: "config",
+                is_valid: is_json,
+            },
+            EncodedColumn {
+                table: "trigger_conditions",
+                key: "trigger_id",
+                column: "config",
+                is_valid: is_json,
+            },
+            EncodedColumn {
+                table: "trigger_state",
+                key: "trigger_id",
+                column: "state_data",
+                is_valid: |text| State::parse(text).is_some(),
+            },
+        ]
     }
 
     fn migrations(&self) -> &'static [Migration] {

@@ -45,7 +45,7 @@ pub use self::wallets::{Challenge, WalletAnswer};
 use crate::archive::DocumentArchive;
 use crate::attempts::Attempts;
 use crate::caller::{Caller, Signer};
-use crate::entity::{Entity, NODE_AGENT, stream_of};
+use crate::entity::{Entity, NODE_AGENT, check_intact, stream_of};
 use crate::instance::Instance;
 use crate::passwords::Passwords;
 use crate::projection::FOLLOWER;
@@ -163,6 +163,7 @@ impl Desk {
         query.entity =
             Some(EntityFilter { entity_type: entity_type.to_owned(), entity_id: Some(id.to_string()) });
         let page = self.0.line.reader.read(query).await?;
+        check_intact(&page.events)?;
         Ok((page.events, page.next))
     }
 

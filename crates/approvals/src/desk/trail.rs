@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Desk;
 use crate::caller::Caller;
-use crate::entity::stream_of;
+use crate::entity::{check_intact, stream_of};
 use crate::instance::Instance;
 use crate::refusal::Refusal;
 use crate::trail::Line;
@@ -27,6 +27,7 @@ impl Desk {
         let mut query = ReadQuery::from(stream_of(tenant_id), after.saturating_add(1), limit);
         query.bytes_max = PAGE_BYTES;
         let page = self.line().reader.read(query).await?;
+        check_intact(&page.events)?;
         let mut lines = Vec::with_capacity(page.events.len());
         for event in &page.events {
             // These events name a state by its number, and only their approval has its name.

@@ -125,4 +125,10 @@ pub(crate) async fn a_rebuild_gives_the_same_rows(database: Arc<TestDatabase>) {
     Projector::rebuild(rig.store.as_ref(), &Approvals::new(rig.store.engine())).await.unwrap();
     caught_up(&rig).await;
     assert_eq!(rig.desk.inbox(&cat, 10).await.unwrap(), before);
+
+    // An event that is still JSON, but no longer a decision, must not be skipped.
+    database.execute("UPDATE ves_events SET payload = replace(payload, 'actor', 'actos')").await;
+    database.execute("DELETE FROM approval_entries").await;
+    let error = rig.desk.instance(&cat, before[0].id).await.unwrap_err();
+    assert!(format!("{error:?}").contains("damaged record"), "{error:?}");
 }

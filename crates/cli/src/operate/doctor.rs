@@ -8,6 +8,8 @@
 mod backups;
 mod gather;
 mod processes;
+mod progress;
+mod records;
 
 use std::collections::BTreeMap;
 
@@ -26,9 +28,9 @@ use crate::terminal::output;
 /// `bowline doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes of this command:\n  \
-                        0    every check is ok or skipped\n  \
+                        0    no check found a problem\n  \
                         1    there are warnings\n  \
-                        2    something failed, a check needs the named database and can't read it, or wrong usage\n\n\
+                        2    something failed, a check named with --check could not run, the named database can't be read, or wrong usage\n\n\
                         Example: only the database's part, as JSON:\n  \
                         bowline doctor --database-url postgres://… --check sequence_gaps --output json")]
 pub(crate) struct Options {
@@ -54,7 +56,7 @@ pub(crate) struct Options {
     /// Where backups are kept: a folder, or s3://BUCKET/PREFIX
     #[arg(long, env = "BOWLINE_BACKUP_DESTINATION", value_name = "PLACE")]
     pub(crate) backups: Option<String>,
-    /// Look at every event's number and every commitment instead of the last ones of each stream
+    /// Check every event's number, commitment, record and database page instead of a sample
     #[arg(long)]
     pub(crate) deep: bool,
     /// Judge latency and errors over so many seconds from now instead of since the node's start
@@ -67,6 +69,8 @@ fn catalogue() -> Vec<CheckName> {
     let mut checks = bowline_part::names(CHECKS);
     checks.extend(bowline_part::names(processes::CHECKS));
     checks.extend(bowline_node::parts().iter().flat_map(|part| part.checks()));
+    checks.extend(bowline_part::names(progress::CHECKS));
+    checks.extend(bowline_part::names(records::CHECKS));
     checks
 }
 
@@ -90,6 +94,8 @@ async fn examine(context: &Context, options: &Options) -> Result<Vec<Checked>, F
     for part in bowline_node::parts() {
         checked.extend(part.examine(&look).await);
     }
+    checked.extend(progress::examine(&look).await);
+    checked.extend(records::examine(&look, options.deep).await);
     if let (Some(_), Err(reason)) = (&options.database_url, &line.store) {
         fail_unread(&mut checked, reason);
     }
@@ -134,7 +140,12 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         return list(context);
     }
     let checked = examine(context, &options).await?;
-    let worst = checked.iter().map(|checked| checked.finding.status).max().unwrap_or(Status::Ok);
+    let severity = |Checked { finding, .. }: &Checked| match finding.status {
+        // The caller asked for this result, and an exit code of 0 would be taken for it.
+        Status::Skipped if !finding.has_no_subject && !options.check.is_empty() => Status::Fail,
+        status => status,
+    };
+    let worst = checked.iter().map(severity).max().unwrap_or(Status::Ok);
     match context.is_json() {
         true => print_json(&checked, worst)?,
         false => print(&checked, !options.check.is_empty())?,

@@ -14,13 +14,13 @@ use crate::server::Server;
 use crate::site::{TestSite, closed_url, soon, until};
 
 /// What the doctor says of a node, with its store beside it.
-struct Doctor {
+pub(crate) struct Doctor {
     arguments: Vec<String>,
     folder: std::path::PathBuf,
 }
 
 impl Doctor {
-    fn of(site: &TestSite, node: &Node, database_url: Option<String>) -> Self {
+    pub(crate) fn of(site: &TestSite, node: &Node, database_url: Option<String>) -> Self {
         let data = node.data().to_str().unwrap();
         let mut arguments: Vec<String> =
             ["--url", node.address(), "--api-key", ADMIN_KEY, "--data", data, "--output", "json", "doctor"]
@@ -36,14 +36,15 @@ impl Doctor {
     }
 
     /// One check's finding.
-    async fn finds(&self, check: &str) -> Value {
+    pub(crate) async fn finds(&self, check: &str) -> Value {
         let ended = self.says(&["--check", check]).await;
         let said: Value =
             serde_json::from_str(&ended.stdout).unwrap_or_else(|error| panic!("{error}: {ended:?}"));
         let finding = said["checks"][0].clone();
         // The exit code says the same as the words.
         let code = match finding["status"].as_str().unwrap() {
-            "ok" | "skipped" => 0,
+            "ok" => 0,
+            "skipped" if finding["has_no_subject"] == true => 0,
             "warn" => 1,
             _ => 2,
         };
@@ -51,7 +52,7 @@ impl Doctor {
         finding
     }
 
-    async fn fails(&self, check: &str, fix: &str) -> Value {
+    pub(crate) async fn fails(&self, check: &str, fix: &str) -> Value {
         let finding = self.finds(check).await;
         assert_eq!(finding["status"], "fail", "{finding}");
         assert!(finding["fix"].as_str().unwrap().contains(fix), "{finding}");
@@ -165,6 +166,9 @@ pub(crate) async fn checks_are_listed_and_a_node_that_is_away_is_said_to_be(site
     bowline(&site.path(""), &["doctor", "--check", "no_such_check"]).await.must(2);
     let mut node = site.node("data").start().await;
     let doctor = Doctor::of(&site, &node, None);
+    // The first cannot run without `--backups`, and the second does not apply to SQLite.
+    doctor.says(&["--check", "backups"]).await.must(2);
+    doctor.says(&["--check", "lock_contention"]).await.must(0);
     let folder = site.path("backups");
     std::fs::create_dir(&folder).unwrap();
     let backups = ["--check", "backups", "--backups", folder.to_str().unwrap()];

@@ -14,9 +14,11 @@ use sqlx::{Connection as _, PgConnection};
 use crate::client::Api;
 use crate::evm::Anvil;
 use crate::node::{ADMIN_KEY, BINARY, Node};
+use crate::receiver::Receiver;
 use crate::registry::Registry;
 use crate::roles::Redis;
 use crate::site::{TestSite, soon, until};
+use crate::stalled_work::{deliver_once, queue_overdue_jobs};
 
 /// What the script may take by its own time-outs, and as long again for a machine that is busy.
 const TIME_MAX: Duration = Duration::from_secs(2 * 15);
@@ -51,7 +53,8 @@ pub(crate) async fn the_health_check_finds_each_sick_state_in_time(site: Arc<Tes
     let (chain, redis, key) = (Anvil::start(&[]), Redis::start().await, "ab".repeat(32));
     let settings = {
         let registry = Registry::deploy(&chain).await;
-        json!({ "indexer": { "chains": [registry.chain_settings()] } }).to_string()
+        let triggers = json!({ "delivery": { "allow": ["127.0.0.1/32"] } });
+        json!({ "indexer": { "chains": [registry.chain_settings()] }, "triggers": triggers }).to_string()
     };
     let window = format!("127.0.0.1:{}", free_port());
     let mut nodes: Vec<Node> = Vec::new();
@@ -79,6 +82,14 @@ pub(crate) async fn the_health_check_finds_each_sick_state_in_time(site: Arc<Tes
     };
     let indexer = Api::new(&format!("http://{window}"));
     until(async || indexer.get("/ready").await.status == 200).await;
+    until(async || script.failing().await.is_empty()).await;
+
+    let receiver = Receiver::start().await;
+    let author = deliver_once(&nodes[0].api(), &receiver, json!([])).await;
+    nodes[2].pause();
+    queue_overdue_jobs(&site, &nodes[0].api(), &author).await;
+    assert!(script.failing().await.contains("queue"));
+    nodes[2].resume();
     until(async || script.failing().await.is_empty()).await;
 
     let mut holder = PgConnection::connect(&site.database_url().unwrap()).await.unwrap();

@@ -3,9 +3,10 @@
 //! It judges counts and refuses to guess why a receiver fails: the receiver's answer stands beside the finding.
 
 use bowline_runtime::Finding;
+use bowline_types::Timestamp;
 
 use super::{DeliveryFacts, fact, secs_since, threshold};
-use crate::tables::{DESTINATION, OpenBreaker};
+use crate::tables::{ActionFacts, DESTINATION, OpenBreaker};
 
 /// Breakers that a finding names.
 const NAMED_MAX: usize = 5;
@@ -24,10 +25,17 @@ pub(super) fn queue_depth(facts: &DeliveryFacts) -> Finding {
             "so many jobs wait that matching is held for the organizations with the most (QUEUE_CRITICAL_DEPTH); nothing is lost, and it goes on by itself",
             MORE_WORKERS,
         )
+    } else if let Some(stalled) = stalled(actions, facts.now) {
+        stalled
     } else if waiting > threshold::QUEUE_WARN {
         Finding::warn("jobs come faster than they are delivered (QUEUE_HIGH_DEPTH)", MORE_WORKERS)
     } else if waiting >= threshold::QUEUE_USUAL {
         Finding::ok("more jobs wait than on an ordinary day")
+    } else if actions.oldest_due_at.is_some_and(|due| secs_since(due, facts.now) >= threshold::OVERDUE_SECS) {
+        Finding::warn(
+            "jobs have been due for minutes while others are delivered",
+            "find them with bowline deliveries list --state waiting; check their receiver's speed, or add workers",
+        )
     } else {
         Finding::ok("jobs do not pile up")
     };
@@ -56,19 +64,11 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
     }
     let attempts: u64 = actions.attempts.iter().map(|one| one.attempts).sum();
     let failed: u64 = actions.attempts.iter().map(|one| one.failed).sum();
+    if let Some(stalled) = stalled(actions, facts.now) {
+        return stalled;
+    }
     if attempts == 0 {
-        return match actions.oldest_due_at {
-            Some(due) if secs_since(due, facts.now) >= threshold::STILL_SECS => Finding::fail(
-                "jobs are due and no worker delivers them",
-                "docker compose up -d action-workers (systemctl start bowline-action-workers@1)",
-            )
-            .held_against(
-                "seconds that one has been due",
-                secs_since(due, facts.now),
-                threshold::STILL_SECS,
-            ),
-            _ => Finding::nothing("nothing was delivered in the last 15 minutes, and nothing had to be"),
-        };
+        return Finding::nothing("nothing was delivered in the last 15 minutes, and nothing had to be");
     }
     let percent = failed.saturating_mul(100) / attempts;
     let enough = attempts >= threshold::ATTEMPTS_MIN;
@@ -97,6 +97,20 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
         // An action that can't be made ready has no receiver.
         let to = if one.destination.is_empty() { "before sending" } else { &one.destination };
         finding.with(to.to_owned(), format!("{} of {} failed: {error}", one.failed, one.attempts))
+    })
+}
+
+/// A failure if jobs have been due for a minute without any attempt. Connections and earlier successes do not count.
+fn stalled(actions: &ActionFacts, now: Timestamp) -> Option<Finding> {
+    let since =
+        actions.attempts.iter().filter_map(|one| one.last_at).fold(actions.oldest_due_at?, Timestamp::max);
+    let secs = secs_since(since, now);
+    (secs >= threshold::STILL_SECS).then(|| {
+        Finding::fail(
+            "jobs are due and no worker delivers them",
+            "docker compose up -d --force-recreate action-workers (systemctl restart bowline-action-workers@1)",
+        )
+        .held_against("seconds without an attempt", secs, threshold::STILL_SECS)
     })
 }
 

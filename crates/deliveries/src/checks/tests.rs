@@ -21,12 +21,20 @@ fn destination(attempts: u64, failed: u64) -> DestinationFacts {
         failed,
         secrets_unreadable: 0,
         error,
+        last_at: Some(ago(1)),
     }
 }
 
 fn wrong_key() -> DestinationFacts {
     let error = Some("SECRETS_UNREADABLE: the secrets can't be opened".to_owned());
-    DestinationFacts { destination: String::new(), attempts: 1, failed: 1, secrets_unreadable: 1, error }
+    DestinationFacts {
+        destination: String::new(),
+        attempts: 1,
+        failed: 1,
+        secrets_unreadable: 1,
+        error,
+        last_at: Some(ago(1)),
+    }
 }
 
 fn breaker(kind: &str, name: &str) -> OpenBreaker {
@@ -98,6 +106,8 @@ fn each_trouble_is_found_by_its_check_alone() {
         (actions(|a| a.attempts = vec![destination(100, 51)]), "deliveries", Status::Fail),
         (actions(|a| a.attempts = vec![destination(100, 1), wrong_key()]), "deliveries", Status::Fail),
         (actions(|a| a.secrets_unreadable = 1), "deliveries", Status::Fail),
+        (actions(|a| a.oldest_due_at = Some(ago(600))), "queue_depth", Status::Ok),
+        (actions(|a| (a.waiting, a.oldest_due_at) = (20, Some(ago(120)))), "queue_depth", Status::Warn),
         (actions(|a| a.dead = 1), "job_letters", Status::Warn),
         (breakers(vec![breaker("destination", "a:1")]), "breakers", Status::Warn),
         (breakers(vec![breaker("trigger", "t1"), breaker("destination", "a:1")]), "breakers", Status::Warn),
@@ -122,12 +132,12 @@ fn jobs_that_nobody_delivers_are_found_and_a_quiet_day_is_none() {
     let quiet = |due: Option<i64>| {
         with(|s| {
             let actions = s.actions.as_mut().unwrap();
-            actions.attempts = Vec::new();
+            actions.attempts = vec![DestinationFacts { last_at: Some(ago(61)), ..destination(10, 0) }];
             actions.oldest_due_at = due.map(ago);
         })
     };
-    assert_eq!(sick(&quiet(Some(300))), [("deliveries", Status::Fail)]);
-    assert_eq!(sick(&quiet(Some(299))), []);
+    assert_eq!(sick(&quiet(Some(60))), [("queue_depth", Status::Fail), ("deliveries", Status::Fail)]);
+    assert_eq!(sick(&quiet(Some(59))), []);
     assert_eq!(sick(&quiet(None)), []);
 }
 

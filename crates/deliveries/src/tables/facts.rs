@@ -64,7 +64,7 @@ pub struct ActionFacts {
     pub running: u64,
     /// Dead letters, counted up to 100,000.
     pub dead: u64,
-    /// Since when the job is due that has been due longest.
+    /// Since when the job is due that has been due longest. A running job is due again once its lease has expired.
     pub oldest_due_at: Option<Timestamp>,
     /// Jobs that are due and whose last worker could not open their action's secrets, of the first 500.
     pub secrets_unreadable: u64,
@@ -85,6 +85,8 @@ pub struct DestinationFacts {
     pub secrets_unreadable: u64,
     /// The error of one of those.
     pub error: Option<String>,
+    /// When the last attempt was made.
+    pub last_at: Option<Timestamp>,
 }
 
 /// A circuit breaker that is not closed.

@@ -13,7 +13,7 @@ use bowline_line::checks::{
     Authentication, BreakerFacts, CacheFacts, ClientFacts, DiskFacts, FollowerFacts, ListenFacts, NodeFacts,
     PoolFacts, ProcessFacts, QueueFacts, SequencerFacts, StoreAnswer, StreamLag, StreamsFacts,
 };
-use bowline_runtime::{BreakerState, Readings};
+use bowline_runtime::{BreakerState, FailureStreak, Readings};
 use bowline_store::StreamHead;
 
 use super::health::{DatabaseState, SERVICE};
@@ -24,7 +24,7 @@ use crate::{answers, facts};
 const STORE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The metrics that the answer is made from.
-pub(super) const METRICS: [&str; 21] = [
+pub(super) const METRICS: [&str; 22] = [
     "db_pool_max_connections",
     "db_pool_connections",
     "db_pool_idle_connections",
@@ -32,6 +32,7 @@ pub(super) const METRICS: [&str; 21] = [
     "bowline_pending_refused_total",
     "bowline_follower_lag_events",
     "bowline_follower_errors_total",
+    FailureStreak::METRIC,
     "cache_entries",
     "cache_entries_max",
     "cache_hits_total",
@@ -170,6 +171,7 @@ fn followers(metrics: &Readings) -> Vec<FollowerFacts> {
     let facts = |name: String| FollowerFacts {
         lag_events: of("bowline_follower_lag_events", &name),
         errors: of("bowline_follower_errors_total", &name),
+        failing_secs: of(FailureStreak::METRIC, &name),
         name,
     };
     names(metrics, "bowline_follower_lag_events", "follower").into_iter().map(facts).collect()

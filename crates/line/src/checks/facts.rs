@@ -56,6 +56,8 @@ pub enum Obstacle {
     NotANode,
     /// The database answers and takes no writes.
     DatabaseReadOnly,
+    /// The node's binary cannot use the database's schema.
+    IncompatibleSchema,
     /// The database does not answer.
     DatabaseUnavailable,
     /// The database's disk is nearly full.
@@ -221,6 +223,9 @@ pub struct FollowerFacts {
     pub lag_events: u64,
     /// Pages that it failed on since the start.
     pub errors: u64,
+    /// How long every one of its passes has failed; 0 if the last one succeeded.
+    #[serde(default)]
+    pub failing_secs: u64,
 }
 
 /// A cache in memory.

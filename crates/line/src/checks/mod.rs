@@ -91,6 +91,8 @@ mod threshold {
     pub(super) const REJECTED_PERCENT: f64 = 5.0;
     /// Events that a follower may be behind.
     pub(super) const FOLLOWER_LAG_EVENTS: u64 = 100_000;
+    /// How long a follower may fail without interruption.
+    pub(super) const FAILING_SECS: u64 = 60;
     /// Of the process in RAM.
     pub(super) const RESIDENT_BYTES: u64 = 4 << 30;
     /// Of the open files allowed.

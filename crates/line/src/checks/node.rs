@@ -52,8 +52,13 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                         .held_against("stopped", &answer.says, "nothing");
                 }
                 Some(Obstacle::DatabaseReadOnly) => (
-                    "the node's database answers and takes no writes: it is a standby, or was made read-only",
-                    "connect the node to the primary (DATABASE_URL), or end `default_transaction_read_only`",
+                    "the node's database answers and takes no writes: it is a standby, was made read-only, or had a disk error",
+                    "connect the node to the primary (DATABASE_URL), or end `default_transaction_read_only`; \
+                     after `Disk error` in the log, repair the disk, and the node recovers by itself",
+                ),
+                Some(Obstacle::IncompatibleSchema) => (
+                    "the database's schema has changed, and the node cannot use it",
+                    "run the release that matches the schema on this node; see docs/upgrading.md",
                 ),
                 Some(Obstacle::DatabaseUnavailable) => (
                     "the node's database does not answer; the node refuses with 503 and recovers by itself",
@@ -226,7 +231,12 @@ pub(super) fn store_errors(facts: &LineFacts) -> Finding {
     let of = |kind: &str| figures.store_errors.get(kind).copied().unwrap_or(0);
     let (away, unknown, full, internal) =
         (of("unavailable"), of("outcome_unknown"), of("full"), of("internal"));
-    let finding = if full > 0 {
+    let finding = if of("damaged") > 0 {
+        Finding::fail(
+            "the node has read damaged records; the work that needs them is stopped",
+            "search the node's log for `damaged`, run `bowline verify store`, then restore a backup",
+        )
+    } else if full > 0 {
         Finding::fail("the store had no room", "make room on the database's disk, see the check disk_space")
     } else if internal > 0 {
         Finding::warn(
@@ -241,7 +251,13 @@ pub(super) fn store_errors(facts: &LineFacts) -> Finding {
     } else {
         Finding::ok("the store refused nothing")
     };
-    let kinds = [("unavailable", away), ("outcome unknown", unknown), ("full", full), ("internal", internal)];
+    let kinds = [
+        ("unavailable", away),
+        ("outcome unknown", unknown),
+        ("full", full),
+        ("internal", internal),
+        ("damaged", of("damaged")),
+    ];
     let name = |kind: &str| format!("{kind} {}", span(facts));
     kinds.into_iter().fold(finding, |finding, (kind, count)| finding.held_against(name(kind), count, 1))
 }
@@ -281,6 +297,14 @@ pub(super) fn followers(facts: &LineFacts) -> Finding {
         Ok(node) => &node.followers,
         Err(skipped) => return skipped,
     };
+    if let Some(failing) = followers.iter().find(|follower| follower.failing_secs >= threshold::FAILING_SECS)
+    {
+        return Finding::fail(
+            format!("{} keeps failing", failing.name),
+            "search the node's log for `fell back`",
+        )
+        .held_against("failing for, s", failing.failing_secs, threshold::FAILING_SECS);
+    }
     // The commitments' lag has a check of its own: without automatic commitments it only grows.
     let followers: Vec<_> =
         followers.iter().filter(|follower| follower.name != committer::FOLLOWER).collect();

@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 5;
 /// One fact of the store, or the finding that it is not there.
 fn fact<T>(facts: &LineFacts, pick: impl FnOnce(&StoreFacts) -> &Fact<T>) -> Result<&T, Finding> {
     let store = facts.store.as_ref().map_err(|reason| Finding::skipped(format!("no store: {reason}")))?;
-    pick(store).as_ref().map_err(Finding::skipped)
+    pick(store).as_ref().map_err(|reason| StoreFacts::missing(reason))
 }
 
 pub(super) fn database_file(facts: &LineFacts) -> Finding {
@@ -38,8 +38,14 @@ pub(super) fn migrations(facts: &LineFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     let finding = match schema.found.cmp(&schema.known) {
-        std::cmp::Ordering::Equal => Finding::ok("the schema is this binary's"),
-        std::cmp::Ordering::Less => Finding::fail("the database lacks migrations", "bowline migrate"),
+        std::cmp::Ordering::Equal if schema.is_usable => Finding::ok("the schema is this binary's"),
+        std::cmp::Ordering::Equal | std::cmp::Ordering::Less => {
+            Finding::fail("the database lacks migrations", "bowline migrate")
+        }
+        std::cmp::Ordering::Greater if schema.is_usable => Finding::warn(
+            "a newer release has migrated the database; this one can use it, but cannot back it up",
+            "finish the upgrade on every node",
+        ),
         std::cmp::Ordering::Greater => Finding::fail(
             "the database was migrated by a newer binary",
             "run the newer binary, on every node",

@@ -132,6 +132,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
             Status::Warn,
             "Follower fell back",
         ),
+        ("followers", on_node(|node| node.followers[0].failing_secs = 60), Status::Fail, "fell back"),
         (
             "memory",
             on_node(|node| node.process.resident_bytes = 5 << 30),

@@ -1,6 +1,8 @@
 //! The part of the contract that operators look through: facts about the store itself, and where an event is.
 
 mod actions_records;
+pub(crate) mod columns;
+pub(crate) mod overdue;
 pub(crate) mod postgres;
 pub(crate) mod reader;
 pub(crate) mod records;

@@ -3,12 +3,13 @@
 //! Each fact is read by itself: a missing table costs the facts that need it, and no others.
 //! Nothing here changes anything, and every list has a limit.
 
-use bowline_runtime::Fact;
+use bowline_runtime::{Fact, Finding};
 use bowline_types::{EngineKind, EventId, StreamId, TenantId, Timestamp};
 
 pub use super::actions_records::SourceFacts;
 use crate::commitments::records::CommitmentRecord;
 use crate::letters::records::LetterStatus;
+use crate::migrations::{History, Schema};
 
 /// How much of the line is looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +72,13 @@ pub struct StoreFacts {
     pub sources: Fact<Vec<SourceFacts>>,
 }
 
+impl StoreFacts {
+    /// The finding for a missing fact. A fact about a server does not apply to the embedded store, which is not a failure.
+    pub fn missing(reason: &str) -> Finding {
+        if reason == super::sqlite::NO_SERVER { Finding::nothing(reason) } else { Finding::skipped(reason) }
+    }
+}
+
 /// Versions of the schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchemaFacts {
@@ -78,6 +86,18 @@ pub struct SchemaFacts {
     pub found: i64,
     /// The version of this binary.
     pub known: i64,
+    /// Whether this binary can use the database as it is.
+    pub is_usable: bool,
+}
+
+impl SchemaFacts {
+    pub(crate) fn of(schema: &Schema, history: &History) -> Self {
+        Self {
+            found: schema.found(&history.keys().copied().collect()),
+            known: schema.version(),
+            is_usable: schema.pending(&schema.without_compatible(history), false).is_ok(),
+        }
+    }
 }
 
 /// A stream as its rows show it.

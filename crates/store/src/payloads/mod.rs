@@ -99,6 +99,17 @@ pub(crate) fn stored_payload(text: Box<str>, is_plain: bool, stream: StreamId) -
     }
 }
 
+/// Rejects an event whose payload is not JSON. Followers would otherwise see an event without fields and move past it.
+pub(crate) fn check_payload(event: &crate::StoredEvent) -> Result<(), String> {
+    match &event.envelope.payload {
+        Payload::Plain(text) if !crate::is_json(text) => Err(format!(
+            "the payload of event {} in stream {} is not JSON",
+            event.receipt.sequence_number, event.envelope.stream
+        )),
+        Payload::Plain(_) | Payload::Encrypted(_) | Payload::Removed => Ok(()),
+    }
+}
+
 fn check_stream(stream: StreamId) -> Result<(), StoreError> {
     match stream.tenant_id == public_tenant() {
         true => Ok(()),

@@ -10,7 +10,7 @@ use sqlx::{AssertSqlSafe, PgPool, Row};
 use crate::changes::postgres::bump;
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
-use crate::postgres::rows::{moment, signed, small};
+use crate::postgres::rows::{corrupt, moment, signed, small};
 use crate::{
     ChangeKind, Changes, InsertSchema, SchemaCompatibility, SchemaFilter, SchemaHead, SchemaRecord,
     SchemaRoom, SchemaStatus, SchemaStore, StoreError,
@@ -179,7 +179,8 @@ async fn list(pool: &PgPool, filter: &SchemaFilter) -> Result<Vec<SchemaRecord>,
     rows.iter().map(schema_row).collect::<Result<_, _>>().map_err(|e| refuse(&e))
 }
 
-/// The newest version whose status is among `statuses`, a list in SQL.
+/// The newest version whose status is among `statuses`, a list in SQL. A newer version with a damaged status is an error:
+/// skipping it would turn validation off.
 async fn newest(
     pool: &PgPool,
     tenant_id: TenantId,
@@ -187,7 +188,8 @@ async fn newest(
     statuses: &str,
 ) -> Result<Option<SchemaRecord>, StoreError> {
     let sql = format!(
-        "SELECT {COLUMNS} FROM event_schemas WHERE tenant_id = $1 AND event_type = $2 AND status IN ({statuses})
+        "SELECT {COLUMNS} FROM event_schemas WHERE tenant_id = $1 AND event_type = $2
+           AND (status IN ({statuses}) OR status NOT IN ('active', 'deprecated', 'archived', 'deleted'))
          ORDER BY version DESC LIMIT 1"
     );
     let query = sqlx::query(AssertSqlSafe(sql)).bind(tenant_id.uuid()).bind(event_type);
@@ -220,7 +222,7 @@ fn schema_row(row: &PgRow) -> sqlx::Result<SchemaRecord> {
         event_type: row.try_get("event_type")?,
         version: small(row, "version")?,
         schema_json: row.try_get("schema_json")?,
-        status: SchemaStatus::parse(&status).unwrap_or(SchemaStatus::Archived),
+        status: SchemaStatus::parse(&status).ok_or_else(|| corrupt("status", "unknown schema status"))?,
         compatibility: SchemaCompatibility::parse(&compatibility).unwrap_or(SchemaCompatibility::Full),
         description: row.try_get("description")?,
         created_at: moment(row, "created_at")?,

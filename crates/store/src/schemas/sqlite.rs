@@ -9,7 +9,7 @@ use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehav
 use crate::changes::sqlite::bump;
 use crate::sqlite::SqliteStore;
 use crate::sqlite::pool::Failure;
-use crate::sqlite::rows::{fixed, moment, signed, unsigned};
+use crate::sqlite::rows::{corrupt, fixed, moment, signed, unsigned};
 use crate::{
     ChangeKind, InsertSchema, SchemaCompatibility, SchemaFilter, SchemaHead, SchemaRecord, SchemaRoom,
     SchemaStatus, SchemaStore, StoreError,
@@ -179,7 +179,8 @@ fn list(connection: &Connection, filter: &SchemaFilter) -> Result<Vec<SchemaReco
     Ok(schemas)
 }
 
-/// The newest version whose status is among `statuses`, a list in SQL.
+/// The newest version whose status is among `statuses`, a list in SQL. A newer version with a damaged status is an error:
+/// skipping it would turn validation off.
 fn newest(
     connection: &Connection,
     tenant_id: TenantId,
@@ -187,7 +188,8 @@ fn newest(
     statuses: &str,
 ) -> Result<Option<SchemaRecord>, Failure> {
     let sql = format!(
-        "SELECT {COLUMNS} FROM event_schemas WHERE tenant_id = ?1 AND event_type = ?2 AND status IN ({statuses})
+        "SELECT {COLUMNS} FROM event_schemas WHERE tenant_id = ?1 AND event_type = ?2
+           AND (status IN ({statuses}) OR status NOT IN ('active', 'deprecated', 'archived', 'deleted'))
          ORDER BY version DESC LIMIT 1"
     );
     let found = connection
@@ -216,7 +218,7 @@ fn schema_row(row: &Row<'_>) -> rusqlite::Result<SchemaRecord> {
         event_type: row.get(2)?,
         version: row.get(3)?,
         schema_json: row.get(4)?,
-        status: SchemaStatus::parse(&status).unwrap_or(SchemaStatus::Archived),
+        status: SchemaStatus::parse(&status).ok_or_else(|| corrupt(5, "unknown schema status"))?,
         compatibility: SchemaCompatibility::parse(&compatibility).unwrap_or(SchemaCompatibility::Full),
         description: row.get(7)?,
         created_at: moment(row, 8)?,

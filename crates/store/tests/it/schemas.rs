@@ -143,10 +143,13 @@ pub(crate) async fn the_newest_active_schema_judges(database: Arc<TestDatabase>)
     change(1, SchemaStatus::Archived).await;
     assert_eq!((active().await, current().await), (None, None));
     assert_eq!(store.active_schema(TenantId::random(), "t").await.unwrap(), None);
-    // A newer binary may have written it.
-    database.execute("UPDATE event_schemas SET status = 'probation', compatibility = 'transitive'").await;
+    database.execute("UPDATE event_schemas SET compatibility = 'transitive'").await;
     let read = store.schema(versions[0].schema_id).await.unwrap().unwrap();
-    assert_eq!((read.status, read.compatibility), (SchemaStatus::Archived, SchemaCompatibility::Full));
+    assert_eq!(read.compatibility, SchemaCompatibility::Full);
+    // A damaged status does not mean that the event type has no schema.
+    database.execute("UPDATE event_schemas SET status = 'actiwe'").await;
+    let error = store.active_schema(read.tenant_id, &read.event_type).await.unwrap_err();
+    assert!(error.to_string().contains("damaged record"), "{error}");
 }
 
 pub(crate) async fn every_process_hears_of_a_changed_schema(database: Arc<TestDatabase>) {

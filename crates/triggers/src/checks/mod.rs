@@ -46,7 +46,7 @@ mod threshold {
     /// Events that matching may be behind.
     pub(super) const BEHIND_EVENTS: u64 = 1_000;
     /// That events may wait while none is matched.
-    pub(super) const STILL_SECS: i64 = 300;
+    pub(super) const STILL_SECS: i64 = 90;
     /// Statements at a time.
     pub(super) const ACTIVE_WARN: u64 = 50;
     /// Statements at a time.
@@ -56,7 +56,7 @@ mod threshold {
 /// One fact of the store, or the finding that it is not there.
 fn fact<T>(facts: &TriggerFacts, pick: impl FnOnce(&StoreFacts) -> &Fact<T>) -> Result<&T, Finding> {
     let store = facts.store.as_ref().map_err(|reason| Finding::skipped(format!("no store: {reason}")))?;
-    pick(store).as_ref().map_err(Finding::skipped)
+    pick(store).as_ref().map_err(|reason| StoreFacts::missing(reason))
 }
 
 /// The facts of matching, or the finding that they are not there.

@@ -37,7 +37,7 @@ fn healthy() -> TriggerFacts {
         sources: none(),
     };
     let matching =
-        MatchingFacts { triggers: 2, behind_events: 999, last_at: Some(ago(299)), matched: 40, set_aside: 0 };
+        MatchingFacts { triggers: 2, behind_events: 999, last_at: Some(ago(89)), matched: 40, set_aside: 0 };
     let (waiting_jobs, disabled_endpoints) = (Ok(10_000), Ok(Vec::new()));
     TriggerFacts { store: Ok(store), matching: Ok(matching), waiting_jobs, disabled_endpoints, now: ago(0) }
 }
@@ -86,7 +86,7 @@ fn each_trouble_is_found_by_its_check_alone() {
         |active| with(|facts| facts.store.as_mut().unwrap().connections.as_mut().unwrap().active = active);
     let cases = [
         (matching(|m| m.behind_events = 1_000), "matching", Status::Warn),
-        (matching(|m| m.last_at = Some(ago(300))), "matching", Status::Fail),
+        (matching(|m| m.last_at = Some(ago(90))), "matching", Status::Fail),
         (matching(|m| m.last_at = None), "matching", Status::Fail),
         (matching(|m| m.set_aside = 1), "set_aside", Status::Warn),
         (disabled(OutageReason::Gone), "endpoints", Status::Warn),

@@ -68,7 +68,10 @@ impl Handle {
             let keys: HashMap<_, _> = keys.collect();
             for (key, text) in self.0.tables.trigger_state(keys.keys().cloned().collect()).await? {
                 if let Some((name, fallback)) = keys.get(&key) {
-                    memories.insert(name.clone(), State::read(Some(&text), *fallback));
+                    memories.insert(
+                        name.clone(),
+                        State::read(Some(State::stored(key.trigger_id, &text)?), *fallback),
+                    );
                 }
             }
         }

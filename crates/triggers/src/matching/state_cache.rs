@@ -47,7 +47,8 @@ impl StateCache {
             let found = tables.trigger_state(chunk.iter().map(|(key, _)| key.clone()).collect()).await?;
             let found: HashMap<StateKey, String> = found.into_iter().collect();
             for (key, fallback) in chunk {
-                let state = State::read(found.get(key).map(String::as_str), *fallback);
+                let stored = found.get(key).map(|text| State::stored(key.trigger_id, text)).transpose()?;
+                let state = State::read(stored, *fallback);
                 self.insert(key.clone(), state);
             }
         }
@@ -112,7 +113,7 @@ mod tests {
         let key =
             StateKey { trigger_id: Uuid::nil(), condition_id: Uuid::nil(), stream, subject: String::new() };
         let text = json!({"recent_timestamps": vec![(0, "k", false); 2_000]}).to_string();
-        let state = State::read(Some(&text), Fallback::Window);
+        let state = State::parse(&text).unwrap();
         let mut cache = StateCache::default();
         cache.set(key.clone(), state.clone());
         cache.set(key, state.clone());

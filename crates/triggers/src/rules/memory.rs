@@ -5,8 +5,10 @@
 
 use std::collections::VecDeque;
 
+use bowline_store::{StoreError, is_json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 /// Contributions to an average that can still be reversed.
 const CONTRIBUTIONS_MAX: usize = 256;
@@ -22,6 +24,9 @@ const STATE_BYTES: usize = 384;
 
 /// Bytes of memory of an average at most.
 pub(super) const AVERAGE_BYTES_MAX: usize = STATE_BYTES + CONTRIBUTIONS_MAX * ITEM_BYTES;
+
+/// The largest magnitude in an average. It keeps the state finite, which JSON requires.
+const VALUE_MAX: f64 = 1e300;
 
 /// Times of a window that an explanation shows.
 const SHOWN_TIMES_MAX: usize = 32;
@@ -46,9 +51,24 @@ pub(crate) enum Fallback {
 }
 
 impl State {
-    /// The state of that text, or an empty one: what can't be read is as good as forgotten.
-    pub(crate) fn read(text: Option<&str>, fallback: Fallback) -> Self {
-        let read = text.and_then(|text| serde_json::from_str(text).ok());
+    /// Decodes a stored state; `None` if it is damaged.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        // Released versions stored an average that had overflowed with `null` for its numbers, and then restarted it.
+        let has_overflowed =
+            || is_json(text) && (text.starts_with(r#"{"ema":null,"#) || text.contains(r#"",null,"#));
+        serde_json::from_str(text)
+            .ok()
+            .or_else(|| has_overflowed().then(|| Self::Average(Average::default())))
+    }
+
+    /// Decodes a trigger's stored state. Restarting from an empty state would fire or suppress actions wrongly.
+    pub(crate) fn stored(trigger_id: Uuid, text: &str) -> Result<Self, StoreError> {
+        Self::parse(text)
+            .ok_or_else(|| StoreError::damaged(format_args!("trigger_state of trigger {trigger_id}")))
+    }
+
+    /// The stored state, or an empty one if there is none of the condition's kind.
+    pub(crate) fn read(read: Option<Self>, fallback: Fallback) -> Self {
         match (read, fallback) {
             (Some(state @ Self::Average(_)), Fallback::Average)
             | (Some(state @ Self::Window(_)), Fallback::Window) => state,
@@ -112,6 +132,7 @@ pub(crate) struct Average {
 impl Average {
     /// Adds a value.
     pub(crate) fn add(&mut self, key: &str, value: f64, alpha: f64) {
+        let value = value.clamp(-VALUE_MAX, VALUE_MAX);
         self.ema = if self.count == 0 { value } else { step(self.ema, value, alpha) };
         self.count += 1;
         self.recent.push_back((key.to_owned(), value, false));
@@ -218,6 +239,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_huge_value_is_not_mistaken_for_damage() {
+        let mut average = Average::default();
+        average.add("a", f64::INFINITY, 0.5);
+        average.add("b", f64::NEG_INFINITY, 0.5);
+        let text = State::Average(average).write().unwrap();
+        assert!(matches!(State::parse(&text), Some(State::Average(Average { count: 2, .. }))), "{text}");
+        let overflowed = r#"{"ema":null,"count":1,"base":null,"recent":[["a",null,false]]}"#;
+        assert_eq!(State::parse(overflowed), Some(State::Average(Average::default())));
+        assert_eq!(State::parse(&text.replace("ema", "emb")), None);
+    }
+
+    #[test]
     fn an_average_without_a_contribution_is_as_if_it_had_never_come() {
         let alpha = 0.5;
         let values = [80.0, 20.0, 50.0, 90.0];
@@ -257,7 +290,7 @@ mod tests {
         average.compute(0.1);
         assert!((average.ema - expected).abs() < 1e-9, "{} {expected}", average.ema);
         let text = State::Average(average.clone()).write().unwrap();
-        assert_eq!(State::read(Some(&text), Fallback::Average), State::Average(average));
+        assert_eq!(State::read(State::parse(&text), Fallback::Average), State::Average(average));
     }
 
     #[test]

@@ -183,6 +183,7 @@ async fn ready(client: &Client) -> Fact<Answer> {
     let refuses_writes = body["database"].as_str().filter(|state| *state == "refuses_writes");
     let obstacle = match status {
         200 => None,
+        _ if failing.contains(&"schema") => Some(Obstacle::IncompatibleSchema),
         _ if refuses_writes.is_some() => Some(Obstacle::DatabaseReadOnly),
         _ if failing.contains(&"database") => Some(Obstacle::DatabaseUnavailable),
         _ if failing.contains(&"disk") => Some(Obstacle::DiskFull),
@@ -260,7 +261,8 @@ async fn ask(inspector: &dyn Diagnostics, options: &Options) -> (Fact<StoreFacts
     let asked = SystemClock.now();
     let told = inspector.database_time().await;
     let clock = told.map(|told| ClockOffset::of(told, asked, SystemClock.now()));
-    let scope = if options.deep { Scope::WHOLE } else { Scope::default() };
+    let pages = options.check.iter().any(|check| check == "database_file");
+    let scope = if options.deep { Scope::WHOLE } else { Scope { pages, ..Scope::default() } };
     let facts = inspector.diagnose(scope).await;
     (facts.map_err(|error| error.to_string()), clock.map_err(|error| error.to_string()))
 }

@@ -21,7 +21,8 @@ pub(crate) async fn actions(connection: &mut PgConnection) -> sqlx::Result<Actio
         "SELECT (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'waiting' LIMIT $1) j) AS waiting,
                 (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'running' LIMIT $1) j) AS running,
                 (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'dead' LIMIT $1) j) AS dead,
-                (SELECT min(due_at) FROM action_jobs WHERE state = 'waiting' AND due_at <= now()) AS oldest,
+                least((SELECT min(due_at) FROM action_jobs WHERE state = 'waiting' AND due_at <= now()),
+                      (SELECT min(lease_until) FROM action_jobs WHERE state = 'running' AND lease_until <= now())) AS oldest,
                 (SELECT count(*) FROM (SELECT last_error FROM action_jobs WHERE state = 'waiting' AND ready
                                        ORDER BY tag, priority DESC, job_id LIMIT $2) j
                  WHERE starts_with(last_error, $3)) AS secrets_unreadable",
@@ -50,7 +51,8 @@ async fn attempts(connection: &mut PgConnection) -> sqlx::Result<Vec<Destination
              UNION (SELECT job_id FROM action_jobs WHERE state = 'dead' ORDER BY created_at DESC, job_id DESC LIMIT $1)
              UNION (SELECT job_id FROM action_jobs WHERE state = 'waiting' AND NOT ready LIMIT $1))
          SELECT destination, count(*) AS attempts, count(*) FILTER (WHERE status <> 'success') AS failed,
-                count(*) FILTER (WHERE starts_with(error_message, $4)) AS secrets_unreadable, max(error_message) AS error
+                count(*) FILTER (WHERE starts_with(error_message, $4)) AS secrets_unreadable, max(error_message) AS error,
+                max(executed_at) AS last_at
          FROM jobs JOIN action_results USING (job_id)
          WHERE executed_at > now() - make_interval(mins => $2)
          GROUP BY destination ORDER BY failed DESC, attempts DESC LIMIT $3",
@@ -68,6 +70,7 @@ async fn attempts(connection: &mut PgConnection) -> sqlx::Result<Vec<Destination
             failed: unsigned(row, "failed")?,
             secrets_unreadable: unsigned(row, "secrets_unreadable")?,
             error: row.try_get("error")?,
+            last_at: at(row, "last_at")?,
         })
     };
     rows.iter().map(destination).collect()

@@ -25,7 +25,8 @@ pub(crate) fn actions(connection: &Connection) -> rusqlite::Result<ActionFacts> 
                 (SELECT min(due_at) FROM action_jobs WHERE state = 'waiting' AND due_at <= ?2),
                 (SELECT count(*) FROM (SELECT last_error FROM action_jobs WHERE state = 'waiting' AND ready
                                        ORDER BY tag, priority DESC, job_id LIMIT ?3)
-                 WHERE substr(last_error, 1, length(?4)) = ?4)",
+                 WHERE substr(last_error, 1, length(?4)) = ?4),
+                (SELECT min(lease_until) FROM action_jobs WHERE state = 'running' AND lease_until <= ?2)",
     )?;
     let beginning = FailureCode::SecretsUnreadable.beginning();
     statement.query_row(params![COUNTED_MAX, now, JOBS_LOOKED_AT_MAX, beginning], |row| {
@@ -33,7 +34,7 @@ pub(crate) fn actions(connection: &Connection) -> rusqlite::Result<ActionFacts> 
             waiting: unsigned(row, 0)?,
             running: unsigned(row, 1)?,
             dead: unsigned(row, 2)?,
-            oldest_due_at: at(row, 3)?,
+            oldest_due_at: at(row, 3)?.into_iter().chain(at(row, 5)?).min(),
             secrets_unreadable: unsigned(row, 4)?,
             attempts,
         })
@@ -50,7 +51,7 @@ fn attempts(connection: &Connection, since: i64) -> rusqlite::Result<Vec<Destina
                                        ORDER BY created_at DESC, job_id DESC LIMIT ?1)
              UNION SELECT job_id FROM (SELECT job_id FROM action_jobs WHERE state = 'waiting' AND NOT ready LIMIT ?1))
          SELECT destination, count(*), sum(status <> 'success') AS failed, max(error_message),
-                count(*) FILTER (WHERE substr(error_message, 1, length(?4)) = ?4)
+                count(*) FILTER (WHERE substr(error_message, 1, length(?4)) = ?4), max(executed_at)
          FROM jobs JOIN action_results USING (job_id) WHERE executed_at > ?2
          GROUP BY destination ORDER BY failed DESC, count(*) DESC LIMIT ?3",
     )?;
@@ -60,6 +61,7 @@ fn attempts(connection: &Connection, since: i64) -> rusqlite::Result<Vec<Destina
             attempts: unsigned(row, 1)?,
             failed: unsigned(row, 2)?,
             error: row.get(3)?,
+            last_at: at(row, 5)?,
             secrets_unreadable: unsigned(row, 4)?,
         })
     };

@@ -60,8 +60,13 @@ pub(super) fn node() -> NodeFacts {
         queue: QueueFacts { pending_events: 0, pending_events_max: 100, refused_total: 0 },
         streams: Some(StreamsFacts { count: 1, events: 4, uncommitted: 0, most_behind: Vec::new() }),
         followers: vec![
-            FollowerFacts { name: "commitments".to_owned(), lag_events: 5_000_000, errors: 0 },
-            FollowerFacts { name: "index".to_owned(), lag_events: 3, errors: 0 },
+            FollowerFacts {
+                name: "commitments".to_owned(),
+                lag_events: 5_000_000,
+                errors: 0,
+                failing_secs: 0,
+            },
+            FollowerFacts { name: "index".to_owned(), lag_events: 3, errors: 0, failing_secs: 0 },
         ],
         caches: vec![CacheFacts {
             name: "agent_keys".to_owned(),
@@ -128,7 +133,7 @@ pub(super) fn store() -> StoreFacts {
     };
     StoreFacts {
         engine: EngineKind::Postgres,
-        schema: Ok(SchemaFacts { found: 2, known: 2 }),
+        schema: Ok(SchemaFacts { found: 2, known: 2, is_usable: true }),
         streams: Ok(vec![StreamFacts {
             stream: STREAM,
             head: 20,

@@ -29,7 +29,7 @@ use crate::postgres::rows::{
     COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, moment, signed, stream, unsigned,
 };
 use crate::postgres::sessions::parse_url;
-use crate::postgres::{PostgresStore, applied_versions};
+use crate::postgres::{PostgresStore, history};
 
 /// Milliseconds that one statement of an inspector may run.
 const STATEMENT_MS_MAX: u32 = 30_000;
@@ -133,8 +133,7 @@ fn seen<T>(fact: sqlx::Result<T>) -> Fact<T> {
 }
 
 async fn schema(connection: &mut PgConnection, known: &Schema) -> sqlx::Result<SchemaFacts> {
-    let found = known.found(&applied_versions(connection).await?);
-    Ok(SchemaFacts { found, known: known.version() })
+    Ok(SchemaFacts::of(known, &history(connection).await?))
 }
 
 /// One statement, so that counters and events are of one moment.

@@ -24,7 +24,7 @@ use crate::events::sqlite::ids;
 use crate::letters::records::LetterStatus;
 use crate::migrations::Schema;
 use crate::sqlite::SqliteStore;
-use crate::sqlite::applied_versions;
+use crate::sqlite::history;
 use crate::sqlite::pool::{Failure, refuse};
 use crate::sqlite::rows::{
     COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, fixed, moment, position, sequence_of, signed,
@@ -32,7 +32,7 @@ use crate::sqlite::rows::{
 };
 
 /// Why a server's facts are not there.
-const NO_SERVER: &str =
+pub(super) const NO_SERVER: &str =
     "the embedded store is one file with one writer: it has no server and no locks between processes";
 
 /// Microseconds of an hour.
@@ -179,7 +179,7 @@ pub(crate) fn damage(connection: &Connection) -> rusqlite::Result<Option<String>
 }
 
 fn schema(connection: &Connection, known: &Schema) -> rusqlite::Result<SchemaFacts> {
-    Ok(SchemaFacts { found: known.found(&applied_versions(connection)?), known: known.version() })
+    Ok(SchemaFacts::of(known, &history(connection)?))
 }
 
 /// The streams that grew last: number, id, head, time.

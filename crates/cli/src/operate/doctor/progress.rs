@@ -1,0 +1,55 @@
+//! The check `progress`: every follower with overdue events is working on them.
+//!
+//! It reads the cursors twice, because a follower that is catching up also has old events. Open connections, renewed leases
+//! and progress in other streams do not count.
+
+use std::time::Duration;
+
+use bowline_part::Look;
+use bowline_runtime::{Check, Checked, Fact, Finding};
+use bowline_store::{Diagnostics, OverdueFollower, StoreError};
+use bowline_types::Timestamp;
+
+pub(super) const CHECKS: &[Check<Fact<Vec<OverdueFollower>>>] =
+    &[Check { name: "progress", about: "followers advance while events wait for them", judge: progress }];
+
+const OVERDUE_SECS: i64 = 60;
+const OBSERVATION_TIME: Duration = Duration::from_secs(3);
+
+pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
+    if !look.wants_any(CHECKS) {
+        return Vec::new();
+    }
+    let facts = match look.inspector {
+        Ok(inspector) => stalled(inspector.as_ref()).await.map_err(|error| error.to_string()),
+        Err(reason) => Err(reason.clone()),
+    };
+    bowline_part::run(CHECKS, &facts, look)
+}
+
+async fn stalled(inspector: &dyn Diagnostics) -> Result<Vec<OverdueFollower>, StoreError> {
+    let cutoff = Timestamp::from_micros(inspector.database_time().await?.micros() - OVERDUE_SECS * 1_000_000);
+    let mut overdue = OverdueFollower::list(inspector, cutoff).await?;
+    if !overdue.is_empty() {
+        tokio::time::sleep(OBSERVATION_TIME).await;
+        let later = OverdueFollower::list(inspector, cutoff).await?;
+        overdue.retain(|follower| later.contains(follower));
+    }
+    Ok(overdue)
+}
+
+fn progress(facts: &Fact<Vec<OverdueFollower>>) -> Finding {
+    let stalled = match facts {
+        Ok(stalled) if stalled.is_empty() => return Finding::ok("no follower is stalled"),
+        Ok(stalled) => stalled,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let names: Vec<&str> = stalled.iter().map(|follower| follower.name.as_str()).collect();
+    let finding = Finding::fail(
+        format!("no progress on events that have waited for over {OVERDUE_SECS} s: {}", names.join(", ")),
+        "check the log of the process that runs the follower, and restart it if it is frozen; see docs/durability.md",
+    );
+    stalled.iter().fold(finding, |finding, follower| {
+        finding.held_against(format!("stalled streams of {}", follower.name), follower.streams, 1)
+    })
+}

@@ -1,0 +1,122 @@
+//! Finds damaged values in text columns whose format the database does not enforce.
+//!
+//! A row with a damaged status matches no query and would look absent, so only a scan finds it. The scan changes nothing.
+
+use futures_util::TryStreamExt;
+use serde_json::value::RawValue;
+use sqlx::AssertSqlSafe;
+use uuid::Uuid;
+
+use crate::postgres::error::refuse;
+use crate::{
+    AgentKeyStatus, Diagnostics, LetterStatus, Reader, SchemaCompatibility, SchemaStatus, StoreError,
+};
+
+/// A text column that holds JSON or one of a set of words. It has the same name in both stores.
+#[derive(Debug, Clone, Copy)]
+pub struct EncodedColumn {
+    /// The table.
+    pub table: &'static str,
+    /// A UUID column that identifies the row's owner.
+    pub key: &'static str,
+    /// The column. Null values are not checked.
+    pub column: &'static str,
+    /// Whether a value can be decoded. It MUST accept everything that any release has written.
+    pub is_valid: fn(&str) -> bool,
+}
+
+/// The result of scanning a column.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ColumnScan {
+    /// The number of values that were read.
+    pub scanned: u64,
+    /// How many of them are damaged.
+    pub damaged: u64,
+    /// The key of the first damaged one.
+    pub first_damaged: Option<String>,
+}
+
+/// Whether the text is well-formed JSON, of any depth and with any numbers.
+pub fn is_json(text: &str) -> bool {
+    serde_json::from_str::<&RawValue>(text).is_ok()
+}
+
+impl EncodedColumn {
+    /// The columns of this crate's tables. Events have their own audit.
+    pub const LINE: &[Self] = &[
+        Self {
+            table: "agent_keys",
+            key: "agent_id",
+            column: "status",
+            is_valid: |word| AgentKeyStatus::parse(word).is_some(),
+        },
+        Self {
+            table: "dead_letter_events",
+            key: "id",
+            column: "status",
+            is_valid: |word| LetterStatus::parse(word).is_some(),
+        },
+        Self { table: "dead_letter_events", key: "id", column: "metadata", is_valid: is_json },
+        Self { table: "event_schemas", key: "id", column: "schema_json", is_valid: is_json },
+        Self {
+            table: "event_schemas",
+            key: "id",
+            column: "status",
+            is_valid: |word| word == "deleted" || SchemaStatus::parse(word).is_some(),
+        },
+        Self {
+            table: "event_schemas",
+            key: "id",
+            column: "compatibility",
+            is_valid: |word| SchemaCompatibility::parse(word).is_some(),
+        },
+    ];
+
+    /// Checks up to `rows_max` values.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    pub async fn scan(self, inspector: &dyn Diagnostics, rows_max: u32) -> Result<ColumnScan, StoreError> {
+        let Self { table, key, column, is_valid } = self;
+        let source = format!("FROM {table} WHERE {column} IS NOT NULL LIMIT {rows_max}");
+        let mut scan = ColumnScan::default();
+        match inspector.reader().await? {
+            Reader::Sqlite(file) => {
+                file.run(move |connection| {
+                    let mut statement =
+                        connection.prepare(&format!("SELECT CAST({key} AS BLOB), {column} {source}"))?;
+                    let mut rows = statement.query(())?;
+                    while let Some(row) = rows.next()? {
+                        let key: Vec<u8> = row.get(0)?;
+                        scan.add(row.get_ref(1)?.as_str().is_ok_and(is_valid), || sqlite_key(&key));
+                    }
+                    Ok(scan)
+                })
+                .await
+            }
+            Reader::Postgres(mut connection) => {
+                let sql = AssertSqlSafe(format!("SELECT {key}::text, {column}::text {source}"));
+                let mut rows = sqlx::query_as::<_, (String, String)>(sql).fetch(&mut *connection);
+                while let Some((key, value)) = rows.try_next().await.map_err(|e| refuse(&e))? {
+                    scan.add(is_valid(&value), || key);
+                }
+                Ok(scan)
+            }
+        }
+    }
+}
+
+impl ColumnScan {
+    fn add(&mut self, is_valid: bool, key: impl FnOnce() -> String) {
+        self.scanned += 1;
+        if !is_valid {
+            self.damaged += 1;
+            self.first_damaged.get_or_insert_with(key);
+        }
+    }
+}
+
+/// SQLite tables store a UUID as 16 bytes or as text.
+fn sqlite_key(key: &[u8]) -> String {
+    Uuid::from_slice(key).map_or_else(|_| String::from_utf8_lossy(key).into_owned(), |id| id.to_string())
+}
