@@ -1731,6 +1731,7 @@ export interface components {
       versions: components["schemas"]["AgentVersion"][];
     };
     AgentDisk: {
+      damaged: number;
       file_bytes: number;
       stuck?: string | null;
     };
@@ -1775,7 +1776,9 @@ export interface components {
       valid_to?: string | null;
     };
     AgentKeyList: {
+      count: number;
       data: components["schemas"]["AgentKey"][];
+      keys: components["schemas"]["AgentKey"][];
       next?: string | null;
     };
     AgentLatency: {
@@ -1925,6 +1928,7 @@ export interface components {
       mailboxes: components["schemas"]["AgentMailboxes"];
       memory: components["schemas"]["AgentNodeMemory"];
       node: string;
+      overdue: string[];
       store: components["schemas"]["AgentDisk"];
       troubled: components["schemas"]["TroubledAgent"][];
     };
@@ -2108,6 +2112,8 @@ export interface components {
       state: string;
     };
     AnchorPage: {
+      anchors: components["schemas"]["CommitmentAnchor"][];
+      count: number;
       data: components["schemas"]["CommitmentAnchor"][];
       next?: number | null;
       store_id: string;
@@ -2188,6 +2194,8 @@ export interface components {
       tenant_id: string;
     };
     ApiKeyList: {
+      api_keys: components["schemas"]["ApiKey"][];
+      count: number;
       data: components["schemas"]["ApiKey"][];
       next?: string | null;
     };
@@ -2425,11 +2433,18 @@ export interface components {
       memory_hits: number;
       modules: number;
     };
+    ChainOverdue: {
+      blocks_secs?: number | null;
+      bridge_secs?: number | null;
+      transactions_secs?: number | null;
+    };
     ChainOverview: components["schemas"]["ContractChainStatus"] & {
       bridge: components["schemas"]["ChainBridgeStats"];
       execution: components["schemas"]["ChainExecutionStats"];
+      file_problems: string[];
       last_block_age_secs: number;
       mempool: components["schemas"]["ChainPoolStats"];
+      overdue: components["schemas"]["ChainOverdue"];
       problem?: string | null;
       store_id: string;
       tenant_id: string;
@@ -2805,7 +2820,9 @@ export interface components {
       tenant_id: string;
     };
     DeadLetterPage: {
+      count: number;
       data: components["schemas"]["DeadLetterAnswer"][];
+      dead_letters: components["schemas"]["DeadLetterAnswer"][];
       next?: string | null;
       total: number;
     };
@@ -2842,6 +2859,12 @@ export interface components {
     DeliveryPage: {
       data: components["schemas"]["Delivery"][];
       next?: string | null;
+      pagination: components["schemas"]["DeliveryPagination"];
+    };
+    DeliveryPagination: {
+      has_more: boolean;
+      limit: number;
+      next_cursor?: string | null;
     };
     DeliverySelection: {
       event_id?: string | null;
@@ -3290,6 +3313,7 @@ export interface components {
       threads: number;
     };
     ProcessStatus: {
+      commit?: string | null;
       draining: boolean;
       engine: string;
       roles: string[];
@@ -3707,6 +3731,7 @@ export interface components {
     StreamHeads: {
       count: number;
       data: components["schemas"]["StreamHead"][];
+      streams: components["schemas"]["StreamHead"][];
     };
     StreamLag: {
       committed: number;
@@ -3832,7 +3857,7 @@ export interface components {
       leaf_hash: string;
       merkle_root: string;
       path_valid: boolean;
-      valid?: boolean | null;
+      valid: boolean;
     };
     VerifyRequest: {
       event_id?: string | null;
