@@ -108,7 +108,11 @@ pub(crate) fn refused(error: BackupError) -> Failure {
         ),
         BackupError::Io { .. } => (Exit::Usage, "check the path, its owner, and the room on its disk"),
         BackupError::Missing(_) => (Exit::No, "list the backups with `bowline backup list`"),
-        BackupError::Manifest { .. } | BackupError::Damaged { .. } | BackupError::Faulty(_) => {
+        BackupError::Damaged { .. } | BackupError::Faulty(_) => (
+            Exit::No,
+            "use another backup (`bowline backup list`); if the database's files are intact, `restore --accept-findings` restores the rest",
+        ),
+        BackupError::Manifest { .. } => {
             (Exit::No, "use another backup: `bowline backup list`, then `bowline backup verify ID`")
         }
         BackupError::Findings(_) => (

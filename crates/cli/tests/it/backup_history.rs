@@ -139,3 +139,15 @@ pub(crate) async fn an_imperfect_backup_is_restored_only_on_request(site: Arc<Te
     let newer = operate(&site, &format!("{restore} --accept-findings")).await;
     assert!(newer.must(1).stderr.contains("upgrade bowline"), "{newer:?}");
 }
+
+pub(crate) async fn a_rejected_restore_places_no_keys_and_a_differing_key_is_reported(site: Arc<TestSite>) {
+    site.node("data").start().await.kill();
+    let created = operate(&site, "backup create --include-keys --destination backup").await.json(0);
+    site.write(&format!("backup/{}/secrets.key.gz", created["id"].as_str().unwrap()), "damaged");
+    let restore = "backup restore --destination backup --data fresh";
+    assert!(operate(&site, restore).await.must(1).stderr.contains("--accept-findings"));
+    assert!(!site.path("fresh/sequencer.key").exists());
+    site.write("fresh/sequencer.key", "another node's");
+    let restored = operate(&site, &format!("{restore} --accept-findings")).await;
+    assert!(restored.must(0).stderr.contains("sequencer.key was kept and differs"), "{restored:?}");
+}

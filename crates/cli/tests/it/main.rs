@@ -267,6 +267,9 @@ on_both! {
 }
 
 tests! { Sqlite:
+    backup_history {
+        a_rejected_restore_places_no_keys_and_a_differing_key_is_reported,
+    }
     approvals {
         approvals_tell_a_stranger_nothing,
     }

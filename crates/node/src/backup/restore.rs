@@ -113,6 +113,8 @@ pub struct Restored {
     pub key_ends: KeyEnds,
     /// Key files that were put into the data folder.
     pub keys: Vec<String>,
+    /// Key files of the data folder that were kept although they differ from the backup's.
+    pub differing_keys: Vec<String>,
     /// Parts whose files were put into it.
     pub parts: Vec<PlacedPart>,
 }
@@ -202,7 +204,7 @@ impl RestoreJob<'_> {
         // The audit's reader leaves the files beside the database that SQLite reads through.
         sqlite_companions(&new.0).iter().try_for_each(|path| remove_file(path))?;
         self.done(RestoreStep::Audited)?;
-        let keys =
+        let (keys, differing_keys) =
             place_keys(self.destination, &self.manifest, &options.data, meter, &mut self.tolerance).await?;
         self.done(RestoreStep::KeysPlaced)?;
         let key_ends = match live.exists() {
@@ -224,6 +226,7 @@ impl RestoreJob<'_> {
             aside,
             key_ends,
             keys,
+            differing_keys,
             parts,
         })
     }
@@ -319,7 +322,7 @@ impl RestoreJob<'_> {
             restore.undo_migrations().await?;
         }
         self.done(RestoreStep::Audited)?;
-        let keys =
+        let (keys, differing_keys) =
             place_keys(self.destination, &self.manifest, &options.data, meter, &mut self.tolerance).await?;
         self.done(RestoreStep::KeysPlaced)?;
         refuse(restore.obstacle(options.replace).await?)?;
@@ -337,6 +340,7 @@ impl RestoreJob<'_> {
             aside: aside.map(|name| format!("schema {name}")),
             key_ends,
             keys,
+            differing_keys,
             parts,
         })
     }
@@ -356,8 +360,9 @@ async fn place_keys(
     data: &Path,
     meter: &mut Meter<'_>,
     tolerance: &mut Tolerance,
-) -> Result<Vec<String>, BackupError> {
-    let mut placed = Vec::new();
+) -> Result<(Vec<String>, Vec<String>), BackupError> {
+    // All are read first: a key left behind by a rejected backup would take precedence in the next restore.
+    let mut intact = Vec::new();
     for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
         let Some(name) = DataFolder::key_files().find(|name| format!("{name}.gz") == file.name) else {
             continue;
@@ -368,11 +373,22 @@ async fn place_keys(
             Ok(())
         })
         .await;
-        if tolerance.is_intact(read)? && DataFolder::place_key(data, name, &text)? {
-            placed.push(name.to_owned());
+        if tolerance.is_intact(read)? {
+            intact.push((name, text));
         }
     }
-    Ok(placed)
+    let (mut placed, mut differing) = (Vec::new(), Vec::new());
+    for (name, text) in intact {
+        let path = data.join(name);
+        if DataFolder::place_key(data, name, &text)? {
+            placed.push(name.to_owned());
+        } else if std::fs::read(&path).map_err(BackupError::io(&path))?.trim_ascii_end()
+            != text.trim_ascii_end()
+        {
+            differing.push(name.to_owned());
+        }
+    }
+    Ok((placed, differing))
 }
 
 /// A file that goes unless it got its place. A killed restore leaves it, and the next one removes it.

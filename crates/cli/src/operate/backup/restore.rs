@@ -86,6 +86,11 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
 fn report(context: &Context, restored: Restored) -> Outcome {
     warn(&restored.audit.warnings);
     warn(&restored.missing);
+    for name in &restored.differing_keys {
+        output::talk(&format!(
+            "warning: the data folder's {name} was kept and differs from the backup's; to use that one, move it away and restore again"
+        ));
+    }
     if context.is_json() {
         let json = json!({
             "restored": manifest_json(&restored.manifest), "old_store": restored.aside, "keys": restored.keys,
