@@ -32,6 +32,9 @@ pub(crate) struct Options {
     /// The PostgreSQL database to write into, instead of an embedded store
     #[arg(long, env = "DATABASE_URL", value_name = "URL", hide_env_values = true)]
     database_url: Option<String>,
+    /// A node's settings file, which selects the store unless --data or --database-url names another
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// How long to measure
     #[arg(long, value_name = "SECONDS", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
@@ -39,9 +42,13 @@ pub(crate) struct Options {
 }
 
 pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
-    let mut config = Config::default().store;
-    config.url = options.database_url.map(Secret::new);
-    let folder = DataFolder::open(&options.data).context("stop the node that uses the folder")?;
+    let mut config = options.config.map(|file| Config::load(Some(&file))).transpose()?.unwrap_or_default();
+    config.store.url = options.database_url.map(Secret::new).or(config.store.url);
+    if options.data != Config::default().data {
+        config.data = options.data;
+    }
+    let folder = DataFolder::open(&config.data).context("stop the node that uses the folder")?;
+    let config = config.store;
     let (store, _) = open_store(&config, folder.database(), true).await?;
     let (agent_id, agent) = (AgentId::random(), SecretKey::random()?);
     let stream = StreamId::new(TenantId::random(), StoreId::random());
