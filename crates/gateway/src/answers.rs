@@ -272,6 +272,8 @@ pub struct FollowerState {
     pub lag_events: u64,
     /// Pages that it failed on since the start.
     pub errors: u64,
+    /// How long every one of its passes has failed; 0 if the last one succeeded.
+    pub failing_secs: u64,
 }
 
 /// A cache in memory.

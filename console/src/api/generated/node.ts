@@ -3041,6 +3041,7 @@ export interface components {
     };
     FollowerState: {
       errors: number;
+      failing_secs: number;
       lag_events: number;
       name: string;
     };

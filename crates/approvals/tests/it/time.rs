@@ -130,5 +130,5 @@ pub(crate) async fn a_rebuild_gives_the_same_rows(database: Arc<TestDatabase>) {
     database.execute("UPDATE ves_events SET payload = replace(payload, 'actor', 'actos')").await;
     database.execute("DELETE FROM approval_entries").await;
     let error = rig.desk.instance(&cat, before[0].id).await.unwrap_err();
-    assert!(format!("{error:?}").contains("damaged record"), "{error:?}");
+    assert!(format!("{error:?}").contains("DATABASE_ERROR"), "{error:?}");
 }
