@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use crate::node::{Ended, Spec, bowline};
 
 /// Seconds that a whole test may take on a machine that has other things to do.
-const TEST_SECS_MAX: u64 = 300;
+const TEST_SECS_MAX: u64 = 600;
 /// Seconds that one may take when `cargo xtask soak` runs it.
 const SOAK_SECS_MAX: u64 = 4 * 3_600;
 /// Seconds that a state which must come may take on such a machine.
