@@ -173,6 +173,14 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         (
             "migrations",
             on_store(|store| store.schema.as_mut().unwrap().found = 3),
+            Status::Warn,
+            "finish the upgrade",
+        ),
+        (
+            "migrations",
+            on_store(|store| {
+                store.schema = Ok(bowline_store::SchemaFacts { found: 3, known: 2, is_usable: false })
+            }),
             Status::Fail,
             "newer binary",
         ),

@@ -95,7 +95,7 @@ fn damages(filled: Filled) -> Vec<Damage> {
     let mut damages = vec![
         small.event(3, r#"payload = '{"n":99}'"#, r#"payload = '{"n":99}'"#, Kind::PayloadHash),
         // Only a chain's payload may be removed.
-        small.event(3, "payload = ''", "payload = ''", Kind::PayloadHash),
+        small.event(3, "payload = ''", "payload = ''", Kind::Unreadable),
         small.event(4, "event_type = 'order.paid'", "event_type = 'order.paid'", Kind::SigningHash),
         small.zeros(5, "event_signing_hash", 32, Kind::SigningHash),
         small.zeros(6, "agent_signature", 64, Kind::AgentSignature),
