@@ -126,7 +126,7 @@ pub(crate) fn payload(order: u64, bytes: usize) -> String {
 /// A sequencer with a fresh key, for a store without a node.
 pub(crate) fn signer() -> Result<Arc<SequencerSigner>> {
     let (sequencer_id, key) = (uuid::Uuid::new_v4(), SecretKey::random()?);
-    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: 1, key, shared_attestations: true }))
+    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: 1, key }))
 }
 
 /// Bodies, each of which is taken once.

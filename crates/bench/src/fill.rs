@@ -100,12 +100,7 @@ pub(crate) async fn sequencer(
     let (sequencer_id, key) = folder.sequencer(&config.sequencer)?;
     let public_key = key.public().to_bytes();
     let record = store.register_sequencer_key(sequencer_id, public_key, SystemClock.now()).await?;
-    Ok(Arc::new(SequencerSigner {
-        sequencer_id,
-        key_version: record.key_version,
-        key,
-        shared_attestations: true,
-    }))
+    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }))
 }
 
 /// Signed groups of that many events in all, from a thread a core, in any order.

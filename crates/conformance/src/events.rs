@@ -40,12 +40,7 @@ pub fn signer() -> Arc<SequencerSigner> {
 /// The sequencer's key of that version.
 pub fn signer_of(key_version: u8) -> Arc<SequencerSigner> {
     let key = SecretKey::from_seed([key_version; 32]);
-    Arc::new(SequencerSigner {
-        sequencer_id: Uuid::from_u128(33),
-        key_version: key_version.into(),
-        key,
-        shared_attestations: true,
-    })
+    Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: key_version.into(), key })
 }
 
 /// A new event to change and sign.

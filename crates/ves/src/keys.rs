@@ -100,12 +100,19 @@ impl fmt::Debug for AgentPublicKey {
 pub struct SecretKey {
     signing: SigningKey,
     signer: Signer,
+    /// Restricts a sequencer's key to version 2 attestations. It is kept here because programs construct
+    /// [`crate::SequencerSigner`] with a struct literal, which a new field would break.
+    pub(crate) attests_individually: bool,
 }
 
 impl SecretKey {
     /// The key of a 32-byte seed (RFC 8032 §5.1.5). Every seed is a key.
     pub fn from_seed(seed: [u8; 32]) -> Self {
-        Self { signing: SigningKey::from_bytes(&seed), signer: Signer::of(&seed) }
+        Self {
+            signing: SigningKey::from_bytes(&seed),
+            signer: Signer::of(&seed),
+            attests_individually: false,
+        }
     }
 
     /// A fresh key from the operating system's randomness.
@@ -143,7 +150,7 @@ impl SecretKey {
 
 impl Clone for SecretKey {
     fn clone(&self) -> Self {
-        Self::from_seed(self.seed())
+        Self { attests_individually: self.attests_individually, ..Self::from_seed(self.seed()) }
     }
 }
 

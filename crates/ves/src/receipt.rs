@@ -73,8 +73,6 @@ pub struct SequencerSigner {
     pub key_version: u32,
     /// The key of that version.
     pub key: SecretKey,
-    /// Whether receipts that are sealed together share an attestation (version 3). Otherwise each has its own (version 2).
-    pub shared_attestations: bool,
 }
 
 /// An event's position in its stream, to be sealed.
@@ -93,10 +91,20 @@ pub struct Placement<'a> {
 }
 
 impl SequencerSigner {
+    /// Gives every receipt its own attestation (version 2). By default, receipts that are sealed together share one (version 3).
+    #[must_use]
+    pub fn with_individual_attestations(mut self) -> Self {
+        self.key.attests_individually = true;
+        self
+    }
+
     /// Signs that each event has its number since its time. With shared attestations, this costs little
     /// more than one signature per event.
     pub fn seal_all(&self, placements: &[Placement<'_>]) -> Vec<Receipt> {
-        self.seal_in_groups(placements, if self.shared_attestations { attestation::RECEIPTS_MAX } else { 1 })
+        self.seal_in_groups(
+            placements,
+            if self.key.attests_individually { 1 } else { attestation::RECEIPTS_MAX },
+        )
     }
 
     /// The receipts of [`Self::seal`], cheaper together: the same bytes whatever else is among the placements.

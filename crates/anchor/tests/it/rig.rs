@@ -97,12 +97,7 @@ impl Rig {
     async fn append(&self, stream: StreamId, count: usize) {
         let events = (0..count).map(|_| event(stream)).collect();
         let key = SecretKey::from_seed([1; 32]);
-        let signer = SequencerSigner {
-            sequencer_id: Uuid::from_u128(33),
-            key_version: 1,
-            key,
-            shared_attestations: true,
-        };
+        let signer = SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key };
         let batch = VerifiedBatch { events, keys_epoch: u64::MAX };
         self.store.append(batch, Arc::new(signer), Timestamp::from_micros(0)).await.unwrap();
     }

@@ -91,12 +91,7 @@ impl TestGateway {
 fn dependencies(store: Arc<dyn LineStore>, drain: Drain, serves: Serves, parts: Parts) -> Dependencies {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let key = SecretKey::from_seed([1; 32]);
-    let signer = Arc::new(SequencerSigner {
-        sequencer_id: Uuid::from_u128(33),
-        key_version: 1,
-        key,
-        shared_attestations: true,
-    });
+    let signer = Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key });
     let (_, line) = bowline_line::Service::build(
         &bowline_line::Config::default(),
         bowline_line::Dependencies {

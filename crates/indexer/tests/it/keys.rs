@@ -59,12 +59,7 @@ async fn a_stop_that_is_asked_for_gives_the_chain_back_at_once() {
     let mut config = rig.config.clone();
     config.lease_secs = 3_600;
     let key = || SecretKey::from_seed([1; 32]);
-    let signer = SequencerSigner {
-        sequencer_id: Uuid::from_u128(33),
-        key_version: 1,
-        key: key(),
-        shared_attestations: true,
-    };
+    let signer = SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key: key() };
     let dependencies = Dependencies {
         store: Arc::clone(&rig.store),
         clock: Arc::new(SystemClock),

@@ -173,7 +173,6 @@ pub(crate) fn start(config: &Config, store: &Arc<dyn LineStore>, seed: u8) -> Ru
         sequencer_id: Uuid::from_u128(33),
         key_version: 1,
         key: SecretKey::from_seed([9; 32]),
-        shared_attestations: true,
     };
     let dependencies = Dependencies {
         store: Arc::clone(store),

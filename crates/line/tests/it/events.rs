@@ -38,12 +38,7 @@ pub(crate) fn agent_key() -> SecretKey {
 
 pub(crate) fn signer() -> Arc<SequencerSigner> {
     let key = SecretKey::from_seed([1; 32]);
-    Arc::new(SequencerSigner {
-        sequencer_id: Uuid::from_u128(33),
-        key_version: 1,
-        key,
-        shared_attestations: true,
-    })
+    Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key })
 }
 
 /// A new event to change and sign.

@@ -276,5 +276,6 @@ async fn signer(
         );
     }
     let record = store.register_sequencer_key(sequencer_id, key.public().to_bytes(), clock.now()).await?;
-    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key, shared_attestations }))
+    let signer = SequencerSigner { sequencer_id, key_version: record.key_version, key };
+    Ok(Arc::new(if shared_attestations { signer } else { signer.with_individual_attestations() }))
 }

@@ -166,12 +166,7 @@ impl Writer {
         Self {
             agent,
             agent_id,
-            signer: Arc::new(SequencerSigner {
-                sequencer_id,
-                key_version: record.key_version,
-                key,
-                shared_attestations: true,
-            }),
+            signer: Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }),
         }
     }
 

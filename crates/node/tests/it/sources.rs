@@ -46,12 +46,7 @@ impl Author {
             revoked_reason: None,
         };
         store.register_agent_key(record).await.unwrap();
-        let signer = SequencerSigner {
-            sequencer_id: Uuid::from_u128(33),
-            key_version: 1,
-            key: sequencer,
-            shared_attestations: true,
-        };
+        let signer = SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key: sequencer };
         Self { key, signer: Arc::new(signer), store }
     }
 

@@ -244,12 +244,7 @@ async fn grow(store: &Arc<dyn LineStore>, stream: StreamId) {
 /// A new event, and who numbers it.
 fn event(stream: StreamId) -> (VerifiedEvent, Arc<SequencerSigner>) {
     let key = SecretKey::from_seed([1; 32]);
-    let signer = SequencerSigner {
-        sequencer_id: uuid::Uuid::from_u128(1),
-        key_version: 1,
-        key,
-        shared_attestations: true,
-    };
+    let signer = SequencerSigner { sequencer_id: uuid::Uuid::from_u128(1), key_version: 1, key };
     let draft = Draft {
         stream,
         event_id: EventId::random(),

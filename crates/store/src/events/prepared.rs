@@ -208,8 +208,7 @@ mod tests {
     fn the_effects_of_a_batch_end_with_it() {
         let stream = StreamId::new(TenantId::random(), StoreId::random());
         let key = SecretKey::from_seed([1; 32]);
-        let signer =
-            SequencerSigner { sequencer_id: Uuid::nil(), key_version: 1, key, shared_attestations: true };
+        let signer = SequencerSigner { sequencer_id: Uuid::nil(), key_version: 1, key };
         let (unwritten, mut last) = (Unwritten::default(), None);
         for _ in 0..20 {
             let draft = Draft {

@@ -62,12 +62,7 @@ pub(crate) fn retraction(of: &VerifiedEvent) -> VerifiedEvent {
 pub(crate) async fn append(store: &Arc<dyn LineStore>, events: Vec<VerifiedEvent>) -> Vec<StoredEvent> {
     let names: Vec<_> = events.iter().map(|e| (e.envelope.stream, e.envelope.event_id)).collect();
     let key = SecretKey::from_seed([1; 32]);
-    let signer = Arc::new(SequencerSigner {
-        sequencer_id: Uuid::from_u128(33),
-        key_version: 1,
-        key,
-        shared_attestations: true,
-    });
+    let signer = Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key });
     let batch = VerifiedBatch { events, keys_epoch: u64::MAX };
     store.append(batch, signer, SystemClock.now()).await.unwrap();
     let mut stored = Vec::new();

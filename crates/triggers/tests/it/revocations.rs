@@ -33,12 +33,7 @@ async fn crowd(process: &Process) {
     };
     let key = SecretKey::from_seed([7; 32]);
     let events = sign_events((0..BEFORE).map(draft).collect(), &key).unwrap();
-    let signer = Arc::new(SequencerSigner {
-        sequencer_id: Uuid::from_u128(33),
-        key_version: 1,
-        key,
-        shared_attestations: true,
-    });
+    let signer = Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key });
     let batch = VerifiedBatch { events, keys_epoch: u64::MAX };
     process.store.append(batch, signer, SystemClock.now()).await.unwrap();
 }

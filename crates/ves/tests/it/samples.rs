@@ -62,7 +62,6 @@ pub(crate) fn sequencer() -> SequencerSigner {
         sequencer_id: id("33333333-3333-3333-3333-333333333333"),
         key_version: 3,
         key: SecretKey::from_seed([9; 32]),
-        shared_attestations: true,
     }
 }
 

@@ -58,7 +58,6 @@ impl Evidence {
             sequencer_id: Uuid::new_v4(),
             key_version: 1,
             key: SecretKey::random().unwrap(),
-            shared_attestations: true,
         };
         let at = Timestamp::from_micros(1_750_000_000_000_000);
         let events: Vec<(Envelope, Receipt)> = (1..=EVENTS)
