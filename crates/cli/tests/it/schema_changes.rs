@@ -54,6 +54,10 @@ pub(crate) async fn a_node_that_cannot_use_the_schema_releases_its_leases(site: 
     site.execute("DELETE FROM schema_migrations WHERE version = 9000").await;
     until(async || api.get("/ready").await.status == 200 && held_leases().await > 0).await;
     author.grow(&api, 1).await;
+
+    // A schema that cannot be read is not known to be usable.
+    site.execute("ALTER TABLE schema_migrations RENAME COLUMN name TO unreadable").await;
+    until(async || api.get("/ready").await.status == 503 && held_leases().await == 0).await;
 }
 
 pub(crate) async fn only_compatible_migrations_run_while_a_node_is_connected(site: Arc<TestSite>) {

@@ -48,8 +48,15 @@ impl SchemaWatch {
 
     async fn check(&self) -> sqlx::Result<()> {
         let mut connection = self.pool.acquire().await?;
-        let applied = self.schema.without_compatible(&history(&mut connection).await?);
-        let Err(error) = self.schema.pending(&applied, false) else {
+        let pending = match history(&mut connection).await {
+            Ok(applied) => self.schema.pending(&self.schema.without_compatible(&applied), false),
+            Err(error) => match refuse(&error) {
+                StoreError::Unavailable(_) => return Err(error),
+                // A schema that cannot be read, for example after a lost permission, is not known to be usable.
+                unreadable => Err(unreadable),
+            },
+        };
+        let Err(error) = pending else {
             if self.guard.set_schema_usable(true) {
                 tracing::info!(component = "store", "Database schema is usable again");
             }
@@ -59,7 +66,7 @@ impl SchemaWatch {
             tracing::error!(
                 component = "store",
                 %error,
-                "Database schema changed; this node releases its leases and rejects requests"
+                "Database schema changed or is unreadable; this node releases its leases and rejects requests"
             );
         }
         // Repeated on every check, because a renewal may have been in flight.
