@@ -3,15 +3,21 @@
 //! Roles are read for each request, so a removed role has no effect from the next one on. The approval decides whether an action
 //! is allowed; this file asks it, for the person and for the absent people whom the person represents.
 
-use bowline_types::TenantId;
+mod permissions;
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bowline_types::{AgentId, TenantId};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::definition::Outcome;
-use crate::instance::{Instance, of_person, of_role};
+pub(crate) use self::permissions::Permissions;
+use crate::definition::{Definition, Outcome};
+use crate::instance::{Instance, Intent, Voter, of_person, of_role};
 use crate::objection::Objection;
 use crate::people::{ADMIN, AUDITOR};
-use crate::record::{Absent, Action, Actor, Record};
+use crate::record::{Absent, Action, Actor, Affiliation, Record};
 use crate::refusal::Refusal;
 
 /// The signer of the caller's events.
@@ -32,6 +38,8 @@ pub struct Caller {
     pub(crate) actor: Actor,
     /// The absent people whom the caller represents now.
     pub(crate) absent: Vec<Absent>,
+    /// The affiliations of the caller and of the absent people.
+    pub(crate) affiliations: BTreeMap<AgentId, Affiliation>,
     /// Whether an API key makes the caller an administrator.
     pub(crate) has_admin_key: bool,
     pub(crate) signer: Signer,
@@ -42,13 +50,15 @@ pub struct Caller {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AllowedTransition {
     /// The state that it leads to.
-    to_state: u8,
+    pub(crate) to_state: u8,
     /// Its name for people.
     name: String,
     /// The name of that state.
     state_name: Option<String>,
     /// How the approval ends there; null if it goes on.
-    outcome: Option<Outcome>,
+    pub(crate) outcome: Option<Outcome>,
+    /// What taking it means.
+    pub(crate) intent: Intent,
     /// The number of people who must decide for it before it takes effect.
     quorum: u32,
     /// Whether the person's own wallet must sign it.
@@ -60,9 +70,13 @@ impl Caller {
         matches!(self.signer, Signer::Node)
     }
 
+    pub(crate) fn is_admin(&self) -> bool {
+        self.has_admin_key || self.actor.roles.contains(ADMIN)
+    }
+
     /// Refuses a caller without the role of an administrator.
     pub(crate) fn require_admin(&self) -> Result<(), Refusal> {
-        match self.has_admin_key || self.actor.roles.contains(ADMIN) {
+        match self.is_admin() {
             true => Ok(()),
             false => Err(Refusal::forbidden("only an administrator of the organization may do this")),
         }
@@ -81,54 +95,91 @@ impl Caller {
         }
     }
 
-    /// The keys by which the caller may read: person and roles, also those of the absent people.
+    /// The keys by which the caller may read, including those of the absent people.
     pub(crate) fn places(&self) -> Vec<String> {
+        self.voters().flat_map(Voter::keys).collect()
+    }
+
+    /// The caller in their own name, then as the delegate of each absent person.
+    fn voters(&self) -> impl Iterator<Item = Voter<'_>> {
         let own = [(self.actor.id, &self.actor.roles)].into_iter();
         let people = own.chain(self.absent.iter().map(|absent| (absent.id, &absent.roles)));
-        let places = people.flat_map(|(id, roles)| {
-            [of_person(id)].into_iter().chain(roles.iter().map(|role| of_role(role)))
-        });
-        places.collect()
+        people.map(|(id, roles)| {
+            Voter::new(id, roles, self.affiliations.get(&id)).represented_by(self.actor.id)
+        })
+    }
+
+    fn is_among(&self, keys: &BTreeSet<String>) -> bool {
+        self.places().iter().any(|place| keys.contains(place))
     }
 
     /// Whether the caller may read an approval.
     pub(crate) fn may_read(&self, instance: &Instance) -> bool {
-        self.sees_all() || self.places().iter().any(|place| instance.readers().contains(place))
+        self.sees_all() || self.is_among(&instance.readers())
+    }
+
+    /// The affiliation that a record for this principal carries.
+    pub(crate) fn affiliation(&self, principal: AgentId, definition: &Definition) -> Option<Affiliation> {
+        self.affiliations.get(&principal).filter(|_| definition.uses_affiliations()).cloned()
     }
 
     /// The caller's event: in the caller's own name, or else for the first absent person who is allowed to act.
     pub(crate) fn record(&self, instance: &Instance, action: Action) -> Result<Record, Objection> {
-        let (actor, seen) = (self.actor.clone(), instance.seen());
-        let own = Record { actor, on_behalf_of: None, seen, action, wallet: None };
-        let Err(mut objection) = instance.judge_action(&own) else { return Ok(own) };
-        let is_shared = matches!(own.action, Action::Transition { .. });
-        for absent in self.absent.iter().filter(|_| is_shared) {
-            let record = Record { on_behalf_of: Some(absent.clone()), ..own.clone() };
-            match instance.judge_action(&record) {
-                Ok(()) => return Ok(record),
+        self.authorize(instance, &action)?;
+        let principal = match action {
+            Action::Transition { to_state, .. } => self.vote(instance, to_state)?.0,
+            _ => self.actor.id,
+        };
+        let record = Record {
+            on_behalf_of: self.absent.iter().find(|absent| absent.id == principal).cloned(),
+            affiliation: self.affiliation(principal, &instance.definition),
+            ..Record::new(self.actor.clone(), instance.seen(), action)
+        };
+        instance.judge_action(&record).map(|()| record)
+    }
+
+    /// The person for whom the caller's vote would count, and the rules that it would match.
+    fn vote(&self, instance: &Instance, to_state: u8) -> Result<(AgentId, BTreeSet<usize>), Objection> {
+        if instance.outcome().is_some() {
+            return Err(Objection::Ended);
+        }
+        let mut objection = Objection::NoTransition(to_state);
+        for voter in self.voters() {
+            match instance.matching_rules(to_state, voter) {
+                Ok(rules) => return Ok((voter.principal, rules)),
                 // The objection to the absent person says more than that the caller lacks the role.
-                Err(other) if matches!(objection, Objection::Role { .. }) => objection = other,
+                Err(other) if matches!(objection, Objection::NoTransition(_) | Objection::Role { .. }) => {
+                    objection = other
+                }
                 Err(_) => {}
             }
         }
         Err(objection)
     }
 
-    /// The transitions that the caller may take now.
+    /// The transitions that the caller may take now, one for each target state.
     pub(crate) fn allowed(&self, instance: &Instance) -> Vec<AllowedTransition> {
-        let may_take =
-            |to_state| self.record(instance, Action::Transition { to_state, comment: None }).is_ok();
-        let allowed = instance.transitions().filter(|transition| may_take(transition.to_state));
-        let shown = allowed.map(|transition| {
-            let to = instance.definition.state(transition.to_state);
-            AllowedTransition {
-                to_state: transition.to_state,
-                name: transition.name.clone(),
-                state_name: to.map(|state| state.name.clone()),
-                outcome: to.filter(|state| state.is_terminal).map(|state| state.outcome),
-                quorum: transition.quorum,
-                needs_wallet: transition.needs_wallet,
-            }
+        if instance.outcome().is_some() || !self.takes_part(instance) {
+            return Vec::new();
+        }
+        let (intents, rules) = (LazyCell::new(|| instance.intents()), &instance.definition.transitions);
+        let mut listed = BTreeSet::new();
+        let targets =
+            instance.transitions().map(|rule| rule.to_state).filter(|to_state| listed.insert(*to_state));
+        let shown = targets.filter_map(|to_state| {
+            let (_, matching) = self.vote(instance, to_state).ok()?;
+            let index = matching
+                .into_iter()
+                .min_by_key(|index| (rules[*index].needs_wallet, rules[*index].quorum))?;
+            Some(AllowedTransition {
+                to_state,
+                name: rules[index].name.clone(),
+                state_name: instance.definition.state(to_state).map(|state| state.name.clone()),
+                outcome: instance.analysis().outcome(to_state),
+                intent: *intents.get(&index)?,
+                quorum: rules[index].quorum,
+                needs_wallet: rules[index].needs_wallet,
+            })
         });
         shown.collect()
     }
@@ -139,8 +190,7 @@ impl Caller {
         let (places, awaited) = (self.places(), instance.awaited());
         let people = instance.assignees.iter().map(|named| of_person(named.id));
         let mut asked = people.chain(instance.assigned_roles.iter().map(|role| of_role(role)));
-        let may_take =
-            |to_state| self.record(instance, Action::Transition { to_state, comment: None }).is_ok();
+        let may_take = |to_state| self.vote(instance, to_state).is_ok();
         places.iter().any(|place| awaited.contains(place))
             && instance.vote_of(self.actor.id).is_none()
             && (asked.any(|who| places.contains(&who))

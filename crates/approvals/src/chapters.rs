@@ -3,8 +3,6 @@
 //! An approval's first event has the approval's own id. It tells the whole approval, and at the end for whom it waits.
 //! It reads the approval's events alone, and shows a viewer nothing of another organization.
 
-use std::collections::BTreeSet;
-
 use async_trait::async_trait;
 use bowline_line::explain::{Chapter, ChapterSource, Subject};
 use bowline_store::{StoreError, StoredEvent};
@@ -40,8 +38,12 @@ impl ChapterSource for ApprovalChapters {
                 chapters.extend(instance.as_ref().and_then(|instance| step(event, instance)));
             }
         }
-        if is_first {
-            chapters.extend(instance.as_ref().and_then(waiting));
+        if let Some(instance) = instance.filter(|_| is_first) {
+            chapters.extend(waiting(&instance));
+            let reason = self.0.blocked_reason(tenant_id, &instance).await?;
+            chapters.extend(
+                reason.map(|reason| Chapter::pending("approval", format!("nobody can approve it: {reason}"))),
+            );
         }
         Ok(chapters)
     }
@@ -62,18 +64,11 @@ fn step(event: &StoredEvent, instance: &Instance) -> Option<Chapter> {
 
 /// For whom an open approval waits, and until when.
 fn waiting(instance: &Instance) -> Option<Chapter> {
-    let state = instance.here().filter(|state| !state.is_terminal)?;
-    let awaited: BTreeSet<&str> = match state.is_initial {
-        true => BTreeSet::from([instance.requester.name.as_str()]),
-        false => {
-            let required = instance.decisions().flat_map(|transition| &transition.required_roles);
-            let people = instance.assignees.iter().map(|named| named.name.as_str());
-            required.chain(&instance.assigned_roles).map(String::as_str).chain(people).collect()
-        }
-    };
+    let state = instance.here().filter(|_| instance.outcome().is_none())?;
+    let awaited = instance.awaited_names();
     let waits_for = match awaited.is_empty() {
         true => "any of its readers".to_owned(),
-        false => awaited.into_iter().collect::<Vec<_>>().join(", "),
+        false => awaited.join(", "),
     };
     let told = format!("the approval waits in state `{}` for {waits_for}", state.name);
     let chapter = Chapter::pending("approval", told);

@@ -46,8 +46,6 @@ pub struct Condition {
 impl Condition {
     /// Why it can't be a condition, if that is so.
     pub(crate) fn problem(&self) -> Option<&'static str> {
-        let compares_numbers =
-            matches!(self.op, Comparison::Lt | Comparison::Lte | Comparison::Gt | Comparison::Gte);
         if !self.field.starts_with('/') || self.field.len() > FIELD_BYTES_MAX {
             return Some("the field is a JSON pointer such as /amount, of 200 bytes at most");
         }
@@ -57,12 +55,41 @@ impl Condition {
                 "a field is compared with a text of 200 bytes at most, a number, true, false or null",
             );
         }
-        (compares_numbers && !self.value.is_number()).then_some("this comparison needs a number")
+        (self.compares_numbers() && !self.value.is_number()).then_some("this comparison needs a number")
     }
 
     /// Whether it holds for that data.
     pub(crate) fn holds(&self, data: &Value) -> bool {
-        let found = data.pointer(&self.field);
+        self.accepts(data.pointer(&self.field))
+    }
+
+    /// The field and the reason why the data does not meet the condition.
+    pub(crate) fn explain_failure(&self, data: &Value) -> String {
+        let Self { field, op, value } = self;
+        let expected = match op {
+            Comparison::Exists => "present".to_owned(),
+            Comparison::Eq => value.to_string(),
+            Comparison::Ne => format!("other than {value}"),
+            Comparison::Lt => format!("a number below {value}"),
+            Comparison::Lte => format!("a number up to {value}"),
+            Comparison::Gt => format!("a number above {value}"),
+            Comparison::Gte => format!("a number of at least {value}"),
+        };
+        let found = match data.pointer(field) {
+            None => "missing".to_owned(),
+            Some(Value::String(text)) => format!("the text \"{text:.FIELD_BYTES_MAX$}\""),
+            Some(Value::Array(_)) => "a list".to_owned(),
+            Some(Value::Object(_)) => "an object".to_owned(),
+            Some(other) => other.to_string(),
+        };
+        format!("{field}, which must be {expected} and is {found}")
+    }
+
+    fn compares_numbers(&self) -> bool {
+        matches!(self.op, Comparison::Lt | Comparison::Lte | Comparison::Gt | Comparison::Gte)
+    }
+
+    fn accepts(&self, found: Option<&Value>) -> bool {
         let numbers = found.and_then(Value::as_f64).zip(self.value.as_f64());
         let is_equal = match numbers {
             Some((found, wanted)) => found == wanted,
@@ -78,6 +105,18 @@ impl Condition {
             Comparison::Gte => numbers.is_some_and(|(found, wanted)| found >= wanted),
         }
     }
+}
+
+/// Whether some data meets all of the conditions. If any value does, so does one at or next to a value that they name.
+pub(crate) fn can_all_hold(conditions: &[&Condition]) -> bool {
+    conditions.iter().all(|condition| {
+        let on_field = || conditions.iter().filter(|other| other.field == condition.field);
+        let bounds = on_field().filter_map(|other| other.value.as_f64());
+        let neighbours = bounds.flat_map(|bound| [bound.next_down(), bound.next_up()]).map(Value::from);
+        let unnamed = Value::Array(Vec::new());
+        let mut candidates = on_field().map(|other| other.value.clone()).chain(neighbours).chain([unnamed]);
+        candidates.any(|candidate| on_field().all(|other| other.accepts(Some(&candidate))))
+    })
 }
 
 #[cfg(test)]

@@ -3,6 +3,12 @@
 //! A definition is checked as a whole before it is published: each state must be reachable and have an exit, and each transition
 //! needs enough people with its roles. Once an approval has begun, its definition is in its first event and never changes.
 
+mod analysis;
+mod outcome;
+mod validation;
+mod warnings;
+mod yaml;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,39 +17,18 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
+pub(crate) use self::analysis::{Analysis, AnalysisCache};
+pub use self::outcome::{InferredOutcome, Outcome};
 use crate::condition::Condition;
+use crate::fields::Field;
 use crate::objects::objects;
-use crate::people::MACHINE;
 use crate::record::Roles;
 
-const STATES_MAX: usize = 100;
-const TRANSITIONS_MAX: usize = 500;
-const CONDITIONS_MAX: usize = 16;
-const ROLES_MAX: usize = 16;
-const QUORUM_MAX: u32 = 20;
-const DAYS_MAX: u32 = 3_650;
-/// Bytes of a definition as JSON: each approval has a copy.
-const DEFINITION_BYTES_MAX: usize = 128 << 10;
 /// Characters of a name.
 pub(crate) const NAME_CHARS_MAX: usize = 200;
-const DESCRIPTION_CHARS_MAX: usize = 4_000;
 
 /// A workflow to begin with, as JSON: a purchase with one approver, a senior one after an escalation, and ways to cancel.
 pub const EXAMPLE: &str = include_str!("purchase.json");
-
-/// How an approval ended.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[schema(as = ApprovalOutcome)]
-pub enum Outcome {
-    /// The request is granted.
-    #[default]
-    Approved,
-    /// It is refused; the requester may submit it again.
-    Rejected,
-    /// It was given up.
-    Cancelled,
-}
 
 /// A state of an approval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -60,12 +45,30 @@ pub struct State {
     /// Whether approvals end there.
     #[serde(default, alias = "is_terminal")]
     pub is_terminal: bool,
-    /// How an approval that ends there has ended; of other states it means nothing.
+    /// The outcome of a request that ends here; meaningless for a state that is not terminal. It is required unless the state
+    /// is named Approved, Rejected or Cancelled, or is the only terminal state.
     #[serde(default)]
     pub outcome: Outcome,
-    /// Where an approval goes that waited here for `escalationDays`.
+    /// Where an approval goes that waited here for `escalationHours` or `escalationDays`.
     #[serde(default, alias = "escalate_to", skip_serializing_if = "Option::is_none")]
     pub escalate_to: Option<u8>,
+    /// Hours until a request in this state is late. Overrides `slaDays`.
+    #[serde(default, alias = "sla_hours", skip_serializing_if = "Option::is_none")]
+    pub sla_hours: Option<u32>,
+    /// Hours until a request in this state moves to `escalateTo`. Overrides `escalationDays`.
+    #[serde(default, alias = "escalation_hours", skip_serializing_if = "Option::is_none")]
+    pub escalation_hours: Option<u32>,
+}
+
+/// Approvers who depend on the requester.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = WorkflowApprovers)]
+pub enum Approvers {
+    /// The requester's manager.
+    Manager,
+    /// Members of the requester's department.
+    Department,
 }
 
 /// A way from one state to another.
@@ -76,13 +79,12 @@ pub struct Transition {
     /// The state that it leaves.
     #[serde(alias = "from_state")]
     pub from_state: u8,
-    /// The state that it leads to; there is one transition between two states.
+    /// The state that it leads to. Several transitions between the same states are alternative rules.
     #[serde(alias = "to_state")]
     pub to_state: u8,
     /// Its name for people, such as `Approve`.
     pub name: String,
-    /// Taking it needs one of these roles. Without any, all readers of the approval may take it, such as a person who
-    /// was asked to look at it.
+    /// Taking it needs one of these roles. Without any, every participant of the request may take it, such as an assignee.
     #[serde(default, alias = "required_roles")]
     #[schema(value_type = Vec<String>)]
     pub required_roles: Roles,
@@ -100,6 +102,12 @@ pub struct Transition {
     /// in the person's place.
     #[serde(default, alias = "needs_wallet", skip_serializing_if = "is_not")]
     pub needs_wallet: bool,
+    /// Restricts it to the requester's manager or department, in addition to `requiredRoles`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approvers: Option<Approvers>,
+    /// Whether only the requester may take it. By default, a role that submits requests can submit and cancel only its own.
+    #[serde(default, alias = "requester_only", skip_serializing_if = "Option::is_none")]
+    pub requester_only: Option<bool>,
 }
 
 const fn one() -> u32 {
@@ -139,14 +147,30 @@ pub struct Definition {
     #[serde(deserialize_with = "objects")]
     pub transitions: Vec<Transition>,
     /// Days that people have in each state before it counts as late.
-    #[serde(default = "sla_days")]
+    #[serde(default = "sla_days", alias = "sla_days")]
     pub sla_days: u32,
     /// Days in a state after which an approval escalates, where the state says to which one.
-    #[serde(default = "escalation_days")]
+    #[serde(default = "escalation_days", alias = "escalation_days")]
     pub escalation_days: u32,
     /// Whether approved requests are registered on the node's Casper chain.
     #[serde(default, alias = "on_chain", skip_serializing_if = "is_not")]
     pub on_chain: bool,
+    /// The fields of a request's data.
+    #[serde(default, deserialize_with = "objects", skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<Field>,
+    /// Whether every decision must state the version of the request that the approver reviewed.
+    #[serde(default, alias = "require_version", skip_serializing_if = "is_not")]
+    pub require_version: bool,
+    /// Whether a person who approved one tier is excluded from approving a later one.
+    #[serde(default, alias = "distinct_approvers", skip_serializing_if = "is_not")]
+    pub distinct_approvers: bool,
+    /// Roles that may attach and replace documents, in addition to the requester. They can read drafts.
+    #[serde(default, alias = "document_roles", skip_serializing_if = "Roles::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub document_roles: Roles,
+    /// Set by the node if a declared outcome `approved` could otherwise be mistaken for the default of earlier releases.
+    #[serde(default, alias = "explicit_outcomes", skip_serializing_if = "is_not")]
+    pub explicit_outcomes: bool,
 }
 
 /// The SHA-256 of a value's canonical JSON.
@@ -209,173 +233,37 @@ impl Definition {
         self.states.iter().find(|state| state.is_initial)
     }
 
-    /// The transition between two states.
+    /// The first transition between two states.
     pub fn transition(&self, from: u8, to: u8) -> Option<&Transition> {
         self.transitions.iter().find(|taken| (taken.from_state, taken.to_state) == (from, to))
     }
 
-    /// Problems that do not depend on the organization's people; empty if there are none.
-    pub fn problems(&self) -> Vec<Problem> {
-        let sizes = self.problems_of_size();
-        if !sizes.is_empty() {
-            return sizes;
-        }
-        let mut problems = self.problems_of_states();
-        problems.extend(self.problems_of_transitions());
-        if problems.is_empty() {
-            problems = self.problems_of_ways();
-        }
-        problems
-    }
-
-    /// Transitions that too few people may take. `staff` has the roles of each person who may sign in, and `with_wallets` those of
-    /// the ones with a wallet.
-    pub fn problems_of_staff(&self, staff: &[Roles], with_wallets: &[Roles]) -> Vec<Problem> {
-        let lacking = self.transitions.iter().enumerate().filter_map(|(index, transition)| {
-            let Transition { required_roles, quorum, name, needs_wallet, .. } = transition;
-            let (staff, wallet) = if *needs_wallet { (with_wallets, "a wallet and ") } else { (staff, "") };
-            let able = staff.iter().filter(|roles| !roles.is_disjoint(required_roles)).count();
-            // All API keys together count as one.
-            let able = able + usize::from(!needs_wallet && required_roles.contains(MACHINE));
-            (!required_roles.is_empty() && able < *quorum as usize).then(|| {
-                let roles: Vec<&str> = required_roles.iter().map(String::as_str).collect();
-                let message = format!(
-                    "`{name}` needs {quorum} people with {wallet}a role of {}, and {able} have one",
-                    roles.join(", ")
-                );
-                Problem::new(format!("transitions[{index}].requiredRoles"), message)
+    /// Whether it uses a feature that version 1 of the proof format does not have.
+    pub(crate) fn uses_extensions(&self) -> bool {
+        let mut edges = BTreeSet::new();
+        self.require_version
+            || self.distinct_approvers
+            || self.explicit_outcomes
+            || !self.fields.is_empty()
+            || !self.document_roles.is_empty()
+            || self.states.iter().any(|state| {
+                state.sla_hours.or(state.escalation_hours).is_some() || state.outcome == Outcome::Expired
             })
-        });
-        lacking.collect()
+            || self.transitions.iter().any(|rule| {
+                rule.approvers.is_some()
+                    || rule.requester_only.is_some()
+                    || !edges.insert((rule.from_state, rule.to_state))
+            })
     }
 
-    fn problems_of_size(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        if let Some(problem) = problem_of_name(&self.name) {
-            problems.push(Problem::new("name", problem));
-        }
-        if self.description.chars().count() > DESCRIPTION_CHARS_MAX {
-            problems.push(Problem::new("description", format!("takes {DESCRIPTION_CHARS_MAX} characters")));
-        }
-        if !(2..=STATES_MAX).contains(&self.states.len()) {
-            problems.push(Problem::new("states", format!("takes 2 to {STATES_MAX} states")));
-        }
-        if !(1..=TRANSITIONS_MAX).contains(&self.transitions.len()) {
-            problems.push(Problem::new("transitions", format!("takes 1 to {TRANSITIONS_MAX} transitions")));
-        }
-        if serde_json::to_string(self).is_ok_and(|text| text.len() > DEFINITION_BYTES_MAX) {
-            problems.push(Problem::new("transitions", format!("takes {DEFINITION_BYTES_MAX} bytes in all")));
-        }
-        if !(1..=DAYS_MAX).contains(&self.sla_days) {
-            problems.push(Problem::new("slaDays", format!("takes 1 to {DAYS_MAX}")));
-        }
-        if !(self.sla_days..=DAYS_MAX).contains(&self.escalation_days) {
-            problems.push(Problem::new("escalationDays", format!("takes slaDays to {DAYS_MAX}")));
-        }
-        problems
-    }
-
-    fn problems_of_states(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        let mut ids = BTreeSet::new();
-        for (index, state) in self.states.iter().enumerate() {
-            let mut add = |message: String| problems.push(Problem::new(format!("states[{index}]"), message));
-            if !ids.insert(state.id) {
-                add(format!("another state has the id {}", state.id));
-            }
-            if let Some(problem) = problem_of_name(&state.name) {
-                add(format!("the name {problem}"));
-            }
-            if state.is_initial && state.is_terminal {
-                add("a state can't be the first and a last one".to_owned());
-            }
-            if let Some(to) = state.escalate_to {
-                if state.is_initial || state.is_terminal {
-                    add("a first or last state waits for no decision, so it can't escalate".to_owned());
-                } else if to == state.id || self.state(to).is_none_or(|state| state.is_initial) {
-                    add(format!("escalateTo is {to}: take another state, but not the first one"));
-                }
-            }
-        }
-        if self.states.iter().filter(|state| state.is_initial).count() != 1 {
-            problems.push(Problem::new("states", "exactly one state is the first one (isInitial)"));
-        }
-        if !self.states.iter().any(|state| state.is_terminal) {
-            problems.push(Problem::new("states", "no state is a last one (isTerminal)"));
-        }
-        problems
-    }
-
-    fn problems_of_transitions(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        let mut ways = BTreeSet::new();
-        for (index, transition) in self.transitions.iter().enumerate() {
-            let Transition { from_state: from, to_state: to, .. } = *transition;
-            let path = format!("transitions[{index}]");
-            let mut add = |message: String| problems.push(Problem::new(path.clone(), message));
-            if let Some(problem) = problem_of_name(&transition.name) {
-                add(format!("the name {problem}"));
-            }
-            for id in [from, to] {
-                if self.state(id).is_none() {
-                    add(format!("there is no state {id}"));
-                }
-            }
-            if from == to || !ways.insert((from, to)) {
-                add(format!("it is a loop, or the second one from {from} to {to}"));
-            }
-            if self.state(from).is_some_and(|state| state.is_terminal) {
-                add(format!("approvals end in state {from}, so nothing leaves it"));
-            }
-            if !(1..=QUORUM_MAX).contains(&transition.quorum) {
-                add(format!("the quorum is 1 to {QUORUM_MAX}"));
-            }
-            if transition.required_roles.len() > ROLES_MAX
-                || !transition.required_roles.iter().all(|role| is_role(role))
-            {
-                add(format!("takes {ROLES_MAX} roles at most, each of A-Z, 0-9 and _"));
-            }
-            if transition.conditions.len() > CONDITIONS_MAX {
-                add(format!("takes {CONDITIONS_MAX} conditions at most"));
-            }
-            for problem in transition.conditions.iter().filter_map(Condition::problem) {
-                add(problem.to_owned());
-            }
-        }
-        problems
-    }
-
-    /// States that no approval comes to, and states that none can be brought out of.
-    fn problems_of_ways(&self) -> Vec<Problem> {
-        let taken: Vec<(u8, u8)> =
-            self.transitions.iter().map(|transition| (transition.from_state, transition.to_state)).collect();
-        let escalated = self.states.iter().filter_map(|state| Some((state.id, state.escalate_to?)));
-        let forwards: Vec<(u8, u8)> = taken.iter().copied().chain(escalated).collect();
-        // People must be able to end it: time alone is no way out.
-        let backwards: Vec<(u8, u8)> = taken.iter().map(|(from, to)| (*to, *from)).collect();
-        let of = |is_wanted: fn(&State) -> bool| {
-            self.states.iter().filter(move |state| is_wanted(state)).map(|state| state.id)
-        };
-        let coming = reached(of(|state| state.is_initial), &forwards);
-        let ending = reached(of(|state| state.is_terminal), &backwards);
-        let mut problems = Vec::new();
-        for (index, state) in self.states.iter().enumerate() {
-            let mut add = |what: &str| {
-                problems.push(Problem::new(format!("states[{index}]"), format!("`{}` {what}", state.name)));
-            };
-            if !coming.contains(&state.id) {
-                add("can't be reached");
-            }
-            if !ending.contains(&state.id) {
-                add("is a dead end: no transition leads from it to a last state");
-            }
-        }
-        problems
+    /// Whether a transition depends on the requester's manager or department.
+    pub(crate) fn uses_affiliations(&self) -> bool {
+        self.transitions.iter().any(|rule| rule.approvers.is_some())
     }
 }
 
 /// The states that steps lead to from these, themselves included.
-fn reached(from: impl Iterator<Item = u8>, steps: &[(u8, u8)]) -> BTreeSet<u8> {
+pub(crate) fn reached(from: impl Iterator<Item = u8>, steps: &[(u8, u8)]) -> BTreeSet<u8> {
     let mut next: BTreeMap<u8, Vec<u8>> = BTreeMap::new();
     for (from, to) in steps {
         next.entry(*from).or_default().push(*to);

@@ -10,10 +10,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::definition::Definition;
-use crate::instance::{EventPosition, Instance, Named};
+use crate::definition::{Definition, InferredOutcome};
+use crate::instance::{EventPosition, Instance, Named, ROW_FORMAT};
 use crate::messages::News;
-use crate::record::{Publication, Record};
+use crate::outcome_event::OutcomeEvent;
+use crate::record::{AnnotatedPublication, Publication, Record};
 use crate::tables::{Entry, EntryKind};
 
 /// The store of each organization that has its approvals.
@@ -60,6 +61,16 @@ pub(crate) trait Entity: Sized + Serialize + DeserializeOwned + Send + Sync + 's
     /// The news for people about its last event.
     fn news(&self, _event: &StoredEvent) -> Option<News> {
         None
+    }
+
+    /// The announcement to append if its last event ended it.
+    fn outcome_event(&self, _event: &StoredEvent) -> Option<OutcomeEvent> {
+        None
+    }
+
+    /// False for a row written by an earlier release, which must be folded again from its events.
+    fn is_current(&self) -> bool {
+        true
     }
 }
 
@@ -143,6 +154,14 @@ impl Entity for Instance {
     fn news(&self, event: &StoredEvent) -> Option<News> {
         News::of(self, event)
     }
+
+    fn outcome_event(&self, event: &StoredEvent) -> Option<OutcomeEvent> {
+        OutcomeEvent::after(self, event)
+    }
+
+    fn is_current(&self) -> bool {
+        self.row_format == ROW_FORMAT
+    }
 }
 
 /// A workflow in its newest version.
@@ -169,6 +188,9 @@ pub struct Workflow {
     pub first_number: u64,
     /// The number of its last event in the stream.
     pub number: u64,
+    /// The outcomes that were inferred when this version was published.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inferred_outcomes: Vec<InferredOutcome>,
 }
 
 impl Entity for Workflow {
@@ -185,16 +207,18 @@ impl Entity for Workflow {
 
     fn fold(id: Uuid, current: Option<Self>, event: &StoredEvent) -> Option<Self> {
         let position = position_of(event);
-        let published: Result<Publication, _> = parse_foreign(event.envelope.payload.text().as_bytes());
+        let published: Result<AnnotatedPublication, _> =
+            parse_foreign(event.envelope.payload.text().as_bytes());
         let current =
             current.map(|workflow| Self { events: position.version, number: position.number, ..workflow });
-        let Publication { actor, version, definition } = match published {
+        let AnnotatedPublication { publication, inferred_outcomes } = match published {
             Ok(published) => published,
             Err(error) => {
                 ignored(event, &error);
                 return current;
             }
         };
+        let Publication { actor, version, definition } = publication;
         let Some(definition) = definition else {
             return current.map(|workflow| Self { is_retired: true, ..workflow });
         };
@@ -209,6 +233,7 @@ impl Entity for Workflow {
             events: position.version,
             first_number: current.map_or(position.number, |workflow| workflow.first_number),
             number: position.number,
+            inferred_outcomes,
         })
     }
 

@@ -3,6 +3,13 @@
 //! [`Instance::judge`] runs before an event is written, in the projection, and in the offline verifier, so all three decide
 //! alike. It reads no clock and no table: the event has the person and the person's roles.
 
+mod audience;
+mod blocked;
+mod deadlines;
+mod intent;
+mod summary;
+mod votes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_types::{AgentId, Timestamp};
@@ -12,16 +19,24 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::definition::{Definition, Outcome, State, Transition};
+pub(crate) use self::audience::{of_person, of_role};
+pub(crate) use self::intent::Intent;
+pub use self::summary::SummaryLine;
+use self::votes::Tier;
+pub use self::votes::Vote;
+pub(crate) use self::votes::Voter;
+use crate::definition::{Analysis, AnalysisCache, Definition, Outcome, State, Transition, hash_of};
 use crate::objection::Objection;
-use crate::record::{Action, Method, Record, ReviewedState};
+use crate::people::ADMIN;
+use crate::record::{Action, Affiliation, Method, Record, ReviewedState};
 use crate::registration::Registration;
 
 const DOCUMENTS_MAX: usize = 100;
-const ASSIGNEES_MAX: usize = 32;
+pub(crate) const ASSIGNEES_MAX: usize = 32;
 /// Events after which there are only steps: a proof has all of them.
 const EVENTS_MAX: u64 = 1_000;
-const DAY_MICROS: i64 = 86_400_000_000;
+/// The version of the stored row. An earlier release drops the marker when it rewrites a row.
+pub(crate) const ROW_FORMAT: u32 = 2;
 
 /// An event's position in its approval and in the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,21 +64,6 @@ pub struct Named {
     pub name: String,
 }
 
-/// One of a quorum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Vote {
-    /// The state that it is for.
-    pub to_state: u8,
-    /// The voter, and the absent person that the voter represents.
-    pub people: BTreeSet<AgentId>,
-    /// The voter's name.
-    pub name: String,
-    /// The number of its event in the stream, by which it is taken back.
-    #[serde(default)]
-    pub number: u64,
-}
-
 /// A document by its hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ApprovalDocument)]
@@ -79,6 +79,9 @@ pub struct Document {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Instance {
+    /// [`ROW_FORMAT`] in a current row. It must stay the first member, because queries match the start of the JSON.
+    #[serde(default)]
+    pub(crate) row_format: u32,
     /// Its id.
     pub id: Uuid,
     /// The workflow that it began with.
@@ -139,6 +142,25 @@ pub struct Instance {
     /// Its registration on a chain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registration: Option<Registration>,
+    /// People whom an administrator named as approvers in this state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reassigned_to: Vec<Named>,
+    /// The requester's manager and department at submission, if the workflow uses them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affiliation: Option<Affiliation>,
+    #[serde(default)]
+    data_hash: Option<Hash>,
+    /// The states on the path from the draft to this one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    tiers: Vec<Tier>,
+    /// Whether an administrator cancelled it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_cancelled: bool,
+    /// Whether it has an event that a verifier of proof format 1 would reject or misread.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    uses_extensions: bool,
+    #[serde(skip)]
+    analysis: AnalysisCache,
 }
 
 impl Instance {
@@ -150,6 +172,7 @@ impl Instance {
         let Action::Start { workflow_id, workflow_version, definition, title, data } = &record.action else {
             return Err(Objection::NotBegun);
         };
+        let definition = Definition::clone(definition).into_hashed_form();
         let workflow_hash = definition.hash();
         let mut unseen = Self::unseen(workflow_hash);
         unseen.head = unseen.head.filter(|_| record.seen.head.is_some());
@@ -158,11 +181,12 @@ impl Instance {
         }
         let state = definition.initial().ok_or(Objection::NotBegun)?.id;
         Ok(Self {
+            row_format: ROW_FORMAT,
             id,
             workflow_id: *workflow_id,
             workflow_version: *workflow_version,
             workflow_hash,
-            definition: Definition::clone(definition),
+            definition,
             title: title.clone(),
             data: data.clone(),
             requester: Named { id: record.actor.id, name: record.actor.name.clone() },
@@ -186,19 +210,42 @@ impl Instance {
             bytes: position.bytes,
             head: unseen.head.map(|_| position.payload),
             registration: None,
+            reassigned_to: Vec::new(),
+            affiliation: record.affiliation.clone(),
+            data_hash: Some(hash_of(data)),
+            tiers: Vec::new(),
+            is_cancelled: false,
+            uses_extensions: false,
+            analysis: AnalysisCache::default(),
         })
     }
 
     /// The state that the first event of an approval is signed for.
     pub(crate) fn unseen(workflow: Hash) -> ReviewedState {
-        ReviewedState { version: 0, visit: 0, workflow, documents: Vec::new(), head: Some(Hash::ZERO) }
+        ReviewedState {
+            version: 0,
+            visit: 0,
+            workflow,
+            documents: Vec::new(),
+            head: Some(Hash::ZERO),
+            data: None,
+        }
     }
 
     /// The present state, for which the next action is signed.
     pub fn seen(&self) -> ReviewedState {
         let documents = self.documents.values().map(|document| document.sha256).collect();
         let Self { version, visit, workflow_hash: workflow, head, .. } = *self;
-        ReviewedState { version, visit, workflow, documents, head }
+        ReviewedState { version, visit, workflow, documents, head, data: Some(self.data_hash()) }
+    }
+
+    /// The SHA-256 of the data's canonical JSON.
+    pub fn data_hash(&self) -> Hash {
+        self.data_hash.unwrap_or_else(|| hash_of(&self.data))
+    }
+
+    pub(crate) fn analysis(&self) -> &Analysis {
+        self.analysis.get(&self.definition)
     }
 
     /// The present state; none is there only in a row that was damaged.
@@ -208,43 +255,32 @@ impl Instance {
 
     /// How it ended, if it has.
     pub fn outcome(&self) -> Option<Outcome> {
-        self.here().filter(|state| state.is_terminal).map(|state| state.outcome)
+        if self.is_cancelled { Some(Outcome::Cancelled) } else { self.analysis().outcome(self.state) }
     }
 
-    fn is_draft(&self) -> bool {
-        self.here().is_some_and(|state| state.is_initial)
+    /// Whether earlier releases wrongly reported it as approved, because its final state declares no outcome.
+    pub fn is_status_corrected(&self) -> bool {
+        !self.is_cancelled
+            && self.outcome().is_some_and(|outcome| self.here().is_some_and(|state| state.outcome != outcome))
+    }
+
+    /// Whether a verifier of proof format 1 would reject or misread its history.
+    pub(crate) fn needs_proof_format_2(&self) -> bool {
+        self.uses_extensions || self.definition.uses_extensions() || self.is_status_corrected()
+    }
+
+    /// Whether it is open and in the initial state.
+    pub fn is_draft(&self) -> bool {
+        !self.is_cancelled && self.here().is_some_and(|state| state.is_initial)
     }
 
     /// The word for lists.
     pub fn status(&self) -> &'static str {
         match self.outcome() {
-            Some(Outcome::Approved) => "APPROVED",
-            Some(Outcome::Rejected) => "REJECTED",
-            Some(Outcome::Cancelled) => "CANCELLED",
+            Some(outcome) => outcome.status(),
             None if self.is_draft() => "DRAFT",
             None if self.is_late || self.is_escalated => "ESCALATED",
             None => "PENDING_APPROVAL",
-        }
-    }
-
-    /// The next deadline.
-    pub fn due_at(&self) -> Option<Timestamp> {
-        let state = self.here().filter(|state| !state.is_initial && !state.is_terminal)?;
-        let days = match (self.is_late, state.escalate_to) {
-            (false, _) => self.definition.sla_days,
-            (true, Some(_)) => self.definition.escalation_days,
-            (true, None) => return None,
-        };
-        let micros = i64::from(days) * DAY_MICROS;
-        Some(Timestamp::from_micros(self.entered_at.micros().saturating_add(micros)))
-    }
-
-    /// The effect of the next deadline.
-    pub(crate) fn next_of_time(&self) -> Option<Action> {
-        self.due_at()?;
-        match (self.is_late, self.here()?.escalate_to) {
-            (false, _) => Some(Action::Breach),
-            (true, to) => to.map(|to_state| Action::Escalate { to_state }),
         }
     }
 
@@ -253,36 +289,27 @@ impl Instance {
         self.definition.transitions.iter().filter(|transition| transition.from_state == self.state)
     }
 
-    /// The transitions that the approval waits for. It never waits for a cancellation.
-    pub(crate) fn decisions(&self) -> impl Iterator<Item = &Transition> {
-        let gives_up = |transition: &Transition| {
-            let to = self.definition.state(transition.to_state);
-            to.is_some_and(|state| state.is_terminal && state.outcome == Outcome::Cancelled)
-        };
-        self.transitions().filter(move |transition| !gives_up(transition))
-    }
-
     /// Decides whether an event is allowed now: its action, and the signature of a wallet where it has or needs one.
     ///
     /// # Errors
     /// The reason why it is not.
     pub fn judge(&self, record: &Record) -> Result<(), Objection> {
         self.judge_action(record)?;
-        let taken = match record.action {
-            Action::Transition { to_state, .. } => self.definition.transition(self.state, to_state),
-            _ => None,
-        };
-        match (&record.wallet, taken) {
-            (Some(wallet), Some(_)) if wallet.is_of(self.id, record) => Ok(()),
+        match (&record.wallet, &record.action) {
+            (Some(wallet), Action::Transition { .. }) if wallet.is_of(self.id, record) => Ok(()),
             (Some(_), _) => Err(Objection::Wallet),
-            (None, Some(taken)) if taken.needs_wallet => Err(Objection::NeedsWallet(taken.name.clone())),
+            (None, Action::Transition { to_state, .. }) => self.check_without_wallet(*to_state, record),
             (None, _) => Ok(()),
         }
     }
 
     /// Decides whether an event's action is allowed now, before a wallet has signed it.
     pub(crate) fn judge_action(&self, record: &Record) -> Result<(), Objection> {
-        if record.seen != self.seen() {
+        let mut seen = self.seen();
+        if record.is_legacy() && !self.definition.uses_extensions() {
+            seen.data = None;
+        }
+        if record.seen != seen {
             return Err(Objection::Stale);
         }
         let require = |holds: bool, objection: Objection| if holds { Ok(()) } else { Err(objection) };
@@ -311,11 +338,20 @@ impl Instance {
             }
             _ if self.outcome().is_some() => Err(Objection::Ended),
             Action::Transition { to_state, .. } => {
-                let transition = self.definition.transition(self.state, *to_state);
-                self.judge_transition(transition.ok_or(Objection::NoTransition(*to_state))?, record)
+                self.matching_rules(*to_state, Voter::of(record)).map(drop)
+            }
+            Action::Reassign { .. } | Action::Cancel { .. } => {
+                // A record does not include the permissions of an API key; the node has checked them.
+                let is_admin = record.actor.roles.contains(ADMIN) || record.actor.method == Method::ApiKey;
+                require(is_admin, Objection::RestrictedTo("an administrator"))
             }
             Action::Withdraw => require(self.vote_of(record.actor.id).is_some(), Objection::NoVote),
             Action::Document { name, .. } => {
+                if !record.is_legacy() {
+                    let has_role = !record.roles().is_disjoint(&self.definition.document_roles);
+                    require(is_requester || has_role, Objection::NotRequester)?;
+                    require(!self.has_approved_tier(), Objection::Decided)?;
+                }
                 require(!self.is_decided, Objection::Decided)?;
                 let has_room = self.documents.len() < DOCUMENTS_MAX || self.documents.contains_key(name);
                 require(has_room, Objection::Full("100 documents"))
@@ -325,30 +361,9 @@ impl Instance {
                 require(asked < ASSIGNEES_MAX, Objection::Full("32 people and roles that were asked"))
             }
             Action::Change { .. } => {
-                require(self.is_draft(), Objection::WrongState)?;
-                require(is_requester, Objection::NotRequester)
+                require(is_requester, Objection::NotRequester)?;
+                require(self.is_draft(), Objection::WrongState)
             }
-        }
-    }
-
-    fn judge_transition(&self, transition: &Transition, record: &Record) -> Result<(), Objection> {
-        let Transition { required_roles, conditions, four_eyes, name, to_state, .. } = transition;
-        if !required_roles.is_empty() && record.roles().is_disjoint(required_roles) {
-            let roles: Vec<&str> = required_roles.iter().map(String::as_str).collect();
-            return Err(Objection::Role { transition: name.clone(), roles: roles.join(", ") });
-        }
-        if *four_eyes && !self.is_draft() && record.people().any(|person| self.authors.contains(&person)) {
-            return Err(Objection::FourEyes);
-        }
-        let is_counted = |vote: &Vote| {
-            vote.to_state == *to_state && record.people().any(|person| vote.people.contains(&person))
-        };
-        if self.votes.iter().any(is_counted) {
-            return Err(Objection::Counted);
-        }
-        match conditions.iter().find(|condition| !condition.holds(&self.data)) {
-            Some(condition) => Err(Objection::Condition(condition.field.clone())),
-            None => Ok(()),
         }
     }
 
@@ -358,9 +373,10 @@ impl Instance {
     /// Its action is not allowed; nothing is changed.
     pub fn take(&mut self, record: &Record, position: EventPosition) -> Result<(), Objection> {
         self.judge(record)?;
+        let is_requesters_draft = self.is_draft() && record.principal() == self.requester.id;
         match &record.action {
             Action::Start { .. } | Action::Comment { .. } => {}
-            Action::Transition { to_state, .. } => self.vote(*to_state, record, position),
+            Action::Transition { to_state, .. } => self.vote(*to_state, record, position)?,
             Action::Withdraw => self.votes.retain(|vote| !vote.people.contains(&record.actor.id)),
             Action::Document { name, sha256, bytes } => {
                 self.documents.insert(name.clone(), Document { sha256: *sha256, bytes: *bytes });
@@ -375,10 +391,21 @@ impl Instance {
             Action::AssignRole { role } => {
                 self.assigned_roles.insert(role.clone());
             }
-            Action::Change { data } => self.data = data.clone(),
+            Action::Change { data } => {
+                self.set_data(data);
+                if !record.is_legacy() {
+                    self.uses_extensions |= !self.votes.is_empty();
+                    self.votes.clear();
+                }
+            }
+            Action::Reassign { approvers, .. } => {
+                (self.reassigned_to, self.uses_extensions) = (approvers.clone(), true)
+            }
+            Action::Cancel { .. } => self.cancel(position),
             Action::Resubmit { data } => {
+                self.uses_extensions |= self.is_status_corrected();
                 if let Some(data) = data {
-                    self.data = data.clone();
+                    self.set_data(data);
                 }
                 if let Some(initial) = self.definition.initial().map(|state| state.id) {
                     self.enter(initial, position);
@@ -392,6 +419,9 @@ impl Instance {
             Action::Send(sent) => self.sent(sent.clone()),
             Action::Settle { settled, .. } => self.settled(settled.clone(), position),
         }
+        if is_requesters_draft {
+            self.affiliation.clone_from(&record.affiliation);
+        }
         self.others.extend(record.people());
         self.pass(position);
         Ok(())
@@ -404,26 +434,20 @@ impl Instance {
         self.head = self.head.map(|_| position.payload);
     }
 
-    /// The vote that counts for a person in this state.
-    pub(crate) fn vote_of(&self, person: AgentId) -> Option<&Vote> {
-        self.votes.iter().find(|vote| vote.people.contains(&person))
+    fn set_data(&mut self, data: &Value) {
+        (self.data, self.data_hash) = (data.clone(), Some(hash_of(data)));
     }
 
-    fn vote(&mut self, to_state: u8, record: &Record, position: EventPosition) {
-        let people: BTreeSet<AgentId> = record.people().collect();
-        // A person's last vote counts.
-        self.votes.retain(|vote| vote.people.is_disjoint(&people));
-        let (name, number) = (record.actor.name.clone(), position.number);
-        self.votes.push(Vote { to_state, people, name, number });
-        let count = self.votes.iter().filter(|vote| vote.to_state == to_state).count();
-        let quorum = self.definition.transition(self.state, to_state).map_or(1, |taken| taken.quorum);
-        if count >= quorum as usize {
-            self.is_decided = !self.is_draft();
-            self.enter(to_state, position);
-        }
+    fn cancel(&mut self, position: EventPosition) {
+        let mut states = self.definition.states.iter().map(|state| state.id);
+        let cancelled = states.find(|state| self.analysis().outcome(*state) == Some(Outcome::Cancelled));
+        (self.is_cancelled, self.uses_extensions) = (true, true);
+        self.enter(cancelled.unwrap_or(self.state), position);
     }
 
     fn enter(&mut self, state: u8, position: EventPosition) {
+        self.record_tier(state);
+        self.reassigned_to.clear();
         (self.state, self.entered_at) = (state, position.at);
         self.visit = self.visit.saturating_add(1);
         (self.is_late, self.is_escalated) = (false, false);
@@ -434,37 +458,4 @@ impl Instance {
             self.is_decided = false;
         }
     }
-
-    /// Its readers, as `user:ID` and `role:NAME`.
-    pub(crate) fn readers(&self) -> BTreeSet<String> {
-        let roles = self.definition.transitions.iter().flat_map(|transition| &transition.required_roles);
-        let roles = roles.chain(&self.assigned_roles);
-        let assignees = self.assignees.iter().map(|named| &named.id);
-        let people = self.authors.iter().chain(&self.others).chain(assignees);
-        people.map(|id| of_person(*id)).chain(roles.map(|role| of_role(role))).collect()
-    }
-
-    /// People and roles whose decision it waits for.
-    pub(crate) fn awaited(&self) -> BTreeSet<String> {
-        if self.outcome().is_some() {
-            return BTreeSet::new();
-        }
-        if self.is_draft() {
-            return BTreeSet::from([of_person(self.requester.id)]);
-        }
-        let roles = self.decisions().flat_map(|transition| &transition.required_roles);
-        let roles = roles.chain(&self.assigned_roles);
-        let assignees = self.assignees.iter().map(|named| of_person(named.id));
-        assignees.chain(roles.map(|role| of_role(role))).collect()
-    }
-}
-
-/// A person among readers.
-pub(crate) fn of_person(id: AgentId) -> String {
-    format!("user:{id}")
-}
-
-/// A role among readers.
-pub(crate) fn of_role(role: &str) -> String {
-    format!("role:{role}")
 }

@@ -206,13 +206,17 @@ impl News {
             parse_foreign(event.envelope.payload.text().as_bytes()).ok()?;
         let state = instance.here()?;
         let title: String = instance.title.chars().take(TITLE_CHARS_MAX).collect();
-        let has_moved = instance.visit != seen.visit && !state.is_initial;
+        let has_moved = instance.visit != seen.visit && !instance.is_draft();
         let (topic, audience, told) = match (&action, instance.outcome()) {
             (Action::Assign { person, .. }, _) => {
                 (Topic::Asked, BTreeSet::from([of_person(*person)]), asked(&actor.name, &title))
             }
             (Action::AssignRole { role }, _) => {
                 (Topic::Asked, BTreeSet::from([of_role(role)]), asked(&actor.name, &title))
+            }
+            (Action::Reassign { approvers, .. }, _) => {
+                let audience = approvers.iter().map(|person| of_person(person.id)).collect();
+                (Topic::Waiting, audience, format!("{} reassigned {title} to you", actor.name))
             }
             (Action::Breach | Action::Escalate { .. }, None) => {
                 let told = format!("{title} is late, and waits for a decision in the state {}", state.name);
@@ -223,6 +227,8 @@ impl News {
                     Outcome::Approved => "approved",
                     Outcome::Rejected => "rejected",
                     Outcome::Cancelled => "cancelled",
+                    Outcome::Expired => "closed as expired",
+                    Outcome::Undetermined => "closed",
                 };
                 let told = format!("{title}, which you asked for, was {outcome} by {}", actor.name);
                 (Topic::Decided, BTreeSet::from([of_person(instance.requester.id)]), told)

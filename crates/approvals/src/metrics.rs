@@ -1,4 +1,6 @@
 //! The metrics of approvals, at zero from the start. Those of the Casper chain have the names of the former backend.
+//!
+//! Labels come from fixed lists and never identify an organization.
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 
@@ -30,7 +32,7 @@ const OF_THE_CHAIN: [(&str, &str); 7] = [
 ];
 
 /// The types of events that are counted.
-const TYPES: [&str; 22] = [
+const TYPES: [&str; 29] = [
     "approval.started",
     "approval.transition",
     "approval.withdrawn",
@@ -41,6 +43,13 @@ const TYPES: [&str; 22] = [
     "approval.resubmitted",
     "approval.breached",
     "approval.escalated",
+    "approval.reassigned",
+    "approval.terminated",
+    "approval.approved",
+    "approval.rejected",
+    "approval.cancelled",
+    "approval.expired",
+    "approval.undetermined",
     "approval.sent",
     "approval.settled",
     "person.added",

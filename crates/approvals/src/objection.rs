@@ -59,11 +59,24 @@ pub enum Objection {
     /// The transition needs the signature of the person's own wallet.
     #[error("`{0}` needs the signature of the person's wallet over the text of `…/transition/text`")]
     NeedsWallet(String),
+    /// The action is restricted to other people.
+    #[error("only {0} may do this")]
+    RestrictedTo(&'static str),
+    /// The workflow has `distinctApprovers`, and the person approved an earlier tier.
+    #[error("this person approved an earlier tier, and the workflow requires a different approver for each")]
+    EarlierTier,
 }
 
 impl Objection {
     /// Whether another person could take the action.
     pub const fn is_of_the_person(&self) -> bool {
-        matches!(self, Self::Role { .. } | Self::FourEyes | Self::NotRequester)
+        matches!(
+            self,
+            Self::Role { .. }
+                | Self::FourEyes
+                | Self::NotRequester
+                | Self::RestrictedTo(_)
+                | Self::EarlierTier
+        )
     }
 }

@@ -26,8 +26,10 @@ use crate::entity::{APPROVAL, stream_of};
 use crate::instance::{EventPosition, Instance};
 use crate::record::{Method, Record, Roles};
 
-/// The format that this code writes and reads.
+/// The format that every release can verify.
 pub(crate) const FORMAT: &str = "bowline-approval-proof/1";
+/// The same layout, for histories that a verifier of the first format would reject or misread.
+pub(crate) const FORMAT_2: &str = "bowline-approval-proof/2";
 
 /// The claims that no file can prove.
 pub const UNPROVEN: &str = "that no event came later, which people own the keys, keys that signed nothing, when commitments were made, and what the file says of outside chains";
@@ -43,7 +45,7 @@ const EVENTS_MAX: usize = 10_000;
 #[serde(deny_unknown_fields)]
 #[schema(as = ApprovalProof)]
 pub struct Proof {
-    /// `bowline-approval-proof/1`.
+    /// `bowline-approval-proof/1`, or `/2` if the history needs a newer verifier.
     pub format: String,
     /// The approval.
     pub approval_id: Uuid,
@@ -205,13 +207,15 @@ fn newer_format(text: &str) -> Option<NewerFormat> {
     }
     let version = |format: &str| format.strip_prefix("bowline-approval-proof/")?.parse().ok();
     let Marker { format } = serde_json::from_str(text).ok()?;
-    NewerFormat::of("approval proof", version(&format)?, version(FORMAT)?)
+    NewerFormat::of("approval proof", version(&format)?, version(FORMAT_2)?)
 }
 
 fn verify_supported(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
     let proof: Proof = serde_json::from_str(text).map_err(|error| Flaw::Unreadable(error.to_string()))?;
-    if proof.format != FORMAT || proof.events.len() > EVENTS_MAX {
-        return Err(Flaw::Unreadable(format!("takes the format {FORMAT} and {EVENTS_MAX} events")));
+    if ![FORMAT, FORMAT_2].contains(&proof.format.as_str()) || proof.events.len() > EVENTS_MAX {
+        return Err(Flaw::Unreadable(format!(
+            "expected the format {FORMAT} or {FORMAT_2}, and at most {EVENTS_MAX} events"
+        )));
     }
     if let Err(twice @ CanonicalError::DuplicateName { .. }) = canonicalize(text) {
         return Err(Flaw::Unreadable(twice.to_string()));

@@ -1,7 +1,7 @@
 //! The payload of approvals' events: the actor, the absent person it represents, the action, and the state that it was
 //! signed for.
 //!
-//! The person's key signs the payload. It names the approval's version, its workflow, its documents and the record
+//! The person's key signs the payload. It names the approval's version, its workflow, data, documents and the record
 //! before it, so the signature can't be used for another state or another history. This file refuses to decide whether
 //! an action is allowed.
 
@@ -14,7 +14,8 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::definition::Definition;
+use crate::definition::{Definition, InferredOutcome};
+use crate::instance::Named;
 use crate::registration::{Sent, Settled};
 use crate::wallet::WalletSignature;
 
@@ -88,6 +89,15 @@ pub struct Absent {
     pub roles: Roles,
 }
 
+/// A person's position in the organization.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Affiliation {
+    /// The person's manager.
+    pub manager: Option<AgentId>,
+    /// The person's department, normalized for comparison.
+    pub department: Option<String>,
+}
+
 /// The state of the approval that an action was signed for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -105,6 +115,10 @@ pub struct ReviewedState {
     /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub head: Option<Hash>,
+    /// The SHA-256 of the data's canonical JSON. It is absent in the first record, which contains the data, and in records of
+    /// earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<Hash>,
 }
 
 /// An action on an approval.
@@ -171,6 +185,18 @@ pub enum Action {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         data: Option<Value>,
     },
+    /// An administrator named people who may decide in the current state, whatever their roles.
+    Reassign {
+        /// The people. They replace those of an earlier reassignment, and the requester's manager.
+        approvers: Vec<Named>,
+        /// The administrator's reason.
+        reason: String,
+    },
+    /// An administrator cancelled the request outside the workflow's transitions.
+    Cancel {
+        /// The administrator's reason.
+        reason: String,
+    },
     /// The time for a state ran out.
     Breach,
     /// An approval was escalated after a deadline without a decision.
@@ -201,6 +227,8 @@ impl Action {
             Self::Assign { .. } | Self::AssignRole { .. } => "approval.assigned",
             Self::Change { .. } => "approval.changed",
             Self::Resubmit { .. } => "approval.resubmitted",
+            Self::Reassign { .. } => "approval.reassigned",
+            Self::Cancel { .. } => "approval.terminated",
             Self::Breach => "approval.breached",
             Self::Escalate { .. } => "approval.escalated",
             Self::Send(_) => "approval.sent",
@@ -227,6 +255,11 @@ impl Action {
             Self::AssignRole { role } => format!("asked the people with the role {role} to look at it"),
             Self::Change { .. } => "changed the data".to_owned(),
             Self::Resubmit { .. } => "took it up again".to_owned(),
+            Self::Reassign { approvers, reason } => {
+                let names: Vec<&str> = approvers.iter().map(|person| person.name.as_str()).collect();
+                format!("reassigned it to {}: {reason}", names.join(", "))
+            }
+            Self::Cancel { reason } => format!("cancelled it as an administrator: {reason}"),
             Self::Breach => "found the time for this state over".to_owned(),
             Self::Escalate { to_state } => {
                 format!("brought it to {}, since no decision was made in time", state(to_state))
@@ -255,9 +288,27 @@ pub struct Record {
     /// The signature of the actor's wallet, which a transition may have beside that of the event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletSignature>,
+    /// The manager and department of the person for whom the action counts, if the workflow uses them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affiliation: Option<Affiliation>,
 }
 
 impl Record {
+    /// A record in the actor's own name.
+    pub fn new(actor: Actor, seen: ReviewedState, action: Action) -> Self {
+        Self { actor, on_behalf_of: None, seen, action, wallet: None, affiliation: None }
+    }
+
+    /// The person whose rights count: the absent person, or else the actor.
+    pub(crate) fn principal(&self) -> AgentId {
+        self.on_behalf_of.as_ref().map_or(self.actor.id, |absent| absent.id)
+    }
+
+    /// Whether a record after the first was written by an earlier release, whose rules then apply to it.
+    pub(crate) fn is_legacy(&self) -> bool {
+        self.seen.data.is_none()
+    }
+
     /// The people whom the action counts for: the actor and the absent person.
     pub fn people(&self) -> impl Iterator<Item = AgentId> {
         [self.actor.id].into_iter().chain(self.on_behalf_of.as_ref().map(|absent| absent.id))
@@ -279,6 +330,16 @@ pub struct Publication {
     pub version: u32,
     /// The workflow; none if it was retired.
     pub definition: Option<Definition>,
+}
+
+/// A [`Publication`] with the outcomes that the node inferred, which are not part of the workflow's hash.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AnnotatedPublication {
+    #[serde(flatten)]
+    pub(crate) publication: Publication,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) inferred_outcomes: Vec<InferredOutcome>,
 }
 
 impl Publication {

@@ -46,6 +46,10 @@ impl Refusal {
         Self::new(400, "VALIDATION_ERROR", message).with(json!(problems))
     }
 
+    pub(crate) fn unless_valid(problems: &[Problem]) -> Result<(), Self> {
+        if problems.is_empty() { Ok(()) } else { Err(Self::invalid(problems)) }
+    }
+
     /// One field has a value that it can't have.
     pub(crate) fn field(path: &str, message: impl Into<String>) -> Self {
         Self::invalid(&[Problem::new(path, message)])

@@ -179,7 +179,11 @@ impl Instance {
 
     /// The time from which the registration needs the node's next action; none if it needs none.
     pub(crate) fn register_at(&self) -> Option<Timestamp> {
-        if !self.definition.on_chain || self.outcome() != Some(Outcome::Approved) {
+        self.next_registration_step().filter(|_| self.outcome() == Some(Outcome::Approved))
+    }
+
+    fn next_registration_step(&self) -> Option<Timestamp> {
+        if !self.definition.on_chain {
             return None;
         }
         let Some(Registration { sent, settled, tries, .. }) = &self.registration else {
@@ -204,8 +208,12 @@ impl Instance {
         let (on_its_way, to_confirm) = (self.on_its_way(), self.to_confirm().map(|(known, _)| &known.sent));
         let is_right = match &record.action {
             Action::Send(sent) => {
+                // Earlier releases also registered the requests that they wrongly took for approved.
+                let was_approved = self.outcome() == Some(Outcome::Approved)
+                    || (record.is_legacy() && self.is_status_corrected());
                 on_its_way.or(to_confirm).is_none()
-                    && self.register_at().is_some()
+                    && was_approved
+                    && self.next_registration_step().is_some()
                     && sent.fingerprint == self.fingerprint()
             }
             Action::Settle { transaction, settled } => {
@@ -276,7 +284,8 @@ mod tests {
                 "transitions": [{"fromState": 0, "toState": 10, "name": "Approve"}],
                 "onChain": true,
             }));
-            let definition: crate::definition::Definition = definition.unwrap();
+            let definition: crate::definition::Definition =
+                definition.map(crate::definition::Definition::with_resolved_outcomes).unwrap();
             let seen = Instance::unseen(definition.hash());
             let action = Action::Start {
                 workflow_id: Uuid::nil(),
@@ -285,8 +294,14 @@ mod tests {
                 title: "A printer".to_owned(),
                 data: serde_json::Value::Null,
             };
-            let begun =
-                Record { actor: actor(Method::Password), on_behalf_of: None, seen, action, wallet: None };
+            let begun = Record {
+                actor: actor(Method::Password),
+                on_behalf_of: None,
+                seen,
+                action,
+                wallet: None,
+                affiliation: None,
+            };
             let instance = Instance::begin(Uuid::nil(), &begun, position(1, 0)).unwrap();
             let mut case = Self { instance, seconds: 0 };
             case.take(Method::Password, Action::Transition { to_state: 10, comment: None }).unwrap();
@@ -296,7 +311,14 @@ mod tests {
         fn take(&mut self, method: Method, action: Action) -> Result<(), Objection> {
             self.seconds += 1;
             let seen = self.instance.seen();
-            let record = Record { actor: actor(method), on_behalf_of: None, seen, action, wallet: None };
+            let record = Record {
+                actor: actor(method),
+                on_behalf_of: None,
+                seen,
+                action,
+                wallet: None,
+                affiliation: None,
+            };
             self.instance.take(&record, position(self.instance.version + 1, self.seconds))
         }
 

@@ -64,7 +64,9 @@ pub(crate) fn has_form_of_key(text: &str) -> bool {
 
 /// The text that a wallet signs for a step.
 pub(crate) fn text_of(id: Uuid, record: &Record) -> String {
-    let unsigned = Record { wallet: None, ..record.clone() };
+    let mut unsigned = Record { wallet: None, ..record.clone() };
+    // Released verifiers hash the record without this member. `seen.head` covers the data too.
+    unsigned.seen.data = None;
     let (name, hash) = (&record.actor.name, hash_of(&unsigned));
     let action = match &record.action {
         Action::Transition { to_state, comment: None } => format!("state {to_state}"),

@@ -2,18 +2,16 @@
 //!
 //! Events that the node signs for a person and events that the person has signed pass the same checks.
 
-use bowline_types::{EventId, JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes, parse_foreign};
+use bowline_types::{AgentId, EventId, JSON_TREE_BYTES_MAX, json_tree_bytes, parse_foreign};
 use bowline_ves::Envelope;
-use serde::Deserialize;
 use serde_json::{Value, json};
-use utoipa::ToSchema;
-use uuid::{Builder, Uuid};
+use uuid::{Uuid, Version};
 
 use super::{Desk, HISTORY_BYTES_MAX, RACES_MAX, Statement, Written, busy, payload};
 use crate::caller::{Caller, Signer};
-use crate::definition::{Problem, problem_of_name};
+use crate::definition::{Outcome, Problem, problem_of_name};
 use crate::entity::{APPROVAL, Workflow, stream_of};
-use crate::instance::{EventPosition, Instance};
+use crate::instance::{ASSIGNEES_MAX, EventPosition, Instance};
 use crate::metrics;
 use crate::objection::Objection;
 use crate::record::{Action, Record};
@@ -28,64 +26,77 @@ const DATA_DEPTH_MAX: usize = 64;
 /// Bytes of an event that a person has signed.
 const SIGNED_BYTES_MAX: usize = 1 << 20;
 
-/// An approval to be begun.
-#[derive(Debug, Clone, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = NewApproval)]
-pub struct NewInstance {
-    /// The workflow, which former clients call the template.
-    #[serde(alias = "templateId")]
-    pub workflow_id: Uuid,
-    /// Its subject, in words.
-    pub title: String,
-    /// The data that conditions are checked on.
-    #[serde(default)]
-    pub data: Value,
-}
-
 impl Desk {
-    /// Begins an approval.
-    ///
-    /// # Errors
-    /// The workflow can't be begun with, a field has no right value, or the line refuses.
-    pub async fn start(&self, caller: &Caller, new: NewInstance) -> Result<Instance, Refusal> {
-        let NewInstance { workflow_id, title, data } = new;
-        let found: Option<Workflow> = self.at_head(caller.tenant_id, workflow_id).await?;
-        let workflow = found.ok_or_else(|| Refusal::not_found("workflow"))?;
-        let action = Action::Start {
-            workflow_id,
-            workflow_version: workflow.version,
-            definition: Box::new(workflow.definition),
-            title,
-            data,
-        };
-        self.check(caller, &action).await?;
-        let seen = Instance::unseen(workflow.hash);
-        let record = Record { actor: caller.actor.clone(), on_behalf_of: None, seen, action, wallet: None };
-        let id = ascending_id(self.now());
-        // The first event has the approval's id, so that `explain` finds the approval by it.
-        let written = self.write(caller, EventId::new(id), statement(id, &record)).await?;
-        begun(id, &record, &written.ok_or_else(busy)?)
-    }
-
-    /// Applies the caller's action to an approval. After a concurrent action of another person it is decided again.
+    /// Applies the caller's action to the current version of an approval.
     ///
     /// # Errors
     /// It is not allowed, with the transitions that are; or the line refuses.
     pub async fn act(&self, caller: &Caller, id: Uuid, action: Action) -> Result<Instance, Refusal> {
+        self.act_at(caller, id, action, None).await
+    }
+
+    /// Like [`Self::act`], but only if the request is still at `version`.
+    ///
+    /// # Errors
+    /// Also `VERSION_CONFLICT`, and `VERSION_REQUIRED` if the workflow requires a version.
+    pub async fn act_at(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        action: Action,
+        version: Option<u64>,
+    ) -> Result<Instance, Refusal> {
+        let instance = self.instance_at(caller, id, version).await?;
+        self.act_on(caller, instance, action, version).await
+    }
+
+    /// A request that the caller may read, if it is at `version`.
+    pub(crate) async fn instance_at(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        version: Option<u64>,
+    ) -> Result<Instance, Refusal> {
+        let instance = self.instance(caller, id).await?;
+        match version.is_none_or(|version| version == instance.version) {
+            true => Ok(instance),
+            false => Err(version_conflict(caller, &instance)),
+        }
+    }
+
+    /// Applies an action to the result of [`Self::instance_at`]. Without a version, it is retried after a concurrent event, but
+    /// a decision never carries over to other content or to another state.
+    pub(crate) async fn act_on(
+        &self,
+        caller: &Caller,
+        mut instance: Instance,
+        action: Action,
+        version: Option<u64>,
+    ) -> Result<Instance, Refusal> {
         self.check(caller, &action).await?;
-        for _ in 0..RACES_MAX {
-            let instance = self.instance(caller, id).await?;
+        let basis = |instance: &Instance| {
+            let own_vote = instance.vote_of(caller.actor.id).map(|vote| vote.number);
+            (instance.visit, instance.data_hash(), instance.documents.clone(), own_vote)
+        };
+        let is_decision =
+            matches!(action, Action::Transition { .. } | Action::Withdraw | Action::Reassign { .. });
+        let (id, first_basis) = (instance.id, basis(&instance));
+        for attempt in 0..RACES_MAX {
             let record = caller.record(&instance, action.clone());
             let record = record.and_then(|record| instance.judge(&record).map(|()| record));
             let record = record.map_err(|objection| caller.objected(&objection, &instance))?;
+            if attempt > 0 && is_decision && basis(&instance) != first_basis {
+                return Err(version_conflict(caller, &instance));
+            }
+            require_version(&instance, &record, version)?;
+            check_against(&instance, &record.action)?;
             let statement = statement(id, &record);
             require_room(caller, &instance, &record.action, statement.payload.len())?;
             if let Some(written) = self.write(caller, EventId::random(), statement).await? {
                 return done(caller, instance, &record, &written);
             }
+            instance = self.instance_at(caller, id, version).await?;
         }
-        let instance = self.instance(caller, id).await?;
         Err(busy().with(json!({ "allowedTransitions": caller.allowed(&instance) })))
     }
 
@@ -113,8 +124,10 @@ impl Desk {
             && envelope.base_version == Some(record.seen.version)
             && record.actor == caller.actor
             && record.on_behalf_of.as_ref().is_none_or(|absent| is_shared && caller.absent.contains(absent));
-        if !is_the_callers {
-            return Err(Refusal::field("event", "differs from the event that the node gave to sign"));
+        let differs = || Refusal::field("event", "differs from the event that the node gave to sign");
+        // Name-based ids belong to deadlines and outcomes, which a person could suppress by using the id first.
+        if !is_the_callers || envelope.event_id.uuid().get_version() == Some(Version::Sha1) {
+            return Err(differs());
         }
         if let Some(wallet) = &record.wallet {
             let person = self.person(caller.tenant_id, caller.actor.id).await?;
@@ -123,7 +136,10 @@ impl Desk {
             }
         }
         self.check(caller, &record.action).await?;
-        if let Action::Start { .. } = record.action {
+        if let Action::Start { definition, .. } = &record.action {
+            if record.affiliation != caller.affiliation(caller.actor.id, definition) {
+                return Err(differs());
+            }
             if record.seen != Instance::unseen(record.seen.workflow) {
                 return Err(Refusal::field("event", Objection::Stale.to_string()));
             }
@@ -135,7 +151,14 @@ impl Desk {
             return begun(id, &record, &written.ok_or_else(busy)?);
         }
         let instance = self.instance(caller, id).await?;
-        instance.judge(&record).map_err(|objection| caller.objected(&objection, &instance))?;
+        if record.is_legacy()
+            || record.affiliation != caller.affiliation(record.principal(), &instance.definition)
+        {
+            return Err(caller.objected(&Objection::Stale, &instance));
+        }
+        let verdict = caller.authorize(&instance, &record.action).and_then(|()| instance.judge(&record));
+        verdict.map_err(|objection| caller.objected(&objection, &instance))?;
+        check_against(&instance, &record.action)?;
         require_room(caller, &instance, &record.action, envelope.payload.text().len())?;
         match self.append(envelope).await? {
             Some(written) => done(caller, instance, &record, &written),
@@ -155,7 +178,7 @@ impl Desk {
         action: Action,
     ) -> Result<bool, Refusal> {
         let (actor, seen) = (who.actor.clone(), instance.seen());
-        let record = Record { actor, on_behalf_of: None, seen, action, wallet: None };
+        let record = Record::new(actor, seen, action);
         let is_written = self.write(who, event_id, statement(instance.id, &record)).await?.is_some();
         if is_written {
             metrics::count(record.action.event_type());
@@ -165,12 +188,10 @@ impl Desk {
 
     /// Whether the person or document that an action names exists and fits.
     pub(super) async fn check(&self, caller: &Caller, action: &Action) -> Result<(), Refusal> {
-        let problems = problems(action);
-        if !problems.is_empty() {
-            return Err(Refusal::invalid(&problems));
-        }
+        Refusal::unless_valid(&problems(action))?;
         match action {
-            Action::Start { workflow_id, workflow_version, definition, .. } => {
+            Action::Start { workflow_id, workflow_version, definition, data, .. } => {
+                caller.authorize_start(definition)?;
                 let found: Option<Workflow> = self.at_head(caller.tenant_id, *workflow_id).await?;
                 let is_published = |workflow: &Workflow| {
                     !workflow.is_retired
@@ -178,7 +199,7 @@ impl Desk {
                         && workflow.definition == **definition
                 };
                 match found.is_some_and(|workflow| is_published(&workflow)) {
-                    true => Ok(()),
+                    true => Refusal::unless_valid(&definition.data_problems(data)),
                     false => Err(Refusal::new(
                         409,
                         "WORKFLOW_NOT_PUBLISHED",
@@ -193,12 +214,12 @@ impl Desk {
                     false => Err(Refusal::not_found("document")),
                 }
             }
-            Action::Assign { person, name } => {
-                let found = self.person(caller.tenant_id, *person).await?;
-                match found.is_some_and(|found| found.is_active && found.name == *name) {
-                    true => Ok(()),
-                    false => Err(Refusal::not_found("person")),
+            Action::Assign { person, name } => self.check_person(caller, *person, name).await,
+            Action::Reassign { approvers, .. } => {
+                for person in approvers {
+                    self.check_person(caller, person.id, &person.name).await?;
                 }
+                Ok(())
             }
             Action::AssignRole { role } => {
                 match self.staff(caller.tenant_id, |_| true).await?.iter().any(|roles| roles.contains(role)) {
@@ -209,15 +230,56 @@ impl Desk {
             _ => Ok(()),
         }
     }
+
+    async fn check_person(&self, caller: &Caller, id: AgentId, name: &str) -> Result<(), Refusal> {
+        let found = self.person(caller.tenant_id, id).await?;
+        match found.is_some_and(|found| found.is_active && found.name == name) {
+            true => Ok(()),
+            false => Err(Refusal::not_found("person")),
+        }
+    }
 }
 
-/// A new id of version 7 (RFC 9562). Such ids ascend with time, so the indexes of approvals grow at their ends, and a page of the
-/// projection changes a few pages of each instead of one for each approval.
-fn ascending_id(now: Timestamp) -> Uuid {
-    let millis = u64::try_from(now.micros() / 1_000).unwrap_or_default();
-    // The last ten bytes of a random id have its version and variant where the builder sets its own.
-    let [_, _, _, _, _, _, random @ ..] = Uuid::new_v4().into_bytes();
-    Builder::from_unix_timestamp_millis(millis, &random).into_uuid()
+fn version_conflict(caller: &Caller, instance: &Instance) -> Refusal {
+    let message =
+        format!("the request has changed and is now at version {}; review it again", instance.version);
+    Refusal::new(409, "VERSION_CONFLICT", message)
+        .with(json!({ "currentVersion": instance.version, "allowedTransitions": caller.allowed(instance) }))
+}
+
+/// Enforces the workflow's `requireVersion`. Requesters submit and cancel their own requests without a version.
+pub(super) fn require_version(
+    instance: &Instance,
+    record: &Record,
+    version: Option<u64>,
+) -> Result<(), Refusal> {
+    let Action::Transition { to_state, .. } = record.action else { return Ok(()) };
+    let is_exempt = record.actor.id == instance.requester.id
+        && (instance.is_draft() || instance.analysis().outcome(to_state) == Some(Outcome::Cancelled));
+    if instance.definition.require_version && version.is_none() && !is_exempt {
+        let message = "this workflow requires the version that you reviewed, as `version` or in If-Match";
+        return Err(Refusal::new(428, "VERSION_REQUIRED", message));
+    }
+    Ok(())
+}
+
+/// Validates the input of an action against the request that it changes.
+fn check_against(instance: &Instance, action: &Action) -> Result<(), Refusal> {
+    match action {
+        Action::Change { data } | Action::Resubmit { data: Some(data) } => {
+            Refusal::unless_valid(&instance.definition.data_problems(data))
+        }
+        Action::Reassign { approvers, .. } if !instance.is_draft() => {
+            match approvers.iter().find(|person| instance.authors.contains(&person.id)) {
+                Some(author) => Err(Refusal::field(
+                    "userIds",
+                    format!("{} requested or changed it and cannot approve it", author.name),
+                )),
+                None => Ok(()),
+            }
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn statement(id: Uuid, record: &Record) -> Statement<'static> {
@@ -238,7 +300,11 @@ pub(super) fn require_room(
     action: &Action,
     bytes: usize,
 ) -> Result<(), Refusal> {
-    let is_decision = matches!(action, Action::Transition { .. });
+    // An administrator can always end a request.
+    if matches!(action, Action::Cancel { .. }) {
+        return Ok(());
+    }
+    let is_decision = matches!(action, Action::Transition { .. } | Action::Reassign { .. });
     let bytes_max = if is_decision { HISTORY_BYTES_MAX } else { HISTORY_BYTES_MAX / 4 * 3 };
     match instance.bytes.saturating_add(bytes as u64) <= bytes_max as u64 {
         true => Ok(()),
@@ -252,7 +318,7 @@ fn position(record: &Record, written: &Written) -> EventPosition {
 }
 
 /// The approval that an event has begun.
-fn begun(id: Uuid, record: &Record, written: &Written) -> Result<Instance, Refusal> {
+pub(super) fn begun(id: Uuid, record: &Record, written: &Written) -> Result<Instance, Refusal> {
     metrics::count(record.action.event_type());
     Instance::begin(id, record, position(record, written))
         .map_err(|objection| Refusal::new(500, "INTERNAL_ERROR", objection.to_string()))
@@ -283,6 +349,8 @@ fn problems(action: &Action) -> Vec<Problem> {
         Action::Change { data } => (None, None, Some(data)),
         Action::Resubmit { data } => (None, None, data.as_ref()),
         Action::Withdraw
+        | Action::Reassign { .. }
+        | Action::Cancel { .. }
         | Action::Assign { .. }
         | Action::AssignRole { .. }
         | Action::Breach
@@ -290,6 +358,18 @@ fn problems(action: &Action) -> Vec<Problem> {
         | Action::Send(_)
         | Action::Settle { .. } => (None, None, None),
     };
+    if let Action::Reassign { reason, .. } | Action::Cancel { reason } = action
+        && (reason.trim().is_empty() || reason.chars().count() > TEXT_CHARS_MAX)
+    {
+        problems.push(Problem::new(
+            "reason",
+            format!("an administrator must give a reason of 1 to {TEXT_CHARS_MAX} characters"),
+        ));
+    }
+    if matches!(action, Action::Reassign { approvers, .. } if !(1..=ASSIGNEES_MAX).contains(&approvers.len()))
+    {
+        problems.push(Problem::new("userIds", format!("expected 1 to {ASSIGNEES_MAX} people")));
+    }
     if let Some((field, name)) = name {
         problems.extend(problem_of_name(name).map(|problem| Problem::new(field, problem)));
     }

@@ -7,7 +7,7 @@ use bowline_types::EventId;
 use uuid::Uuid;
 
 use super::Desk;
-use super::acts::{done, require_room, statement};
+use super::acts::{done, require_room, require_version, statement};
 use crate::caller::Caller;
 use crate::instance::Instance;
 use crate::objection::Objection;
@@ -26,7 +26,19 @@ impl Desk {
         id: Uuid,
         action: Action,
     ) -> Result<(String, String), Refusal> {
-        let (_, record, public_key) = self.prepare(caller, id, action).await?;
+        self.text_for_wallet_at(caller, id, action, None).await
+    }
+
+    /// The same for one version of the request. The signature then binds the decision to that version.
+    pub(crate) async fn text_for_wallet_at(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        action: Action,
+        version: Option<u64>,
+    ) -> Result<(String, String), Refusal> {
+        let (instance, record, public_key) = self.prepare(caller, id, action, version).await?;
+        require_version(&instance, &record, version)?;
         Ok((public_key, text_of(id, &record)))
     }
 
@@ -41,7 +53,7 @@ impl Desk {
         action: Action,
         signature: String,
     ) -> Result<Instance, Refusal> {
-        let (instance, record, public_key) = self.prepare(caller, id, action).await?;
+        let (instance, record, public_key) = self.prepare(caller, id, action, None).await?;
         let record = Record { wallet: Some(WalletSignature { public_key, signature }), ..record };
         instance.judge(&record).map_err(|objection| caller.objected(&objection, &instance))?;
         let statement = statement(id, &record);
@@ -58,16 +70,17 @@ impl Desk {
         caller: &Caller,
         id: Uuid,
         action: Action,
+        version: Option<u64>,
     ) -> Result<(Instance, Record, String), Refusal> {
         self.check(caller, &action).await?;
+        let instance = self.instance_at(caller, id, version).await?;
+        let record = caller.record(&instance, action);
+        let record = record.map_err(|objection| caller.objected(&objection, &instance))?;
         let person = self.person(caller.tenant_id, caller.actor.id).await?;
         let key = person.and_then(|person| wallet_key(&person.login).ok()).ok_or_else(|| {
             let message = "this person has no wallet: the name to sign in with is no public key of Casper";
             Refusal::new(409, "NO_WALLET", message)
         })?;
-        let instance = self.instance(caller, id).await?;
-        let record = caller.record(&instance, action);
-        let record = record.map_err(|objection| caller.objected(&objection, &instance))?;
         Ok((instance, record, key.to_hex_string()))
     }
 }

@@ -5,21 +5,29 @@
 //! Lists wait until the rows have all events of the line. The service has no state.
 
 mod acts;
+mod blocked;
 mod countersigned;
+mod delegations;
 mod documents;
 mod identities;
 mod invitations;
+mod lists;
 mod messages;
+mod organizations;
+mod outcomes;
 mod people;
+mod people_lock;
 mod prove;
+mod rebuild;
 mod register;
 mod sessions;
+mod start;
 mod time;
 mod trail;
 mod wallets;
 mod workflows;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -36,10 +44,14 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-pub use self::acts::NewInstance;
+pub(crate) use self::lists::{Filter, Match, TextQuery};
 pub(crate) use self::messages::Messages;
+pub(crate) use self::organizations::OrganizationFilter;
+pub(crate) use self::rebuild::Projecting;
+pub use self::rebuild::RebuildProgress;
 pub(crate) use self::register::Registrations;
 pub use self::sessions::SignedIn;
+pub use self::start::NewInstance;
 pub(crate) use self::time::Deadlines;
 pub use self::wallets::{Challenge, WalletAnswer};
 use crate::archive::DocumentArchive;
@@ -83,6 +95,7 @@ struct Inner {
     node_key_ids: Mutex<HashMap<TenantId, u32>>,
     passwords: Passwords,
     attempts: Attempts,
+    people_locks: people_lock::PeopleLocks,
     /// The object store of documents; without one the database keeps them.
     archive: Option<Arc<dyn DocumentArchive>>,
     /// The rules of actions that carry messages; none in a node without deliveries.
@@ -132,6 +145,7 @@ impl Desk {
             node_key_ids: Mutex::default(),
             passwords: Passwords::default(),
             attempts: Attempts::default(),
+            people_locks: people_lock::PeopleLocks::default(),
             archive,
             action_rules: OnceLock::new(),
             line,
@@ -150,7 +164,14 @@ impl Desk {
     /// The node as a caller: for deadlines, and for machines with an API key.
     pub(crate) fn node(&self, tenant_id: TenantId, method: Method, name: String, roles: Roles) -> Caller {
         let actor = Actor { id: NODE_AGENT, name, roles, key: self.0.node_key.public(), method };
-        Caller { tenant_id, actor, absent: Vec::new(), has_admin_key: false, signer: Signer::Node }
+        Caller {
+            tenant_id,
+            actor,
+            absent: Vec::new(),
+            affiliations: BTreeMap::new(),
+            has_admin_key: false,
+            signer: Signer::Node,
+        }
     }
 
     /// All events of an entity from a number on, a page at a time.
@@ -173,7 +194,7 @@ impl Desk {
         tenant_id: TenantId,
         id: Uuid,
     ) -> Result<Option<E>, StoreError> {
-        let mut entity: Option<E> = tables::find(&self.0.engine, tenant_id, id).await?;
+        let mut entity: Option<E> = tables::find(&self.0.engine, tenant_id, id).await?.filter(E::is_current);
         let mut next = Some(entity.as_ref().map_or(1, |entity| entity.number() + 1));
         while let Some(from) = next {
             let (events, after) = self.events_from((tenant_id, E::TYPE, id), from).await?;

@@ -16,7 +16,7 @@ use super::{Desk, RACES_MAX};
 use crate::caller::Caller;
 use crate::entity::{Entity as _, stream_of};
 use crate::instance::Instance;
-use crate::proof::{Anchored, FORMAT, Proof, ProvenEvent};
+use crate::proof::{Anchored, FORMAT, FORMAT_2, Proof, ProvenEvent};
 use crate::refusal::Refusal;
 use crate::tables;
 
@@ -26,7 +26,7 @@ impl Desk {
     /// # Errors
     /// There is no such approval, an event is not committed yet, or the store failed.
     pub async fn prove(&self, caller: &Caller, id: Uuid, commits: bool) -> Result<Proof, Refusal> {
-        self.instance(caller, id).await?;
+        let instance = self.instance(caller, id).await?;
         let stream = stream_of(caller.tenant_id);
         let events = self.line().with_receipts(self.history(caller.tenant_id, id).await?).await?;
         let (mut commitments, mut anchors) = (BTreeMap::new(), Vec::new());
@@ -58,8 +58,12 @@ impl Desk {
         let keys = keys
             .iter()
             .filter_map(|key| Some((key.key_version, AgentPublicKey::from_bytes(&key.public_key).ok()?)));
+        let mut unread = events.iter().skip(usize::try_from(instance.version).unwrap_or(usize::MAX));
+        let instance = unread.try_fold(instance, |instance, event| Instance::fold(id, Some(instance), event));
+        let format =
+            if instance.is_some_and(|instance| instance.needs_proof_format_2()) { FORMAT_2 } else { FORMAT };
         Ok(Proof {
-            format: FORMAT.to_owned(),
+            format: format.to_owned(),
             approval_id: id,
             events: proven,
             commitments: commitments.into_values().collect(),

@@ -2,6 +2,7 @@
 //!
 //! A version follows the one that its publisher saw; of two at the same moment one is refused.
 
+use bowline_runtime::compute;
 use bowline_store::StoreError;
 use bowline_types::{EventId, TenantId};
 use uuid::Uuid;
@@ -10,12 +11,16 @@ use super::{Desk, Statement, Written, busy, payload};
 use crate::caller::Caller;
 use crate::definition::{Definition, Problem};
 use crate::entity::{Entity as _, Workflow};
-use crate::instance::{Instance, Named};
+use crate::instance::Named;
 use crate::metrics;
-use crate::people::Person;
-use crate::record::Publication;
+use crate::people::{Person, normalized};
+use crate::record::{AnnotatedPublication, Publication};
 use crate::refusal::Refusal;
-use crate::tables::{self, Listing};
+use crate::tables::Listing;
+
+/// A new workflow's name is compared with those of this many of the newest workflows.
+const COMPARED_NAMES_MAX: u64 = 1_000;
+const PAGE_WORKFLOWS: usize = 50;
 
 impl Desk {
     /// Problems of a workflow, in itself and with the people of the organization.
@@ -50,17 +55,66 @@ impl Desk {
         definition: Definition,
     ) -> Result<Workflow, Refusal> {
         caller.require_admin()?;
-        let problems = self.problems(caller.tenant_id, &definition).await?;
-        if !problems.is_empty() {
-            return Err(Refusal::invalid(&problems));
-        }
         let before = match id {
             Some(id) => Some(self.workflow(caller.tenant_id, id).await?),
             None => None,
         };
+        self.publish_after(caller, before, definition).await
+    }
+
+    /// Publishes the version that follows `before`, unless another one has been published since.
+    pub(crate) async fn publish_after(
+        &self,
+        caller: &Caller,
+        before: Option<Workflow>,
+        definition: Definition,
+    ) -> Result<Workflow, Refusal> {
+        caller.require_admin()?;
+        Refusal::unless_valid(&self.problems(caller.tenant_id, &definition).await?)?;
         let (id, version) =
-            (id.unwrap_or_else(Uuid::new_v4), before.as_ref().map_or(1, |known| known.version + 1));
+            before.as_ref().map_or_else(|| (Uuid::new_v4(), 1), |known| (known.id, known.version + 1));
         self.put_workflow(caller, id, before, version, Some(definition)).await
+    }
+
+    /// The warnings for a template that is to become the next version of `id`, or a new workflow. An invalid one has none.
+    pub(crate) async fn warnings(
+        &self,
+        tenant_id: TenantId,
+        id: Option<Uuid>,
+        definition: &Definition,
+    ) -> Result<Vec<Problem>, StoreError> {
+        if !definition.problems().is_empty() {
+            return Ok(Vec::new());
+        }
+        let resolved = definition.clone().with_resolved_outcomes();
+        let mut warnings = compute(move || resolved.warnings())
+            .await
+            .map_err(|error| StoreError::Internal(error.to_string()))?;
+        let name = normalized(&definition.name);
+        for offset in (0..COMPARED_NAMES_MAX).step_by(PAGE_WORKFLOWS) {
+            let listing = Listing {
+                status: Some("PUBLISHED".to_owned()),
+                limit: PAGE_WORKFLOWS,
+                offset,
+                ..Listing::default()
+            };
+            let (page, next) = self.workflows(tenant_id, listing).await?;
+            if let Some(other) =
+                page.iter().find(|other| Some(other.id) != id && normalized(&other.definition.name) == name)
+            {
+                let Workflow { id, version, .. } = other;
+                let message = format!(
+                    "workflow {id} already has this name; to publish its version {}, use PUT /api/v1/workflows/{id}",
+                    version + 1
+                );
+                warnings.push(Problem::new("name", message));
+                break;
+            }
+            if next.is_none() {
+                break;
+            }
+        }
+        Ok(warnings)
     }
 
     /// Retires a workflow: no approval can begin with it any more, and those that have go on.
@@ -86,12 +140,17 @@ impl Desk {
         version: u32,
         definition: Option<Definition>,
     ) -> Result<Workflow, Refusal> {
+        let inferred_outcomes = definition.as_ref().map(Definition::inferred_outcomes).unwrap_or_default();
+        let definition = definition.map(Definition::with_resolved_outcomes);
         let publication = Publication { actor: caller.actor.clone(), version, definition };
+        let annotated = AnnotatedPublication { publication, inferred_outcomes };
+        let payload = payload(&annotated);
+        let AnnotatedPublication { publication, inferred_outcomes } = annotated;
         let statement = Statement {
             entity_type: Workflow::TYPE,
             id,
             event_type: publication.event_type(),
-            payload: payload(&publication),
+            payload,
             base_version: Some(before.as_ref().map_or(0, |workflow| workflow.events)),
         };
         let Written { number, at, .. } =
@@ -115,43 +174,7 @@ impl Desk {
             events: before.as_ref().map_or(1, |workflow| workflow.events + 1),
             first_number: before.as_ref().map_or(number, |workflow| workflow.first_number),
             number,
+            inferred_outcomes,
         })
-    }
-
-    /// Workflows, the newest first.
-    pub(crate) async fn workflows(
-        &self,
-        tenant_id: TenantId,
-        listing: Listing,
-    ) -> Result<Vec<Workflow>, StoreError> {
-        self.catch_up(tenant_id).await?;
-        tables::list(&self.0.engine, tenant_id, listing).await
-    }
-
-    /// How many approvals that the caller may read have each status.
-    pub(crate) async fn counts(&self, caller: &Caller) -> Result<Vec<(String, u64)>, StoreError> {
-        self.catch_up(caller.tenant_id).await?;
-        let readers = (!caller.sees_all()).then(|| caller.places());
-        tables::counts(&self.0.engine, caller.tenant_id, readers).await
-    }
-
-    /// Approvals that wait for the caller; the newest first, `limit` at most.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub async fn inbox(&self, caller: &Caller, limit: usize) -> Result<Vec<Instance>, StoreError> {
-        self.instances(caller, Listing { limit, ..Listing::default() }, true).await
-    }
-
-    /// Approvals that the caller may read, or is waited for at; the newest first.
-    pub(crate) async fn instances(
-        &self,
-        caller: &Caller,
-        listing: Listing,
-        is_inbox: bool,
-    ) -> Result<Vec<Instance>, StoreError> {
-        self.catch_up(caller.tenant_id).await?;
-        let who = (is_inbox || !caller.sees_all()).then(|| (caller.places(), is_inbox));
-        tables::list(&self.0.engine, caller.tenant_id, Listing { who, ..listing }).await
     }
 }

@@ -11,8 +11,9 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::caller::{AllowedTransition, Caller};
-use crate::instance::{Document, Instance, Named, Vote};
+use crate::caller::{AllowedTransition, Caller, Permissions};
+use crate::fields::Field;
+use crate::instance::{Document, Instance, Named, SummaryLine, Vote};
 use crate::registration::{Registration, ShownRegistration};
 
 /// An approval as the caller sees it.
@@ -23,7 +24,8 @@ pub(super) struct Approval {
     id: Uuid,
     /// Its subject, in words.
     title: String,
-    /// `DRAFT`, `PENDING_APPROVAL`, `ESCALATED`, `APPROVED`, `REJECTED` or `CANCELLED`.
+    /// `DRAFT`, `PENDING_APPROVAL`, `ESCALATED`, `APPROVED`, `REJECTED`, `CANCELLED` or `EXPIRED`. It is `UNDETERMINED` if the
+    /// request ended in a state without a clear outcome, in a workflow published by an earlier release.
     status: &'static str,
     /// The state of its workflow that it is in.
     current_state: Option<PresentState>,
@@ -58,7 +60,7 @@ pub(super) struct Approval {
     proof_hash: Option<Hash>,
     /// Its registration on a chain.
     registration: Option<ShownRegistration>,
-    /// Its events so far.
+    /// The number of its events. Send it with a decision to bind the decision to this content.
     version: u64,
     /// The time of its first event.
     #[schema(value_type = String, format = "date-time")]
@@ -68,6 +70,24 @@ pub(super) struct Approval {
     updated_at: Timestamp,
     /// The transitions that the caller may take now.
     available_transitions: Vec<AllowedTransition>,
+    /// The other actions that the caller may take now.
+    permissions: Permissions,
+    /// Whether decisions must state `version`.
+    require_version: bool,
+    /// The SHA-256 of the data's canonical JSON, which each decision signs.
+    #[schema(value_type = String)]
+    data_hash: Hash,
+    /// People whom an administrator named as approvers in this state.
+    reassigned_to: Vec<Named>,
+    /// The workflow's fields. Absent in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<Vec<Field>>,
+    /// The data as labelled text. Absent in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<Vec<SummaryLine>>,
+    /// Why nobody can approve it. Reported when one request is read, and in lists with `blocked=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blocked_reason: Option<String>,
 }
 
 /// The state of an approval.
@@ -94,7 +114,17 @@ struct OpenVote {
 }
 
 impl Approval {
-    /// The approval as that caller sees it.
+    /// The approval with its fields and summary.
+    pub(super) fn detailed(caller: &Caller, instance: Instance) -> Self {
+        let (fields, summary) = (Some(instance.definition.fields.clone()), Some(instance.summary()));
+        Self { fields, summary, ..Self::of(caller, instance) }
+    }
+
+    pub(super) fn with_blocked_reason(self, blocked_reason: Option<String>) -> Self {
+        Self { blocked_reason, ..self }
+    }
+
+    /// The approval as an item of the caller's lists.
     pub(super) fn of(caller: &Caller, instance: Instance) -> Self {
         let (status, due_at) = (instance.status(), instance.due_at());
         let current_state =
@@ -104,6 +134,13 @@ impl Approval {
         let available_transitions = caller.allowed(&instance);
         let vote = |Vote { to_state, name, number, .. }: Vote| OpenVote { to_state, by: name, number };
         Self {
+            permissions: caller.permissions(&instance, &available_transitions),
+            require_version: instance.definition.require_version,
+            data_hash: instance.data_hash(),
+            reassigned_to: instance.reassigned_to,
+            fields: None,
+            summary: None,
+            blocked_reason: None,
             id: instance.id,
             title: instance.title,
             status,

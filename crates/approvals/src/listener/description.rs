@@ -21,8 +21,15 @@ use crate::refusal::Refused;
 const OF_STEPS: [(&str, &str); 4] = [
     ("403", "`FORBIDDEN`: others may do it; `details.allowedTransitions` has what the caller may do"),
     ("404", "`NOT_FOUND`: it is not there, or not for the caller to know"),
-    ("409", "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `BUSY`: others act on it now"),
-    ("428", "`SIGNATURE_REQUIRED`: the node does not hold the person's key; `details.event` is what to sign"),
+    (
+        "409",
+        "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `VERSION_CONFLICT`: it has changed; `BUSY`: retry",
+    ),
+    (
+        "428",
+        "`SIGNATURE_REQUIRED`: the node does not hold the person's key; `details.event` is what to sign. \
+            `VERSION_REQUIRED`: the workflow requires `version`",
+    ),
 ];
 
 /// The refusals of an attempt to sign in, which needs no credential.

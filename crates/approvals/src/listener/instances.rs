@@ -3,32 +3,38 @@
 //! Each route that changes an approval makes one signed event. A forbidden action gets 409, or 403 if another person could take
 //! it, with the allowed transitions.
 
+pub(super) mod if_match;
+mod interventions;
+
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use bowline_http::schemas::Envelope;
 use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, PathParams, RawBody, Work, routes};
 use bowline_types::AgentId;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use uuid::Uuid;
 
+use self::if_match::IfMatch;
+#[cfg(test)]
+use self::if_match::IfMatchHeader;
 use super::answer::{Answer, Done, Whole, done, whole};
 use super::approval::Approval;
 #[cfg(test)]
 use super::description::StepRefusals;
 use super::{WithoutQuery, documents, lists, steps};
 use crate::caller::{AllowedTransition, Caller};
-use crate::definition::Outcome;
 use crate::desk::{Desk, NewInstance};
 use crate::objection::Objection;
 use crate::record::Action;
 use crate::refusal::Refusal;
 
 /// Bytes of an approval at most, about, with its data and the names of its documents.
-const SHOWN_BYTES: usize = 128 << 10;
+const SHOWN_BYTES: usize = 256 << 10;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
@@ -40,7 +46,7 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(submit_transition).into())
         .routes(routes!(withdraw_one).into())
         .routes(routes!(withdraw).into())
-        .routes(routes!(cancel).into())
+        .merge(interventions::routes())
         .routes(routes!(resubmit).into())
         .routes(routes!(change, change_by_patch).into())
         .routes(routes!(assign).into())
@@ -56,20 +62,29 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 
 /// Request an approval: it begins as a draft, in the workflow's first state.
 #[utoipa::path(post, path = "/", operation_id = "request_approval", tag = "approvals",
-    request_body = NewInstance, responses(
-    (status = 201, description = "The approval", body = Done<Approval>), StepRefusals))]
+    request_body = NewInstance,
+    params(("Idempotency-Key" = Option<String>, Header, min_length = 1, max_length = 255, nullable = false,
+        description = "Repeating a call with the same key returns the existing request in its current state. With \
+            different content, the response is 409 `IDEMPOTENCY_KEY_REUSED`. Keys do not expire.")), responses(
+    (status = 201, description = "The approval. `Idempotent-Replayed: true` marks a repeat.", body = Done<Approval>),
+    StepRefusals))]
 async fn start(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
+    headers: HeaderMap,
     JsonBody(new): JsonBody<NewInstance>,
-) -> Result<(StatusCode, Json<Done<Approval>>), Refusal> {
+) -> Result<impl IntoResponse, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let begun = desk.start(&caller, new).await?;
-    Ok((StatusCode::CREATED, done(Approval::of(&caller, begun))))
+    let (begun, is_repeat) = match headers.get("idempotency-key") {
+        Some(key) => desk.start_once(&caller, new, key.as_bytes()).await?,
+        None => (desk.start(&caller, new).await?, false),
+    };
+    let replayed = is_repeat.then_some([("idempotent-replayed", "true")]);
+    Ok((StatusCode::CREATED, replayed, done(Approval::detailed(&caller, begun))))
 }
 
-/// One approval.
+/// One approval. The `ETag` header has its version.
 #[utoipa::path(get, path = "/{id}", operation_id = "get_approval", tag = "approvals",
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The approval", body = Done<Approval>),
@@ -80,10 +95,13 @@ async fn one(
     access: Access,
     room: AnswerRoom,
     PathParams(id): PathParams<Uuid>,
-) -> Answer<Approval> {
+) -> Result<impl IntoResponse, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(SHOWN_BYTES).await?;
-    Ok(done(Approval::of(&caller, desk.instance(&caller, id).await?)))
+    let instance = desk.instance(&caller, id).await?;
+    let blocked_reason = desk.blocked_reason(caller.tenant_id, &instance).await?;
+    let etag = [(header::ETAG, format!("\"{}\"", instance.version))];
+    Ok((etag, done(Approval::detailed(&caller, instance).with_blocked_reason(blocked_reason))))
 }
 
 /// The transitions that the caller may take now.
@@ -104,7 +122,17 @@ async fn allowed(
 
 /// Applies an action, and answers with the approval after it.
 pub(super) async fn act(desk: &Desk, caller: &Caller, id: Uuid, action: Action) -> Answer<Approval> {
-    Ok(done(Approval::of(caller, desk.act(caller, id, action).await?)))
+    act_at(desk, caller, id, action, None).await
+}
+
+async fn act_at(
+    desk: &Desk,
+    caller: &Caller,
+    id: Uuid,
+    action: Action,
+    version: Option<u64>,
+) -> Answer<Approval> {
+    Ok(done(Approval::detailed(caller, desk.act_at(caller, id, action, version).await?)))
 }
 
 /// A decision.
@@ -118,27 +146,32 @@ struct Decision {
     comment: Option<String>,
     /// The signature of the person's wallet over the text of `…/transition/text`.
     wallet_signature: Option<String>,
+    /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
+    version: Option<u64>,
 }
 
 /// Take a transition, alone or as one of a quorum.
 #[utoipa::path(post, path = "/{id}/transition", operation_id = "take_transition", tag = "approvals",
     request_body = Decision,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn decide(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
-    JsonBody(Decision { to_state, comment, wallet_signature }): JsonBody<Decision>,
+    if_match: IfMatch,
+    JsonBody(Decision { to_state, comment, wallet_signature, version }): JsonBody<Decision>,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let action = Action::Transition { to_state, comment };
+    let version = if_match.or(version)?;
     match wallet_signature {
         Some(signature) => {
-            Ok(done(Approval::of(&caller, desk.act_by_wallet(&caller, id, action, signature).await?)))
+            desk.instance_at(&caller, id, version).await?;
+            Ok(done(Approval::detailed(&caller, desk.act_by_wallet(&caller, id, action, signature).await?)))
         }
-        None => act(&desk, &caller, id, action).await,
+        None => act_at(&desk, &caller, id, action, version).await,
     }
 }
 
@@ -151,6 +184,8 @@ struct Intention {
     to_state: u8,
     /// Why; the decision then has the same words.
     comment: Option<String>,
+    /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
+    version: Option<u64>,
 }
 
 /// What a wallet signs.
@@ -166,18 +201,19 @@ struct TextForWallet {
 
 /// The text that the caller's wallet signs for a transition. Nothing is changed.
 #[utoipa::path(post, path = "/{id}/transition/text", operation_id = "write_transition_text", tag = "approvals",
-    request_body = Intention, params(("id" = Uuid, Path, description = "The approval")), responses(
+    request_body = Intention, params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The text", body = Done<TextForWallet>), StepRefusals))]
 async fn text_for_wallet(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
-    JsonBody(Intention { to_state, comment }): JsonBody<Intention>,
+    if_match: IfMatch,
+    JsonBody(Intention { to_state, comment, version }): JsonBody<Intention>,
 ) -> Answer<TextForWallet> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let action = Action::Transition { to_state, comment };
-    let (public_key, text) = desk.text_for_wallet(&caller, id, action).await?;
+    let (public_key, text) = desk.text_for_wallet_at(&caller, id, action, if_match.or(version)?).await?;
     Ok(done(TextForWallet { public_key, text }))
 }
 
@@ -213,36 +249,12 @@ async fn withdraw_one(
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let instance = desk.instance(&caller, id).await?;
     match instance.vote_of(caller.actor.id).is_some_and(|vote| vote.number == number) {
-        true => act(&desk, &caller, id, Action::Withdraw).await,
+        true => Ok(done(Approval::detailed(
+            &caller,
+            desk.act_on(&caller, instance, Action::Withdraw, None).await?,
+        ))),
         false => Err(caller.objected(&Objection::NoVote, &instance)),
     }
-}
-
-/// Take the transition to a state in which an approval is cancelled, where the workflow has one.
-#[utoipa::path(post, path = "/{id}/cancel", operation_id = "cancel_approval", tag = "approvals",
-    request_body = ref("#/components/schemas/NoMembers"),
-    params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
-async fn cancel(
-    State(desk): State<Desk>,
-    caller: Caller,
-    access: Access,
-    PathParams(id): PathParams<Uuid>,
-    _: NoMembers,
-) -> Answer<Approval> {
-    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let instance = desk.instance(&caller, id).await?;
-    let cancels = |to_state: &u8| {
-        let state = instance.definition.state(*to_state);
-        state.is_some_and(|state| state.is_terminal && state.outcome == Outcome::Cancelled)
-    };
-    let to_state = instance.transitions().map(|transition| transition.to_state).find(cancels);
-    let to_state = to_state.ok_or_else(|| {
-        let message = "the workflow has no way to cancel it from here";
-        Refusal::new(409, "TRANSITION_NOT_ALLOWED", message)
-            .with(json!({ "allowedTransitions": caller.allowed(&instance) }))
-    })?;
-    act(&desk, &caller, id, Action::Transition { to_state, comment: None }).await
 }
 
 /// New data of an approval.
@@ -252,53 +264,58 @@ async fn cancel(
 struct NewData {
     /// All of the data that conditions are checked on.
     data: Option<Value>,
+    /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
+    version: Option<u64>,
 }
 
 /// Take up a rejected request again: it is a draft once more. Without `data` its data stays.
 #[utoipa::path(post, path = "/{id}/resubmit", operation_id = "resubmit_approval", tag = "approvals",
     request_body = NewData,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn resubmit(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
-    JsonBody(NewData { data }): JsonBody<NewData>,
+    if_match: IfMatch,
+    JsonBody(NewData { data, version }): JsonBody<NewData>,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    act(&desk, &caller, id, Action::Resubmit { data }).await
+    act_at(&desk, &caller, id, Action::Resubmit { data }, if_match.or(version)?).await
 }
 
 /// Replace the data of a draft.
 #[utoipa::path(post, path = "/{id}/update-data", operation_id = "replace_approval_data",
     tag = "approvals", request_body = NewData,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn change(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
-    JsonBody(NewData { data }): JsonBody<NewData>,
+    if_match: IfMatch,
+    JsonBody(NewData { data, version }): JsonBody<NewData>,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    act(&desk, &caller, id, Action::Change { data: data.unwrap_or_default() }).await
+    act_at(&desk, &caller, id, Action::Change { data: data.unwrap_or_default() }, if_match.or(version)?).await
 }
 
 /// The same as the POST.
 #[utoipa::path(patch, path = "/{id}/update-data", operation_id = "patch_approval_data",
     tag = "approvals", request_body = NewData,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn change_by_patch(
     desk: State<Desk>,
     caller: Caller,
     access: Access,
     id: PathParams<Uuid>,
+    if_match: IfMatch,
     data: JsonBody<NewData>,
 ) -> Answer<Approval> {
-    change(desk, caller, access, id, data).await
+    change(desk, caller, access, id, if_match, data).await
 }
 
 /// Who is asked for a decision: a person or a group.
@@ -392,7 +409,7 @@ async fn submit(
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let event = std::str::from_utf8(&event).map_err(|_| Refusal::field("event", "is no text"))?;
-    Ok(done(Approval::of(&caller, desk.submit(&caller, id, event).await?)))
+    Ok(done(Approval::detailed(&caller, desk.submit(&caller, id, event).await?)))
 }
 
 /// The same as `events`, by the word of the former backend.

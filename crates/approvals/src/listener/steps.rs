@@ -11,14 +11,16 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use uuid::Uuid;
 
-use super::answer::{Answer, Done};
+use super::answer::{Answer, Done, done};
 use super::approval::Approval;
 #[cfg(test)]
 use super::description::StepRefusals;
-use super::instances;
-use crate::caller::Caller;
-use crate::definition::Outcome;
+use super::instances::if_match::IfMatch;
+#[cfg(test)]
+use super::instances::if_match::IfMatchHeader;
+use crate::caller::{AllowedTransition, Caller};
 use crate::desk::Desk;
+use crate::instance::{Instance, Intent};
 use crate::record::Action;
 use crate::refusal::Refusal;
 
@@ -36,82 +38,95 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 struct Reason {
     /// Why.
     comment: Option<String>,
+    /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
+    version: Option<u64>,
 }
 
 /// Take the one transition on which the approval goes on or is approved.
 #[utoipa::path(post, path = "/{id}/submit", operation_id = "submit_approval", tag = "approvals",
     request_body = Reason,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn lead_on(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
-    JsonBody(Reason { comment }): JsonBody<Reason>,
+    if_match: IfMatch,
+    JsonBody(Reason { comment, version }): JsonBody<Reason>,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    take(&desk, &caller, id, comment, |outcome| matches!(outcome, None | Some(Outcome::Approved))).await
+    take(&desk, &caller, id, Reason { comment, version: if_match.or(version)? }, onward).await
 }
 
 /// The same as `submit`, by the word of the former backend.
 #[utoipa::path(post, path = "/{id}/customer/confirm", operation_id = "confirm_approval",
     tag = "approvals", request_body = Reason,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn confirm(
     desk: State<Desk>,
     caller: Caller,
     access: Access,
     id: PathParams<Uuid>,
+    if_match: IfMatch,
     reason: JsonBody<Reason>,
 ) -> Answer<Approval> {
-    lead_on(desk, caller, access, id, reason).await
+    lead_on(desk, caller, access, id, if_match, reason).await
 }
 
 /// Take the one transition that rejects the approval.
 #[utoipa::path(post, path = "/{id}/customer/reject", operation_id = "reject_approval", tag = "approvals",
     request_body = Reason,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn reject(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
-    JsonBody(Reason { comment }): JsonBody<Reason>,
+    if_match: IfMatch,
+    JsonBody(Reason { comment, version }): JsonBody<Reason>,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    take(&desk, &caller, id, comment, |outcome| outcome == Some(Outcome::Rejected)).await
+    take(&desk, &caller, id, Reason { comment, version: if_match.or(version)? }, rejecting).await
 }
 
-/// Takes the one transition whose outcome is meant; `None` is the outcome of a state in which the approval goes on.
+/// The states to which the caller can move the request on. An escalation or a return is never a substitute for an approval.
+fn onward(instance: &Instance, allowed: &[AllowedTransition]) -> Vec<u8> {
+    let is_onward = |intent: Intent| matches!(intent, Intent::Submit | Intent::Approve);
+    let has_onward = instance.intents().into_values().any(is_onward);
+    let meant = allowed.iter().filter(|transition| {
+        if has_onward { is_onward(transition.intent) } else { transition.outcome.is_none() }
+    });
+    meant.map(|transition| transition.to_state).collect()
+}
+
+fn rejecting(_: &Instance, allowed: &[AllowedTransition]) -> Vec<u8> {
+    allowed
+        .iter()
+        .filter(|transition| transition.intent == Intent::Reject)
+        .map(|transition| transition.to_state)
+        .collect()
+}
+
+/// Takes the transition to the state that `meant` selects, if it selects exactly one.
 async fn take(
     desk: &Desk,
     caller: &Caller,
     id: Uuid,
-    comment: Option<String>,
-    is_meant: fn(Option<Outcome>) -> bool,
+    Reason { comment, version }: Reason,
+    meant: fn(&Instance, &[AllowedTransition]) -> Vec<u8>,
 ) -> Answer<Approval> {
-    let instance = desk.instance(caller, id).await?;
-    let outcome = |to_state| {
-        let state = instance.definition.state(to_state);
-        state.filter(|state| state.is_terminal).map(|state| state.outcome)
-    };
-    let may_take =
-        |to_state| caller.record(&instance, Action::Transition { to_state, comment: None }).is_ok();
-    let states = instance.transitions().map(|transition| transition.to_state);
-    let meant: Vec<u8> =
-        states.filter(|to_state| is_meant(outcome(*to_state)) && may_take(*to_state)).collect();
+    let instance = desk.instance_at(caller, id, version).await?;
+    let allowed = caller.allowed(&instance);
     let refuse = |message: &str| {
-        Refusal::new(409, "TRANSITION_NOT_ALLOWED", message)
-            .with(json!({ "allowedTransitions": caller.allowed(&instance) }))
+        Refusal::new(409, "TRANSITION_NOT_ALLOWED", message).with(json!({ "allowedTransitions": allowed }))
     };
-    match meant.as_slice() {
-        [to_state] => {
-            instances::act(desk, caller, id, Action::Transition { to_state: *to_state, comment }).await
-        }
-        [] => Err(refuse("no transition with this meaning is open to the caller now")),
-        _ => Err(refuse("several transitions have this meaning: name the state with `…/transition`")),
-    }
+    let action = match meant(&instance, &allowed)[..] {
+        [to_state] => Action::Transition { to_state, comment },
+        [] => return Err(refuse("no transition with this meaning is open to the caller now")),
+        _ => return Err(refuse("several transitions have this meaning: name the state with `…/transition`")),
+    };
+    Ok(done(Approval::detailed(caller, desk.act_on(caller, instance, action, version).await?)))
 }

@@ -2,7 +2,9 @@
 //!
 //! The rules of a workflow are judged by `definition`; an approval keeps the version that it began with.
 
-use std::collections::BTreeMap;
+mod template;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -16,15 +18,17 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use uuid::Uuid;
 
+use self::template::Template;
 use super::answer::{Answer, Done, done};
 #[cfg(test)]
 use super::description::StepRefusals;
-use super::page::{Listed, OffsetPage};
+use super::page::{Listed, PageRequest};
 use super::{WithoutQuery, sought};
 use crate::caller::Caller;
-use crate::definition::{Definition, Problem, State as WorkflowState, Transition};
+use crate::definition::{Definition, InferredOutcome, Problem, State as WorkflowState, Transition};
 use crate::desk::Desk;
 use crate::entity::Workflow;
+use crate::fields::Field;
 use crate::instance::Named;
 use crate::refusal::Refusal;
 use crate::tables::Listing;
@@ -70,6 +74,18 @@ struct Published {
     /// Whether approved requests are registered on the node's Casper chain; absent if they are not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     on_chain: bool,
+    /// The fields of a request's data.
+    fields: Vec<Field>,
+    /// Whether every decision must state the version that the approver reviewed.
+    require_version: bool,
+    /// Whether one person is barred from approving two tiers.
+    distinct_approvers: bool,
+    /// Roles that may attach documents, in addition to the requester.
+    document_roles: BTreeSet<String>,
+    /// The outcomes that the template did not declare.
+    inferred_outcomes: Vec<InferredOutcome>,
+    /// Likely mistakes, such as a reused name. Empty except in the response to a publication.
+    warnings: Vec<Problem>,
     /// Who published this version.
     published_by: Named,
     /// When.
@@ -80,25 +96,41 @@ struct Published {
 impl From<Workflow> for Published {
     fn from(workflow: Workflow) -> Self {
         let Workflow { id, version, is_retired, definition, hash, published_by, published_at, .. } = workflow;
-        let status = if is_retired { "DEPRECATED" } else { "PUBLISHED" };
-        let Definition { name, description, states, transitions, sla_days, escalation_days, on_chain } =
-            definition;
         Self {
             id,
             version,
-            status,
+            status: if is_retired { "DEPRECATED" } else { "PUBLISHED" },
             hash,
-            name,
-            description,
-            states,
-            transitions,
-            sla_days,
-            escalation_days,
-            on_chain,
+            inferred_outcomes: [workflow.inferred_outcomes, definition.corrected_outcomes()].concat(),
+            states: definition.effective_states(),
+            name: definition.name,
+            description: definition.description,
+            transitions: definition.transitions,
+            sla_days: definition.sla_days,
+            escalation_days: definition.escalation_days,
+            on_chain: definition.on_chain,
+            fields: definition.fields,
+            require_version: definition.require_version,
+            distinct_approvers: definition.distinct_approvers,
+            document_roles: definition.document_roles,
+            warnings: Vec::new(),
             published_by,
             published_at,
         }
     }
+}
+
+/// Publishes the version that follows `before`, or a new workflow, and adds the warnings.
+async fn publish_after(
+    desk: &Desk,
+    caller: &Caller,
+    before: Option<Workflow>,
+    definition: Definition,
+) -> Answer<Published> {
+    caller.require_admin()?;
+    let warnings =
+        desk.warnings(caller.tenant_id, before.as_ref().map(|known| known.id), &definition).await?;
+    Ok(done(Published { warnings, ..desk.publish_after(caller, before, definition).await?.into() }))
 }
 
 /// Which workflows.
@@ -106,7 +138,7 @@ impl From<Workflow> for Published {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Workflows {
-    /// `next` of the page before, which is the number of workflows to leave out.
+    /// `next` of the previous page.
     cursor: Option<u64>,
     /// In place of `cursor`, the number of the page, from 1 on.
     page: Option<u64>,
@@ -127,11 +159,11 @@ async fn list(
     Params(query): Params<Workflows>,
 ) -> Result<Json<Listed<Published>>, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
+    let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     room.reserve(place.limit * WORKFLOW_BYTES).await?;
     let listing = Listing { status: sought("status", query.status)?, ..Listing::default() };
-    let found = desk.workflows(caller.tenant_id, place.of(listing)).await?;
-    Ok(place.listed(found.into_iter().map(Published::from)))
+    let (found, before) = desk.workflows(caller.tenant_id, place.of(listing)).await?;
+    Ok(place.listed(found.into_iter().map(Published::from).collect(), before))
 }
 
 /// One workflow.
@@ -197,41 +229,48 @@ struct Verdict {
     is_valid: bool,
     /// Why it could not.
     problems: Vec<Problem>,
+    /// The outcomes that a valid template does not declare.
+    inferred_outcomes: Vec<InferredOutcome>,
+    /// Likely mistakes that do not prevent publication.
+    warnings: Vec<Problem>,
 }
 
 /// Check a workflow without publishing it.
 #[utoipa::path(post, path = "/check", operation_id = "check_workflow", tag = "workflows",
-    request_body = Definition, responses(
+    request_body(content = Definition, description = "JSON, or YAML with `Content-Type: application/yaml`"),
+    responses(
     (status = 200, description = "What is wrong with it", body = Done<Verdict>)))]
 async fn check(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
-    JsonBody(definition): JsonBody<Definition>,
+    Template(definition): Template,
 ) -> Answer<Verdict> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let problems = desk.problems(caller.tenant_id, &definition).await?;
-    Ok(done(Verdict { is_valid: problems.is_empty(), problems }))
+    let warnings = desk.warnings(caller.tenant_id, None, &definition).await?;
+    let inferred_outcomes = if problems.is_empty() { definition.inferred_outcomes() } else { Vec::new() };
+    Ok(done(Verdict { is_valid: problems.is_empty(), problems, inferred_outcomes, warnings }))
 }
 
 /// Publish a workflow.
 #[utoipa::path(post, path = "/", operation_id = "publish_workflow", tag = "workflows",
-    request_body = Definition, responses(
+    request_body(content = Definition, description = "JSON, or YAML with `Content-Type: application/yaml`"),
+    responses(
     (status = 201, description = "The workflow", body = Done<Published>), StepRefusals))]
 async fn publish(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
-    JsonBody(definition): JsonBody<Definition>,
+    Template(definition): Template,
 ) -> Result<(StatusCode, Json<Done<Published>>), Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let published = desk.publish(&caller, None, definition).await?;
-    Ok((StatusCode::CREATED, done(published.into())))
+    Ok((StatusCode::CREATED, publish_after(&desk, &caller, None, definition).await?))
 }
 
 /// Publish the next version of a workflow. Approvals that have begun keep theirs.
 #[utoipa::path(put, path = "/{id}", operation_id = "publish_workflow_version", tag = "workflows",
-    request_body = Definition,
+    request_body(content = Definition, description = "JSON, or YAML with `Content-Type: application/yaml`"),
     params(("id" = Uuid, Path, description = "The workflow")), responses(
     (status = 200, description = "The workflow as it is now", body = Done<Published>), StepRefusals))]
 async fn publish_next(
@@ -239,10 +278,11 @@ async fn publish_next(
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
-    JsonBody(definition): JsonBody<Definition>,
+    Template(definition): Template,
 ) -> Answer<Published> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    Ok(done(desk.publish(&caller, Some(id), definition).await?.into()))
+    caller.require_admin()?;
+    publish_after(&desk, &caller, Some(desk.workflow(caller.tenant_id, id).await?), definition).await
 }
 
 /// Parts of a workflow that replace those of its newest version.
@@ -265,6 +305,14 @@ struct Changes {
     escalation_days: Option<u32>,
     /// Whether approved requests are registered on the node's Casper chain.
     on_chain: Option<bool>,
+    /// The fields of a request's data.
+    fields: Option<Vec<Field>>,
+    /// Whether every decision must state the version that the approver reviewed.
+    require_version: Option<bool>,
+    /// Whether one person is barred from approving two tiers.
+    distinct_approvers: Option<bool>,
+    /// Roles that may attach documents, in addition to the requester.
+    document_roles: Option<Vec<String>>,
     /// `PUBLISHED`; or `DEPRECATED` or `ARCHIVED`, alone.
     status: Option<String>,
 }
@@ -291,7 +339,9 @@ async fn change(
         }
         Some(_) => return Err(Refusal::field("status", "takes PUBLISHED, or alone DEPRECATED or ARCHIVED")),
     }
-    let mut definition = json!(desk.workflow(caller.tenant_id, id).await?.definition);
+    let before = desk.workflow(caller.tenant_id, id).await?;
+    let mut definition =
+        json!(Definition { states: before.definition.effective_states(), ..before.definition.clone() });
     for (name, value) in changes {
         let mut names = definition.as_object().into_iter().flat_map(Map::keys);
         let known = names.find(|known| snake_case(known) == snake_case(&name)).cloned();
@@ -299,7 +349,7 @@ async fn change(
     }
     let definition =
         Definition::deserialize(definition).map_err(|error| Refusal::field("workflow", error.to_string()))?;
-    Ok(done(desk.publish(&caller, Some(id), definition).await?.into()))
+    publish_after(&desk, &caller, Some(before), definition).await
 }
 
 /// Retire a workflow: no approval can begin with it any more, and those that have go on.

@@ -83,7 +83,7 @@ pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
     let class = match instance.outcome() {
         Some(Outcome::Approved) => "approved",
         Some(Outcome::Rejected) => "rejected",
-        Some(Outcome::Cancelled) => "cancelled",
+        Some(Outcome::Cancelled | Outcome::Expired | Outcome::Undetermined) => "cancelled",
         None => "open",
     };
     let state = instance.here().map_or_else(String::new, |state| escaped(&state.name));
@@ -93,11 +93,15 @@ pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
         instance.workflow_version,
         code(instance.workflow_hash)
     );
-    let data = serde_json::to_string_pretty(&instance.data).unwrap_or_default();
+    let data: String = instance
+        .summary()
+        .iter()
+        .map(|line| pairs(&[(&escaped(&line.label), escaped(&line.value))]))
+        .collect();
     let about = pairs(&[
         ("Status", format!("<strong class=\"{class}\">{}</strong>, in the state {state}", instance.status())),
         ("Asked for by", escaped(&instance.requester.name)),
-        ("Data", format!("<pre>{}</pre>", escaped(&data))),
+        ("Data", format!("<table>{data}</table>")),
         ("Workflow", workflow),
         ("Approval", code(instance.id)),
     ]);

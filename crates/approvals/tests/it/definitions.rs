@@ -1,4 +1,6 @@
 //! Workflows that can't work are refused before they are published, however large or odd they are.
+//!
+//! These tests need no store.
 
 use bowline_approvals::{Definition, EXAMPLE, Roles};
 use serde_json::{Value, json};
@@ -37,6 +39,15 @@ fn each_fault_of_a_workflow_is_named() {
         ("JSON pointer", |value| value["transitions"][1]["conditions"][0]["field"] = json!("amount")),
         ("needs a number", |value| value["transitions"][1]["conditions"][0]["value"] = json!("much")),
         ("without control characters", |value| value["name"] = json!("a\nb")),
+        ("between 1 and 87600", |value| value["states"][1]["slaHours"] = json!(0)),
+        ("requires escalateTo", |value| value["states"][4]["escalationHours"] = json!(1)),
+        ("quorum must be 1", |value| value["transitions"][1]["approvers"] = json!("manager")),
+        ("contradicts its name", |value| value["states"][3]["outcome"] = json!("approved")),
+        ("`Approved` (id 10) needs an outcome", |value| value["states"][4]["escalateTo"] = json!(10)),
+        ("cannot be compared with 1000", |value| {
+            value["fields"] = json!([{"name": "amount", "type": "text"}])
+        }),
+        ("a choice needs", |value| value["fields"] = json!([{"name": "unit", "type": "choice"}])),
         ("slaDays", |value| value["slaDays"] = json!(0)),
         ("takes slaDays to", |value| value["escalationDays"] = json!(1)),
     ] {
@@ -93,4 +104,23 @@ fn a_transition_that_too_few_people_may_take_is_named() {
     assert_eq!(signed.problems_of_staff(&all, &staff(&["SENIOR"])), []);
     let lacking = signed.problems_of_staff(&all, &staff(&["APPROVER"]));
     assert!(lacking[0].message.contains("a wallet and a role of SENIOR, and 0 have one"), "{lacking:?}");
+}
+
+#[test]
+fn yaml_keeps_text_as_text_and_bounds_aliases() {
+    let with_value = |value: &str| {
+        let rule = format!(
+            "{{fromState: 0, toState: 1, name: Go, conditions: [{{field: /a, op: eq, value: {value}}}]}}"
+        );
+        let parsed =
+            Definition::parse_yaml(&format!("\u{feff}name: A\r\nstates: []\r\ntransitions: [{rule}]\r\n"));
+        parsed.map(|definition| definition.transitions[0].conditions[0].value.clone())
+    };
+    for (text, value) in
+        [("NO", json!("NO")), ("0042", json!("0042")), ("42", json!(42)), ("true", json!(true))]
+    {
+        assert_eq!(with_value(text), Ok(value));
+    }
+    let expanding = format!("[&a {}, {}]", "x".repeat(100_000), "*a, ".repeat(20));
+    assert!(with_value(&expanding).is_err());
 }

@@ -8,6 +8,8 @@ mod decisions;
 mod definitions;
 mod limits;
 mod messages;
+mod model;
+mod outcomes;
 mod people;
 mod proofs;
 mod rig;
@@ -37,6 +39,8 @@ bowline_conformance::conformance! {
         a_message_goes_where_its_person_wants_it_now,
     }
     people {
+        concurrent_changes_keep_the_rules_and_the_trail_true,
+        logins_are_compared_in_normal_form,
         an_invitation_is_good_once,
         a_wallet_signs_in_once_for_each_text,
         a_wallet_signs_a_decision_and_no_other,
@@ -47,6 +51,9 @@ bowline_conformance::conformance! {
         a_clock_that_jumps_leaves_nothing_out_and_repeats_nothing,
         late_approvals_of_one_organization_delay_no_other,
         a_rebuild_gives_the_same_rows,
+    }
+    outcomes {
+        a_deadline_in_hours_expires_a_request_and_a_rebuild_repeats_no_outcome,
     }
     costs {
         an_inbox_costs_its_page_among_100000_open_approvals,

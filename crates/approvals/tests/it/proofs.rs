@@ -16,7 +16,7 @@ use bowline_ves::{Draft, Hash, SecretKey, sign_envelope};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::rig::{APPROVED, PENDING, REJECTED, Rig, definition, purchase};
+use crate::rig::{APPROVED, PENDING, REJECTED, Rig, as_stored, definition, purchase};
 
 /// The event that a refusal asks for, signed, with the approval that it is about.
 fn signed(refused: &Refusal, key: &SecretKey) -> (Uuid, String) {
@@ -84,7 +84,7 @@ pub(crate) async fn a_signature_of_an_earlier_visit_is_refused(database: Arc<Tes
 
 /// An approval in whose draft a person said something, as a former build or this one began it.
 fn with_comment(text: &str, is_former: bool) -> Instance {
-    let definition = definition(purchase());
+    let definition = definition(as_stored(purchase()));
     let by = Actor {
         id: AgentId::from_bytes([1; 16]),
         name: "ann".to_owned(),
@@ -93,8 +93,14 @@ fn with_comment(text: &str, is_former: bool) -> Instance {
         method: Method::Password,
     };
     let head = (!is_former).then_some(Hash::ZERO);
-    let seen =
-        ReviewedState { version: 0, visit: 0, workflow: definition.hash(), documents: Vec::new(), head };
+    let seen = ReviewedState {
+        version: 0,
+        visit: 0,
+        workflow: definition.hash(),
+        documents: Vec::new(),
+        head,
+        data: None,
+    };
     let action = Action::Start {
         workflow_id: Uuid::nil(),
         workflow_version: 1,
@@ -109,10 +115,18 @@ fn with_comment(text: &str, is_former: bool) -> Instance {
         payload: hash_of_document(serde_json::to_string(record).unwrap().as_bytes()),
         bytes: 0,
     };
-    let begun = Record { actor: by.clone(), on_behalf_of: None, seen, action, wallet: None };
+    let begun =
+        Record { actor: by.clone(), on_behalf_of: None, seen, action, wallet: None, affiliation: None };
     let mut instance = Instance::begin(Uuid::nil(), &begun, place(1, &begun)).unwrap();
     let action = Action::Comment { text: text.to_owned() };
-    let said = Record { actor: by, on_behalf_of: None, seen: instance.seen(), action, wallet: None };
+    let said = Record {
+        actor: by,
+        on_behalf_of: None,
+        seen: instance.seen(),
+        action,
+        wallet: None,
+        affiliation: None,
+    };
     instance.take(&said, place(2, &said)).unwrap();
     instance
 }
@@ -128,7 +142,14 @@ fn a_signature_covers_all_that_was_done_before() {
             key: agent_key().public(),
             method: Method::OwnKey,
         };
-        Record { actor: by, on_behalf_of: None, seen: instance.seen(), action, wallet: None }
+        Record {
+            actor: by,
+            on_behalf_of: None,
+            seen: instance.seen(),
+            action,
+            wallet: None,
+            affiliation: None,
+        }
     };
     let (cheap, dear) = (with_comment("for 700", false), with_comment("for 7000", false));
     let signed = submitted(&cheap);

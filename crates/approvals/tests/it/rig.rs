@@ -63,13 +63,21 @@ pub(crate) fn definition(value: Value) -> Definition {
     serde_json::from_value(value).unwrap()
 }
 
+/// A template as release 612256ba stored it: every state without an outcome is `approved`.
+pub(crate) fn as_stored(mut template: Value) -> Value {
+    for state in template["states"].as_array_mut().unwrap() {
+        state.as_object_mut().unwrap().entry("outcome").or_insert(json!("approved"));
+    }
+    template
+}
+
 impl Rig {
     pub(crate) async fn new(database: &TestDatabase) -> Self {
         let store = database.open().await;
         let clock = Arc::new(ManualClock::at(at(0)));
         let desk = desk(&store, &clock).await;
         let settings = Settings { poll: Duration::from_millis(10), lease_ttl: Duration::from_secs(5) };
-        let follower = Approvals::new(store.engine());
+        let follower = Approvals::new(store.engine()).announcing(desk.clone());
         let projector =
             Projector::new(follower, Arc::clone(&store), Arc::clone(&clock) as Arc<dyn Clock>, settings);
         tokio::spawn(projector.run(Shutdown::new()));

@@ -19,7 +19,7 @@ const DAY_SECS: i64 = 86_400;
 pub(crate) async fn caught_up(rig: &Rig) {
     let stream = stream_of(rig.tenant_id);
     let head = rig.store.head(stream).await.unwrap().unwrap().head;
-    until(async || rig.store.cursor(FOLLOWER, stream).await.unwrap() == head).await;
+    until(async || rig.store.cursor(FOLLOWER, stream).await.unwrap() >= head).await;
 }
 
 fn days(days: i64) -> Timestamp {

@@ -6,6 +6,9 @@ on_both! {
     approvals {
         a_purchase_is_approved_and_proven,
     }
+    approvals_identity {
+        openid_works_with_each_algorithm_and_client_authentication,
+    }
     approvals_faults {
         what_a_chain_takes_back_is_registered_again,
     }
@@ -82,6 +85,7 @@ tests! { Sqlite:
         a_contract_is_looked_at_and_tried_out,
     }
     console_approvals {
+        a_purchase_is_reviewed_in_a_browser,
         a_person_with_a_wallet_designs_a_workflow,
         people_decide_in_a_browser,
         people_come_to_the_console_from_a_provider,

@@ -19,11 +19,17 @@ mod anchors;
 mod api_key_life;
 mod approvals;
 mod approvals_chain;
+mod approvals_cli;
 mod approvals_contract;
+mod approvals_decisions;
 mod approvals_faults;
+mod approvals_identity;
+mod approvals_lists;
 mod approvals_messages;
 mod approvals_paths;
 mod approvals_people;
+mod approvals_permissions;
+mod approvals_upgrade;
 mod author;
 mod automatic;
 mod backup_history;
@@ -209,6 +215,35 @@ on_both! {
         a_killed_node_tells_of_each_step_when_it_is_back,
         no_approval_waits_for_a_chain,
         the_runbooks_statements_mend_damaged_rows,
+    }
+    approvals_decisions {
+        a_missing_outcome_never_means_approved,
+        a_decision_is_bound_to_the_reviewed_version,
+        a_redelivered_start_creates_one_request,
+        the_end_of_a_request_is_announced_once,
+        a_blocked_request_is_reported_and_an_administrator_resolves_it,
+        the_documented_template_routes_by_manager_department_and_amount,
+    }
+    approvals_permissions {
+        each_role_and_relation_permits_only_its_actions,
+    }
+    approvals_identity {
+        people_sign_in_without_an_organization_id,
+        administrators_set_managers_and_delegations,
+    }
+    approvals_cli {
+        decisions_are_bound_to_the_verb_and_the_displayed_version,
+        requests_are_typed_and_idempotent,
+    }
+    approvals_lists {
+        lists_page_while_rows_change,
+        requests_are_searched_and_exported,
+        multipart_uploads_store_the_file,
+        trigger_lists_page_while_rows_change,
+        a_rebuild_repairs_rows_on_a_running_node,
+    }
+    approvals_upgrade {
+        legacy_outcomes_are_corrected,
     }
     approvals_messages {
         a_killed_node_tells_each_person_once,

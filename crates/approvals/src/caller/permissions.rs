@@ -1,0 +1,84 @@
+//! The rules for an action that depend on more than its signed record, such as the permissions of an API key.
+//!
+//! They are checked before an event is written, and never when one is replayed. Being able to read every request, as an auditor
+//! is, does not permit any action.
+
+use bowline_ves::Hash;
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use super::{AllowedTransition, Caller};
+use crate::definition::Definition;
+use crate::instance::{Instance, Intent};
+use crate::objection::Objection;
+use crate::people::AUDITOR;
+use crate::record::Action;
+use crate::refusal::Refusal;
+
+/// What the caller may do with a request now, apart from its transitions.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ApprovalPermissions)]
+pub(crate) struct Permissions {
+    /// Replace the data.
+    edit: bool,
+    /// Attach or replace documents.
+    attach: bool,
+    /// Comment.
+    comment: bool,
+    /// Ask someone to review it.
+    assign: bool,
+    /// Cancel it.
+    cancel: bool,
+    /// Name other approvers.
+    reassign: bool,
+    /// Turn it into a draft again after a rejection.
+    resubmit: bool,
+}
+
+impl Caller {
+    pub(crate) fn authorize_start(&self, definition: &Definition) -> Result<(), Refusal> {
+        let is_only_auditor = self.actor.roles.iter().eq([AUDITOR]);
+        if is_only_auditor && !definition.transitions.iter().any(|rule| rule.required_roles.contains(AUDITOR))
+        {
+            return Err(Refusal::forbidden("auditors have read-only access"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn authorize(&self, instance: &Instance, action: &Action) -> Result<(), Objection> {
+        let (is_allowed, who) = match action {
+            Action::Reassign { .. } | Action::Cancel { .. } => (self.is_admin(), "an administrator"),
+            Action::Assign { .. } | Action::AssignRole { .. } if instance.outcome().is_none() => {
+                let may_assign = self.actor.id == instance.requester.id
+                    || self.is_admin()
+                    || (self.is_machine() && !instance.is_draft())
+                    || self.is_among(&instance.awaited());
+                (may_assign, "the requester, the current approvers and administrators")
+            }
+            _ => (self.takes_part(instance), "participants of the request"),
+        };
+        if is_allowed { Ok(()) } else { Err(Objection::RestrictedTo(who)) }
+    }
+
+    /// `transitions` are those that the caller may take.
+    pub(crate) fn permissions(&self, instance: &Instance, transitions: &[AllowedTransition]) -> Permissions {
+        let may = |action: Action| self.record(instance, action).is_ok();
+        let may_intervene = self.is_admin() && instance.outcome().is_none();
+        let name = instance.documents.keys().next().cloned().unwrap_or_default();
+        Permissions {
+            edit: may(Action::Change { data: Value::Null }),
+            attach: may(Action::Document { name, sha256: Hash::ZERO, bytes: 0 }),
+            comment: may(Action::Comment { text: String::new() }),
+            assign: may(Action::AssignRole { role: String::new() }),
+            cancel: may_intervene || transitions.iter().any(|transition| transition.intent == Intent::Cancel),
+            reassign: may_intervene,
+            resubmit: may(Action::Resubmit { data: None }),
+        }
+    }
+
+    /// For a caller who may read the request: whether that is for another reason than being an auditor.
+    pub(super) fn takes_part(&self, instance: &Instance) -> bool {
+        !self.actor.roles.contains(AUDITOR) || self.is_admin() || self.is_among(&instance.readers())
+    }
+}

@@ -1,0 +1,46 @@
+//! Checks one request against the people of its organization.
+//!
+//! People are read in growing pages, and only until enough approvers are found.
+
+use bowline_runtime::compute;
+use bowline_store::StoreError;
+use bowline_types::{AgentId, TenantId};
+
+use super::Desk;
+use crate::instance::Instance;
+use crate::people::Person;
+
+const FIRST_PAGE_PEOPLE: usize = 100;
+
+impl Desk {
+    /// Why nobody can approve the request, if that is so.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn blocked_reason(
+        &self,
+        tenant_id: TenantId,
+        instance: &Instance,
+    ) -> Result<Option<String>, StoreError> {
+        if instance.outcome().is_some() {
+            return Ok(None);
+        }
+        let mut people: Vec<Person> = Vec::new();
+        loop {
+            let after = people.last().map_or((String::new(), AgentId::from_bytes([0; 16])), |person| {
+                (person.login.clone(), person.id)
+            });
+            let limit = FIRST_PAGE_PEOPLE.max(people.len());
+            let page = self.people(tenant_id, after, limit).await?;
+            let is_last = page.len() < limit;
+            people.extend(page);
+            let instance = instance.clone();
+            let checked = compute(move || (instance.blocked_reason(&people), people)).await;
+            let reason;
+            (reason, people) = checked.map_err(|error| StoreError::Internal(error.to_string()))?;
+            if reason.is_none() || is_last {
+                return Ok(reason);
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Appends the events that announce the end of requests.
+//!
+//! The projection calls this before it commits its cursor, and the event ids are deterministic. Each announcement is therefore
+//! written exactly once, whenever a process dies.
+
+use bowline_line::AppendError;
+use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
+use bowline_types::TenantId;
+use bowline_ves::{Draft, Rejection, sign_envelope};
+
+use super::{Desk, payload};
+use crate::entity::{NODE_AGENT, stream_of};
+use crate::metrics;
+use crate::outcome_event::{ENTITY_TYPE, OutcomeEvent};
+
+const BATCH_EVENTS_MAX: usize = 100;
+
+impl Desk {
+    /// Appends the announcements that are not on the line yet. After an error, the caller must retry all of them.
+    pub(crate) async fn announce(
+        &self,
+        tenant_id: TenantId,
+        mut outcomes: Vec<OutcomeEvent>,
+    ) -> Result<(), StoreError> {
+        outcomes.sort_by_key(|outcome| outcome.decided_at);
+        for batch in outcomes.chunks(BATCH_EVENTS_MAX) {
+            self.announce_batch(tenant_id, batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn announce_batch(&self, tenant_id: TenantId, outcomes: &[OutcomeEvent]) -> Result<(), StoreError> {
+        let agent_key_id = self.node_key_id(tenant_id).await.map_err(|error| failed(error.message()))?;
+        let rejected = |rejection: Rejection| {
+            // If the node's key was revoked, the next attempt looks it up again.
+            self.key_ids().remove(&tenant_id);
+            failed(&rejection.message())
+        };
+        let sign = |outcome: &OutcomeEvent| {
+            let draft = Draft {
+                stream: stream_of(tenant_id),
+                event_id: outcome.event_id(),
+                source_agent_id: NODE_AGENT,
+                agent_key_id,
+                entity_type: ENTITY_TYPE.to_owned(),
+                entity_id: outcome.approval_id.to_string(),
+                event_type: outcome.event_type().to_owned(),
+                created_at: self.now().to_string(),
+                payload: payload(outcome).into(),
+                command_id: None,
+                base_version: None,
+            };
+            sign_envelope(draft, &self.0.node_key)
+        };
+        let envelopes = outcomes.iter().map(sign).collect::<Result<Vec<_>, _>>().map_err(rejected)?;
+        let verdicts = self.line().verifier.verify(envelopes).await?;
+        let events = verdicts.judged.into_iter().collect::<Result<Vec<_>, _>>().map_err(rejected)?;
+        let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
+        let report = self.line().appender.append(batch).await.map_err(|error| match error {
+            AppendError::Store(error) => error,
+            other => failed(&other.to_string()),
+        })?;
+        for (outcome, appended) in outcomes.iter().zip(report.outcomes) {
+            match appended {
+                AppendOutcome::Accepted(_) => metrics::count(outcome.event_type()),
+                AppendOutcome::Replayed(_) | AppendOutcome::Rejected(Rejection::DuplicateEventId) => {}
+                AppendOutcome::Rejected(rejection) => return Err(rejected(rejection)),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn failed(problem: &str) -> StoreError {
+    StoreError::Unavailable(format!("cannot append the outcome of an approval: {problem}"))
+}

@@ -1,0 +1,127 @@
+//! Starts requests, at most once for each idempotency key.
+//!
+//! The key determines the request's id, and the line accepts only one first event for an id. Keys therefore need no table, never
+//! expire, and hold across processes.
+
+use bowline_store::StoreError;
+use bowline_types::{EventId, Timestamp, parse_foreign};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use utoipa::ToSchema;
+use uuid::{Builder, Uuid};
+
+use super::acts::{begun, statement};
+use super::{Desk, busy};
+use crate::caller::Caller;
+use crate::definition::hash_of;
+use crate::entity::stream_of;
+use crate::instance::Instance;
+use crate::record::{Action, Record};
+use crate::refusal::Refusal;
+
+const KEY_BYTES_MAX: usize = 255;
+
+/// An approval to be begun.
+#[derive(Debug, Clone, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = NewApproval)]
+pub struct NewInstance {
+    /// The workflow, which former clients call the template.
+    #[serde(alias = "templateId")]
+    pub workflow_id: Uuid,
+    /// Its subject, in words.
+    pub title: String,
+    /// The data that conditions are checked on.
+    #[serde(default)]
+    pub data: Value,
+}
+
+impl Desk {
+    /// Begins an approval.
+    ///
+    /// # Errors
+    /// The workflow is not published, the input is invalid, or the line rejects the event.
+    pub async fn start(&self, caller: &Caller, new: NewInstance) -> Result<Instance, Refusal> {
+        self.start_with_id(caller, ascending_id(self.now()), new).await?.ok_or_else(busy)
+    }
+
+    /// Starts a request unless the caller has used the key before. Returns the request, and whether it already existed.
+    /// All API keys of an organization count as one caller.
+    ///
+    /// # Errors
+    /// As [`Self::start`], and `IDEMPOTENCY_KEY_REUSED` if the key was used for different content.
+    pub async fn start_once(
+        &self,
+        caller: &Caller,
+        new: NewInstance,
+        key: &[u8],
+    ) -> Result<(Instance, bool), Refusal> {
+        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+            return Err(Refusal::field("Idempotency-Key", format!("must have 1 to {KEY_BYTES_MAX} bytes")));
+        }
+        let digest = Sha256::digest([caller.tenant_id.as_bytes(), caller.actor.id.as_bytes(), key].concat());
+        let id = Builder::from_custom_bytes(std::array::from_fn(|index| digest[index])).into_uuid();
+        // A repeat must succeed even if the workflow has been retired or changed since.
+        if let Some(existing) = self.find_started(caller, id, &new).await? {
+            return Ok((existing, true));
+        }
+        if let Some(started) = self.start_with_id(caller, id, new.clone()).await? {
+            return Ok((started, false));
+        }
+        Ok((self.find_started(caller, id, &new).await?.ok_or_else(busy)?, true))
+    }
+
+    /// Returns `None` if the id is taken.
+    async fn start_with_id(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        new: NewInstance,
+    ) -> Result<Option<Instance>, Refusal> {
+        let NewInstance { workflow_id, title, data } = new;
+        let workflow = self.workflow(caller.tenant_id, workflow_id).await?;
+        let affiliation = caller.affiliation(caller.actor.id, &workflow.definition);
+        let definition = Box::new(workflow.definition);
+        let action =
+            Action::Start { workflow_id, workflow_version: workflow.version, definition, title, data };
+        self.check(caller, &action).await?;
+        let record = Record {
+            affiliation,
+            ..Record::new(caller.actor.clone(), Instance::unseen(workflow.hash), action)
+        };
+        // The first event has the approval's id, so that `explain` finds the approval by it.
+        let written = self.write(caller, EventId::new(id), statement(id, &record)).await?;
+        written.map(|written| begun(id, &record, &written)).transpose()
+    }
+
+    async fn find_started(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        new: &NewInstance,
+    ) -> Result<Option<Instance>, Refusal> {
+        let Some(first) = self.line().store.event(stream_of(caller.tenant_id), EventId::new(id)).await?
+        else {
+            return Ok(None);
+        };
+        let record: Record =
+            parse_foreign(first.envelope.payload.text().as_bytes()).map_err(StoreError::damaged)?;
+        let is_same = matches!(&record.action, Action::Start { workflow_id, title, data, .. }
+            if (*workflow_id, title, hash_of(data)) == (new.workflow_id, &new.title, hash_of(&new.data)));
+        if !is_same || record.actor.id != caller.actor.id {
+            let message = "this Idempotency-Key was already used for a request with a different workflow, title or data";
+            return Err(Refusal::new(409, "IDEMPOTENCY_KEY_REUSED", message).with(json!({ "id": id })));
+        }
+        self.instance(caller, id).await.map(Some)
+    }
+}
+
+/// A new id of version 7 (RFC 9562). Such ids ascend with time, so the indexes of approvals grow at their ends, and a page of the
+/// projection changes a few pages of each instead of one for each approval.
+fn ascending_id(now: Timestamp) -> Uuid {
+    let millis = u64::try_from(now.micros() / 1_000).unwrap_or_default();
+    // The last ten bytes of a random id have its version and variant where the builder sets its own.
+    let [_, _, _, _, _, _, random @ ..] = Uuid::new_v4().into_bytes();
+    Builder::from_unix_timestamp_millis(millis, &random).into_uuid()
+}

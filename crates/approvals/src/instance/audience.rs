@@ -1,0 +1,123 @@
+//! Who can read a request, and whose decision it waits for.
+//!
+//! Both are sets of keys: `user:ID`, `role:NAME`, and `department:ROLE:NAME`, in which the role may be empty. A person matches
+//! if one of their own keys is in the set. A draft is hidden from the roles that cannot act on it.
+
+use std::collections::BTreeSet;
+
+use bowline_types::AgentId;
+
+use super::{Instance, Voter};
+use crate::definition::{Approvers, Outcome, Transition};
+
+impl Instance {
+    /// Whether it is a draft, or was cancelled as one.
+    pub(crate) fn is_private(&self) -> bool {
+        self.is_draft() || (self.outcome() == Some(Outcome::Cancelled) && self.tiers.len() <= 1)
+    }
+
+    /// The keys of its participants. Administrators, auditors and API keys can read it too.
+    pub(crate) fn readers(&self) -> BTreeSet<String> {
+        let mut readers: BTreeSet<String> = self.invited().collect();
+        readers.extend(self.authors.iter().chain(&self.others).copied().map(of_person));
+        readers.extend(self.definition.document_roles.iter().map(|role| of_role(role)));
+        let (is_private, initial) = (self.is_private(), self.definition.initial().map(|state| state.id));
+        for rule in &self.definition.transitions {
+            if !is_private && rule.approvers.is_none() {
+                readers.extend(rule.required_roles.iter().map(|role| of_role(role)));
+            } else if !is_private || Some(rule.from_state) == initial {
+                readers.extend(self.audience(rule));
+            }
+        }
+        readers
+    }
+
+    /// The keys of the people whose decision it waits for.
+    pub(crate) fn awaited(&self) -> BTreeSet<String> {
+        if self.outcome().is_some() {
+            return BTreeSet::new();
+        }
+        if self.is_draft() {
+            return self
+                .reassigned_to
+                .iter()
+                .chain([&self.requester])
+                .map(|person| of_person(person.id))
+                .collect();
+        }
+        let (mut approvers, mut objectors, mut bypassed) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for rule in self.decisions() {
+            let group = match (self.applies(rule), self.advances(rule)) {
+                (true, true) => &mut approvers,
+                (true, false) => &mut objectors,
+                (false, _) => &mut bypassed,
+            };
+            group.extend(self.audience(rule));
+        }
+        // A request that is routed to others does not wait for a role just because that role could reject it.
+        objectors.retain(|key| approvers.is_empty() || !bypassed.contains(key));
+        approvers.into_iter().chain(objectors).chain(self.invited()).collect()
+    }
+
+    /// [`Self::awaited`] in words.
+    pub(crate) fn awaited_names(&self) -> Vec<String> {
+        let people = || self.assignees.iter().chain(&self.reassigned_to).chain([&self.requester]);
+        let name = |key: String| match key.splitn(3, ':').collect::<Vec<_>>()[..] {
+            ["role", role] => role.to_owned(),
+            ["department", "", department] => format!("the department {department}"),
+            ["department", role, department] => format!("{role} in the department {department}"),
+            _ => people()
+                .find(|person| of_person(person.id) == key)
+                .map_or_else(|| "the requester's manager".to_owned(), |person| person.name.clone()),
+        };
+        self.awaited().into_iter().map(name).collect()
+    }
+
+    /// The transitions that the request waits for. It never waits for a cancellation.
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = &Transition> {
+        self.transitions().filter(|rule| !self.analysis().is_cancellation(rule))
+    }
+
+    fn invited(&self) -> impl Iterator<Item = String> {
+        let people = self.assignees.iter().chain(&self.reassigned_to).map(|person| of_person(person.id));
+        people.chain(self.assigned_roles.iter().map(|role| of_role(role)))
+    }
+
+    /// The keys of the people whom a rule names.
+    fn audience(&self, rule: &Transition) -> impl Iterator<Item = String> {
+        let without_roles = rule.required_roles.is_empty().then_some(None);
+        let roles = rule.required_roles.iter().map(|role| Some(role.as_str())).chain(without_roles);
+        roles.filter_map(|role| match rule.approvers {
+            Some(Approvers::Manager) => self.manager_for(rule).map(of_person),
+            Some(Approvers::Department) => Some(of_department(self.department()?, role)),
+            None if self.is_reserved(rule, role) => Some(of_person(self.requester.id)),
+            None => role.map(of_role),
+        })
+    }
+}
+
+impl Voter<'_> {
+    /// The principal's keys.
+    pub(crate) fn keys(self) -> Vec<String> {
+        let mut keys = vec![of_person(self.principal)];
+        keys.extend(self.roles.iter().map(|role| of_role(role)));
+        if let Some(department) = self.department() {
+            keys.push(of_department(department, None));
+            keys.extend(self.roles.iter().map(|role| of_department(department, Some(role))));
+        }
+        keys
+    }
+}
+
+pub(crate) fn of_person(id: AgentId) -> String {
+    format!("user:{id}")
+}
+
+pub(crate) fn of_role(role: &str) -> String {
+    format!("role:{role}")
+}
+
+fn of_department(department: &str, role: Option<&str>) -> String {
+    format!("department:{}:{department}", role.unwrap_or_default())
+}

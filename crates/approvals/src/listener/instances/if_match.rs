@@ -1,0 +1,51 @@
+//! The `If-Match` header, as an alternative to `version` in the body.
+//!
+//! A header that cannot be parsed is an error: ignoring it would apply a decision to content that nobody reviewed.
+
+use axum::extract::FromRequestParts;
+use axum::http::header;
+use axum::http::request::Parts;
+
+use crate::refusal::Refusal;
+
+/// The version in the header, if there is one.
+pub(in crate::listener) struct IfMatch(Option<u64>);
+
+impl IfMatch {
+    /// The version that the header or the body states.
+    pub(in crate::listener) fn or(self, in_body: Option<u64>) -> Result<Option<u64>, Refusal> {
+        match (self.0, in_body) {
+            (Some(header), Some(body)) if header != body => {
+                Err(Refusal::field("version", "differs from If-Match"))
+            }
+            (header, body) => Ok(header.or(body)),
+        }
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for IfMatch {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
+        let mut values = parts.headers.get_all(header::IF_MATCH).iter().filter(|value| *value != "*");
+        let Some(value) = values.next() else { return Ok(Self(None)) };
+        // Compressing proxies turn the ETag into a weak one.
+        let version =
+            value.to_str().ok().and_then(|tag| tag.trim_start_matches("W/").trim_matches('"').parse().ok());
+        match version.filter(|_| values.next().is_none()) {
+            Some(version) => Ok(Self(Some(version))),
+            None => Err(Refusal::field("If-Match", "expected one version of the request, such as \"3\"")),
+        }
+    }
+}
+
+/// The header in the OpenAPI document.
+#[cfg(test)]
+#[derive(utoipa::IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "it only describes the header")]
+pub(in crate::listener) struct IfMatchHeader {
+    /// The `ETag` of the request, as an alternative to `version` in the body.
+    #[param(rename = "If-Match", pattern = "^\"[0-9]{1,18}\"$", nullable = false)]
+    if_match: Option<String>,
+}

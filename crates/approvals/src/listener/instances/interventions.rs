@@ -1,0 +1,133 @@
+//! Routes that cancel a request or give it other approvers.
+//!
+//! An administrator can do both in any open state. The action and its reason become a signed event of the request.
+
+use std::collections::BTreeSet;
+
+use axum::extract::State;
+use bowline_http::{Access, JsonBody, PathParams, RawBody, Work, parse_json, routes};
+use bowline_types::AgentId;
+use serde::Deserialize;
+use serde_json::json;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use uuid::Uuid;
+
+use super::act_at;
+use super::if_match::IfMatch;
+#[cfg(test)]
+use super::if_match::IfMatchHeader;
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::instance::{ASSIGNEES_MAX, Instance, Intent};
+use crate::listener::answer::{Answer, Done, done};
+use crate::listener::approval::Approval;
+#[cfg(test)]
+use crate::listener::description::StepRefusals;
+use crate::record::Action;
+use crate::refusal::Refusal;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new().routes(routes!(cancel).into()).routes(routes!(reassign).into())
+}
+
+/// The optional body of a cancellation.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ApprovalCancellation)]
+struct Cancellation {
+    /// Why. Required when an administrator overrides the workflow.
+    reason: Option<String>,
+    /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
+    version: Option<u64>,
+}
+
+/// Cancel a request. The caller takes the workflow's cancelling transition; an administrator can cancel without one.
+#[utoipa::path(post, path = "/{id}/cancel", operation_id = "cancel_approval", tag = "approvals",
+    request_body = Cancellation,
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
+    (status = 200, description = "The updated request", body = Done<Approval>), StepRefusals))]
+async fn cancel(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
+    RawBody(body): RawBody,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let Cancellation { reason, version } =
+        if body.trim_ascii().is_empty() { Cancellation::default() } else { parse_json(&body)? };
+    let version = if_match.or(version)?;
+    let instance = desk.instance_at(&caller, id, version).await?;
+    let action = cancelling_action(&caller, &instance, reason)?;
+    Ok(done(Approval::detailed(&caller, desk.act_on(&caller, instance, action, version).await?)))
+}
+
+fn cancelling_action(
+    caller: &Caller,
+    instance: &Instance,
+    reason: Option<String>,
+) -> Result<Action, Refusal> {
+    let allowed = caller.allowed(instance);
+    let own = allowed
+        .iter()
+        .find(|transition| transition.intent == Intent::Cancel)
+        .map(|transition| transition.to_state);
+    if own.is_none() && caller.is_admin() && instance.outcome().is_none() {
+        return Ok(Action::Cancel { reason: reason.unwrap_or_default() });
+    }
+    // Attempting someone else's transition yields the reason why it is not allowed.
+    let any = instance
+        .transitions()
+        .find(|rule| instance.analysis().is_cancellation(rule))
+        .map(|rule| rule.to_state);
+    own.or(any).map(|to_state| Action::Transition { to_state, comment: reason }).ok_or_else(|| {
+        let message = match instance.outcome() {
+            Some(_) => "the request has ended",
+            None => "the workflow has no cancelling transition from this state; an administrator can cancel the request",
+        };
+        Refusal::new(409, "TRANSITION_NOT_ALLOWED", message).with(json!({ "allowedTransitions": allowed }))
+    })
+}
+
+/// Other approvers for the current state.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = ApprovalReassignment)]
+struct Reassignment {
+    /// 1 to 32 people.
+    #[schema(value_type = Vec<Uuid>)]
+    user_ids: BTreeSet<AgentId>,
+    /// Why.
+    reason: String,
+    /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
+    version: Option<u64>,
+}
+
+/// As an administrator, name people who may decide in the current state, whatever their roles.
+///
+/// They replace the requester's manager and any earlier reassignment. Holders of the required roles can still decide. The quorum,
+/// the conditions and the separation of duties still apply.
+#[utoipa::path(post, path = "/{id}/reassign", operation_id = "reassign_approval", tag = "approvals",
+    request_body = Reassignment,
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
+    (status = 200, description = "The updated request", body = Done<Approval>), StepRefusals))]
+async fn reassign(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
+    JsonBody(Reassignment { user_ids, reason, version }): JsonBody<Reassignment>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    caller.require_admin()?;
+    let mut approvers = Vec::new();
+    // One more than the limit is enough for the service to reject the list.
+    for user_id in user_ids.into_iter().take(ASSIGNEES_MAX + 1) {
+        let person = desk.person(caller.tenant_id, user_id).await?;
+        approvers.push(person.ok_or_else(|| Refusal::not_found("person"))?.named());
+    }
+    act_at(&desk, &caller, id, Action::Reassign { approvers, reason }, if_match.or(version)?).await
+}

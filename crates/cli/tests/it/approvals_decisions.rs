@@ -1,0 +1,357 @@
+//! Requests as a company uses them, over HTTP: outcomes, versions, idempotency, announcements and routing.
+//!
+//! Statuses are compared with those of the offline verifier too.
+
+use std::sync::Arc;
+
+use bowline_approvals::STORE_ID;
+use bowline_approvals::proof::{Trusted, verify};
+use bowline_types::TenantId;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::approvals::{Office, SETTINGS, decide, purchase};
+use crate::client::Api;
+use crate::node::Node;
+use crate::site::{TestSite, until};
+
+pub(crate) const REQUESTS: &str = "/api/v1/workflow-instances";
+const WORKFLOWS: &str = "/api/v1/workflows";
+
+/// An organization with a signed-in requester and two approvers.
+pub(crate) struct Company {
+    node: Node,
+    pub(crate) office: Office,
+    pub(crate) requester: Api,
+    pub(crate) approvers: [Api; 2],
+}
+
+impl Company {
+    pub(crate) async fn open(site: &Arc<TestSite>) -> Self {
+        let node = site.node("data").config(SETTINGS).start().await;
+        let office = Office::at(&node, TenantId::random()).await;
+        let requester = hire(&office, "requester", &["REQUESTER"]).await.1;
+        let first = hire(&office, "approver-1", &["APPROVER"]).await.1;
+        let second = hire(&office, "approver-2", &["APPROVER"]).await.1;
+        Self { node, office, requester, approvers: [first, second] }
+    }
+
+    pub(crate) async fn publish(&self, template: Value) -> Value {
+        created(&self.office.admin(), WORKFLOWS, template.to_string()).await
+    }
+
+    async fn read(&self, id: &str) -> Value {
+        self.office.admin().get(&format!("{REQUESTS}/{id}")).await.json()["data"].take()
+    }
+
+    /// The status that the offline verifier finds, and the proof.
+    async fn prove(&self, id: &str) -> (&'static str, Value) {
+        let admin = self.office.admin();
+        let committed = admin.post(&format!("/api/v1/compliance-proofs/instance/{id}"), "").await;
+        assert!(committed.status < 300, "{}", committed.text);
+        let proof = admin.get(&format!("/api/v1/compliance-proofs/export/{id}")).await;
+        (verify(&proof.text, &Trusted::default()).unwrap().instance.status(), proof.json())
+    }
+}
+
+pub(crate) async fn hire(office: &Office, login: &str, roles: &[&str]) -> (Value, Api) {
+    (office.add(login, login, roles).await, office.person(login).await)
+}
+
+async fn created(who: &Api, path: &str, body: String) -> Value {
+    let response = who.post(path, body).await;
+    assert_eq!(response.status, 201, "{}", response.text);
+    response.body()["data"].take()
+}
+
+fn request(workflow: &Value, data: Value) -> String {
+    json!({"workflowId": workflow["id"], "title": "A desk", "data": data}).to_string()
+}
+
+pub(crate) async fn draft(who: &Api, workflow: &Value, data: Value) -> String {
+    created(who, REQUESTS, request(workflow, data)).await["id"].as_str().unwrap().to_owned()
+}
+
+async fn submitted(who: &Api, workflow: &Value, data: Value) -> String {
+    let id = draft(who, workflow, data).await;
+    assert_eq!(decide(who, &id, 1).await.0, 200);
+    id
+}
+
+/// The request's status after an action, or the error code.
+async fn act(who: &Api, id: &str, action: &str, body: Value) -> String {
+    let response = who.post(&format!("{REQUESTS}/{id}/{action}"), body.to_string()).await.body();
+    response["data"]["status"].as_str().or(response["error"]["code"].as_str()).unwrap().to_owned()
+}
+
+async fn vote(who: &Api, id: &str, to_state: u8) -> String {
+    act(who, id, "transition", json!({"toState": to_state})).await
+}
+
+pub(crate) async fn a_missing_outcome_never_means_approved(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let mut template = purchase(1);
+    template["states"][3].as_object_mut().unwrap().remove("outcome");
+    template["states"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"id": 30, "name": "Cancelled", "isTerminal": true}));
+    template["transitions"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"fromState": 1, "toState": 30, "name": "Cancel"}));
+    let workflow = company.publish(template.clone()).await;
+    let approver = &company.approvers[0];
+    for (who, state, status, format) in [
+        (approver, 11, "REJECTED", 1),
+        (approver, 10, "APPROVED", 1),
+        (&company.requester, 30, "CANCELLED", 2),
+    ] {
+        let id = submitted(&company.requester, &workflow, json!({})).await;
+        assert_eq!(vote(who, &id, state).await, status);
+        let (verified, proof) = company.prove(&id).await;
+        assert_eq!(
+            (verified, &proof["format"]),
+            (status, &json!(format!("bowline-approval-proof/{format}")))
+        );
+    }
+    let stored = approver.get(&format!("{WORKFLOWS}/{}", workflow["id"].as_str().unwrap())).await.json();
+    assert_eq!(stored["data"]["inferredOutcomes"][1]["outcome"], "rejected");
+
+    template["states"][3]["name"] = json!("Leased");
+    let refused = company.office.admin().post(WORKFLOWS, template.to_string()).await;
+    assert!(
+        refused.status == 400 && refused.text.contains("`Leased` (id 11) needs an outcome"),
+        "{}",
+        refused.text
+    );
+    template["states"][3]["outcome"] = json!("approved");
+    let second = company.publish(template).await;
+    assert!(second["warnings"][0]["message"].as_str().unwrap().contains(workflow["id"].as_str().unwrap()));
+    let id = submitted(&company.requester, &second, json!({})).await;
+    assert_eq!(vote(approver, &id, 11).await, "APPROVED");
+}
+
+pub(crate) async fn a_decision_is_bound_to_the_reviewed_version(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let (requester, [first, second]) = (&company.requester, &company.approvers);
+    let id = submitted(requester, &company.publish(purchase(2)).await, json!({"amount": 300})).await;
+    assert_eq!(vote(first, &id, 10).await, "PENDING_APPROVAL");
+    act(requester, &id, "documents?name=offer", json!(30_000)).await;
+    for (tag, result) in [("\"3\"", "VERSION_CONFLICT"), ("latest", "VALIDATION_ERROR")] {
+        assert_eq!(vote(&second.and("if-match", tag), &id, 10).await, result);
+    }
+    for action in ["submit", "customer/confirm", "customer/reject", "cancel", "update-data", "resubmit"] {
+        assert_eq!(act(second, &id, action, json!({"version": 3})).await, "VERSION_CONFLICT", "{action}");
+    }
+    let reviewed = second.get(&format!("{REQUESTS}/{id}")).await;
+    assert_eq!(
+        vote(&second.and("if-match", reviewed.header("etag")), &id, 10).await,
+        "PENDING_APPROVAL",
+        "the first vote is void"
+    );
+    let (signed, shown) =
+        (&company.prove(&id).await.1["events"][4]["event"]["payload"]["seen"], &reviewed.json()["data"]);
+    assert!(signed["data"].is_string() && signed["data"] == shown["dataHash"], "{signed}");
+    assert_eq!(signed["documents"], json!([shown["documents"]["offer"]["sha256"]]));
+
+    let mut strict = purchase(1);
+    strict["requireVersion"] = json!(true);
+    let strict = company.publish(strict).await;
+    for _ in 0..5 {
+        let id = submitted(requester, &strict, json!({})).await;
+        assert_eq!(vote(first, &id, 10).await, "VERSION_REQUIRED");
+        let approve = act(first, &id, "transition", json!({"toState": 10, "version": 2}));
+        tokio::join!(act(requester, &id, "documents?name=offer", json!(30_000)), approve);
+        let after = company.read(&id).await;
+        assert_eq!(after["status"] == "APPROVED", after["documents"] == json!({}), "{after}");
+    }
+}
+
+pub(crate) async fn a_redelivered_start_creates_one_request(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let workflow = company.publish(purchase(1)).await;
+    let [webhook, other] =
+        [&company.requester, &company.approvers[0]].map(|who| who.and("idempotency-key", "order-7"));
+    let data = json!({"amount": 0.1, "unit": "€"});
+    let ids = join_all((0..6).map(|_| draft(&webhook, &workflow, data.clone()))).await;
+    assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
+    assert_ne!(draft(&other, &workflow, data.clone()).await, ids[0]);
+
+    assert_eq!(act(&webhook, &ids[0], "update-data", json!({"data": {"amount": 2}})).await, "DRAFT");
+    company
+        .office
+        .admin()
+        .ask("DELETE", &format!("{WORKFLOWS}/{}", workflow["id"].as_str().unwrap()), "")
+        .await
+        .json();
+    let repeat = webhook.post(REQUESTS, request(&workflow, data)).await;
+    assert_eq!(
+        (repeat.status, repeat.header("idempotent-replayed"), &repeat.body()["data"]["id"]),
+        (201, "true", &json!(ids[0]))
+    );
+    let different = webhook.post(REQUESTS, request(&workflow, json!({"amount": 2}))).await;
+    assert_eq!((different.status, different.header("x-error-code")), (409, "IDEMPOTENCY_KEY_REUSED"));
+}
+
+pub(crate) async fn the_end_of_a_request_is_announced_once(site: Arc<TestSite>) {
+    let mut company = Company::open(&site).await;
+    let (requester, [first, second]) = (&company.requester, &company.approvers);
+    let workflow = company.publish(purchase(2)).await;
+    let cancelled = submitted(requester, &workflow, json!({"amount": 1})).await;
+    assert_eq!(
+        act(&company.office.admin(), &cancelled, "cancel", json!({"reason": "Duplicate"})).await,
+        "CANCELLED"
+    );
+    let id = submitted(requester, &workflow, json!({"amount": 900})).await;
+    vote(first, &id, 11).await;
+    act(requester, &id, "resubmit", json!({"data": {"amount": 700}})).await;
+    for (who, state) in [(requester, 1), (first, 10), (second, 10)] {
+        vote(who, &id, state).await;
+    }
+    company.node.kill();
+    site.leases_run_out().await;
+    let node = company.node.again().await;
+
+    let path = format!(
+        "/api/v1/ves/events?tenant_id={}&store_id={STORE_ID}&from=1&limit=100",
+        company.office.organization
+    );
+    let announced = async || -> Vec<Value> {
+        let page = node.api().get(&path).await.json();
+        let events = page["events"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|event| event["entity_type"] == "approval_outcome");
+        events
+            .map(|event| {
+                json!([
+                    event["event_type"],
+                    event["entity_id"],
+                    event["payload"]["title"],
+                    event["payload"]["data"]["amount"]
+                ])
+            })
+            .collect()
+    };
+    until(async || announced().await.len() >= 3).await;
+    let expected = [("cancelled", &cancelled, 1), ("rejected", &id, 900), ("approved", &id, 700)];
+    assert_eq!(
+        announced().await,
+        expected.map(|(outcome, id, amount)| json!([format!("approval.{outcome}"), id, "A desk", amount]))
+    );
+}
+
+pub(crate) async fn a_blocked_request_is_reported_and_an_administrator_resolves_it(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let (admin, [first, second]) = (company.office.admin(), &company.approvers);
+    let mut template = purchase(2);
+    template["transitions"][0]["requiredRoles"] = json!([]);
+    template["transitions"][1]["conditions"] = json!([{"field": "/amount", "op": "lte", "value": 1000}]);
+    let workflow = company.publish(template).await;
+    let reason =
+        async |id: &str| company.read(id).await["blockedReason"].as_str().unwrap_or_default().to_owned();
+    assert_eq!(reason(&submitted(&company.requester, &workflow, json!({"amount": 700})).await).await, "");
+
+    let own = submitted(first, &workflow, json!({"amount": 700})).await;
+    assert!(reason(&own).await.contains("needs 2 more from APPROVER, and 1 can vote"));
+    let (controller_id, controller) = hire(&company.office, "controller", &[]).await;
+    let to = |person: &Value| json!({"userIds": [person], "reason": "Conflict of interest"});
+    assert_eq!(
+        act(&admin, &own, "reassign", to(&company.read(&own).await["requester"]["id"])).await,
+        "VALIDATION_ERROR"
+    );
+    assert_eq!(act(&admin, &own, "reassign", to(&controller_id)).await, "PENDING_APPROVAL");
+    assert_eq!(reason(&own).await, "");
+    assert_eq!(
+        [vote(&controller, &own, 10).await, vote(second, &own, 10).await],
+        ["PENDING_APPROVAL", "APPROVED"]
+    );
+    let (status, proof) = company.prove(&own).await;
+    assert!(status == "APPROVED" && proof.to_string().contains("Conflict of interest"));
+
+    let text = submitted(&company.requester, &workflow, json!({"amount": "700"})).await;
+    assert!(reason(&text).await.contains("must be a number up to 1000 and is the text \"700\""));
+    assert_eq!(act(&admin, &text, "cancel", json!({})).await, "VALIDATION_ERROR");
+    assert_eq!(act(&admin, &text, "cancel", json!({"reason": "Invalid amount"})).await, "CANCELLED");
+    assert_eq!(vote(first, &text, 11).await, "TRANSITION_NOT_ALLOWED");
+    assert_eq!(
+        (company.prove(&text).await.0, &company.read(&text).await["dueAt"]),
+        ("CANCELLED", &Value::Null)
+    );
+}
+
+pub(crate) async fn the_documented_template_routes_by_manager_department_and_amount(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let (office, admin) = (&company.office, company.office.admin());
+    let member = async |login: &str, roles: &[&str], change: Value| {
+        let (id, person) = hire(office, login, roles).await;
+        admin
+            .ask("PATCH", &format!("/api/v1/users/{}", id.as_str().unwrap()), change.to_string())
+            .await
+            .json();
+        (id, person)
+    };
+    let (manager_id, manager) =
+        member("manager", &["BUDGET_OWNER", "FINANCE"], json!({"department": "Sales"})).await;
+    let (_, employee) =
+        member("employee", &["REQUESTER"], json!({"department": "sales", "managerId": manager_id})).await;
+    let (_, sales) = member("sales", &["BUDGET_OWNER"], json!({"department": "Sales"})).await;
+    let (_, legal) = member("legal", &["BUDGET_OWNER", "FINANCE"], json!({"department": "Legal"})).await;
+    let (_, finance) = hire(office, "finance", &["FINANCE"]).await;
+    let yaml = include_str!("../../../../docs/workflows.md")
+        .split("```yaml\n")
+        .nth(1)
+        .unwrap()
+        .split("```")
+        .next()
+        .unwrap();
+    let as_yaml = admin.and("content-type", "application/yaml");
+    let workflow = created(&as_yaml, WORKFLOWS, yaml.to_owned()).await;
+    assert_eq!(workflow["warnings"], json!([]));
+    let overlapping = as_yaml.post(&format!("{WORKFLOWS}/check"), yaml.replace("op: gt,", "op: gte,")).await;
+    assert!(overlapping.text.contains("either one is then enough"), "{}", overlapping.text);
+
+    let invalid = json!({"amount": "700", "supplier": " ", "category": "Toys", "neededBy": "2027-02-30"});
+    let refused = employee.post(REQUESTS, request(&workflow, invalid)).await.body();
+    let paths: Vec<&Value> =
+        refused["error"]["details"].as_array().unwrap().iter().map(|problem| &problem["path"]).collect();
+    assert_eq!(paths, ["data.amount", "data.supplier", "data.category", "data.neededBy"]);
+    let order = |amount: f64| json!({"amount": amount, "supplier": "Example Ltd", "neededBy": "2027-02-28"});
+    let orphan = draft(&company.requester, &workflow, order(1.0)).await;
+    assert_eq!(
+        act(&company.requester, &orphan, "update-data", json!({"data": {}})).await,
+        "VALIDATION_ERROR"
+    );
+    assert!(company.read(&orphan).await["blockedReason"].as_str().unwrap().contains("has no manager"));
+
+    for (amount, excluded, approvers) in
+        [(5000.0, &legal, vec![&sales]), (5000.01, &sales, vec![&legal, &finance])]
+    {
+        let id = submitted(&employee, &workflow, order(amount)).await;
+        let decide = async |who: &Api, to_state: u8| {
+            act(
+                who,
+                &id,
+                "transition",
+                json!({"toState": to_state, "version": company.read(&id).await["version"]}),
+            )
+            .await
+        };
+        let is_in_inbox =
+            async |who: &Api| who.get(&format!("{REQUESTS}/my-assigned")).await.text.contains(&id);
+        assert_eq!([decide(&sales, 2).await, decide(&manager, 2).await], ["FORBIDDEN", "PENDING_APPROVAL"]);
+        assert_eq!([decide(&manager, 10).await, decide(excluded, 10).await], ["FORBIDDEN", "FORBIDDEN"]);
+        for approver in approvers {
+            until(async || is_in_inbox(approver).await).await;
+            assert!(!is_in_inbox(excluded).await);
+            decide(approver, 10).await;
+        }
+        assert_eq!(company.prove(&id).await.0, "APPROVED");
+        assert_eq!(
+            company.read(&id).await["summary"][1],
+            json!({"name": "supplier", "label": "Supplier", "value": "Example Ltd"})
+        );
+    }
+}
