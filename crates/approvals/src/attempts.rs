@@ -1,24 +1,55 @@
-//! The limit of attempts to sign in, for each name and for each address. One address alone can't lock a person out everywhere.
+//! Rate limits on sign-in attempts, per login and per source address, in five-minute windows in this process's memory.
 //!
-//! Attempts are counted in this process's memory, in windows of five minutes.
+//! A counter is never dropped before its window ends, so filling the table unlocks nothing. When the table is full, new keys share
+//! a fixed number of overflow counters, which can only overcount. Rejected attempts allocate nothing, so one source can neither
+//! fill the table nor lock out other sources.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const WINDOW: Duration = Duration::from_secs(300);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Names and addresses that are remembered.
+/// Keys that have a counter of their own.
 const TRACKED_MAX: usize = 20_000;
-
-/// Attempts from one address, and under one name from all addresses, for each under one name from one address. A whole office may be
-/// behind one address.
-const IN_ALL: u32 = 10;
+/// Shared counters per scope.
+const OVERFLOW_SLOTS: u64 = 1 << 16;
 
 /// Counts attempts.
 #[derive(Debug, Default)]
-pub(crate) struct Attempts(Mutex<HashMap<String, (Instant, u32)>>);
+pub(crate) struct Attempts {
+    /// Randomly keyed, so that a caller cannot choose keys that share a counter.
+    hasher: RandomState,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    exact: HashMap<Key, Counter>,
+    overflow: HashMap<Key, Counter>,
+    swept_at: Option<Instant>,
+}
+
+type Key = (Scope, u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Scope {
+    NameAtAddress,
+    Name,
+    /// An IPv4 address or an IPv6 /64. A whole office may be behind it.
+    Address,
+    /// An IPv6 /48, which providers assign to one customer.
+    Site,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Counter {
+    ends_at: Instant,
+    count: u32,
+}
 
 impl Attempts {
     /// Counts an attempt under a name from an address, `max` of which are allowed for the two together.
@@ -26,42 +57,96 @@ impl Attempts {
     /// # Errors
     /// The seconds until there may be another one.
     pub(crate) fn admit(&self, name: &str, address: IpAddr, max: u32) -> Result<(), u64> {
-        let mut tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if tracked.len() >= TRACKED_MAX {
-            tracked.retain(|_, (since, _)| since.elapsed() < WINDOW);
-            // Otherwise an attack from many addresses would lock all people out.
-            if tracked.len() >= TRACKED_MAX {
-                tracked.clear();
+        self.admit_at(name, address, max, Instant::now())
+    }
+
+    /// Checks the name's limits without counting an attempt.
+    pub(crate) fn peek(&self, name: &str, address: IpAddr, max: u32) -> Result<(), u64> {
+        let (table, now) = (self.table.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let [name_at_address, name, ..] = self.keys(name, address);
+        check(&[name_at_address, name].map(|key| (key, table.get(key, now))), max, now)
+    }
+
+    /// Takes one successful attempt off the name's counters. Earlier failures stay: they may be someone else's guesses.
+    pub(crate) fn refund(&self, name: &str, address: IpAddr) {
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let [name_at_address, name, ..] = self.keys(name, address);
+        for key in [name_at_address, name] {
+            if let Some(counter) = table.exact.get_mut(&key) {
+                counter.count = counter.count.saturating_sub(1);
             }
         }
-        let (from, of_name) = (format!("from {}", network(address)), format!("as {name}"));
-        let in_all = max.saturating_mul(IN_ALL);
-        for (key, max) in [(format!("{from} {of_name}"), max), (from, in_all), (of_name, in_all)] {
-            let (since, count) = tracked.entry(key).or_insert_with(|| (Instant::now(), 0));
-            if since.elapsed() >= WINDOW {
-                (*since, *count) = (Instant::now(), 0);
-            }
-            if *count >= max {
-                return Err(WINDOW.saturating_sub(since.elapsed()).as_secs() + 1);
-            }
-            *count += 1;
+    }
+
+    fn admit_at(&self, name: &str, address: IpAddr, max: u32, now: Instant) -> Result<(), u64> {
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        table.sweep(now);
+        let counters = self.keys(name, address).map(|key| (key, table.get(key, now)));
+        check(&counters, max, now)?;
+        for (key, counter) in counters {
+            table.set(key, Counter { count: counter.count + 1, ..counter });
         }
         Ok(())
     }
 
-    /// Forgets the attempts under a name after a successful sign-in.
-    pub(crate) fn forget(&self, name: &str, address: IpAddr) {
-        let mut tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for key in [format!("from {} as {name}", network(address)), format!("as {name}")] {
-            tracked.remove(&key);
+    fn keys(&self, name: &str, address: IpAddr) -> [Key; 4] {
+        [
+            (Scope::NameAtAddress, self.hasher.hash_one((name, network(address, 64)))),
+            (Scope::Name, self.hasher.hash_one(name)),
+            (Scope::Address, self.hasher.hash_one(network(address, 64))),
+            (Scope::Site, self.hasher.hash_one(network(address, 48))),
+        ]
+    }
+}
+
+impl Scope {
+    fn limit(self, max: u32) -> u32 {
+        max.saturating_mul(match self {
+            Self::NameAtAddress => 1,
+            Self::Name | Self::Address => 10,
+            Self::Site => 100,
+        })
+    }
+}
+
+impl Table {
+    /// A key that gets its own counter later starts from its overflow counter, so it gains no attempts.
+    fn get(&self, key: Key, now: Instant) -> Counter {
+        let counter = self.exact.get(&key).or_else(|| self.overflow.get(&slot(key))).copied();
+        counter.filter(|counter| counter.ends_at > now).unwrap_or(Counter { ends_at: now + WINDOW, count: 0 })
+    }
+
+    fn set(&mut self, key: Key, counter: Counter) {
+        if self.exact.len() < TRACKED_MAX || self.exact.contains_key(&key) {
+            self.exact.insert(key, counter);
+        } else {
+            self.overflow.insert(slot(key), counter);
+        }
+    }
+
+    fn sweep(&mut self, now: Instant) {
+        if self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
+            self.exact.retain(|_, counter| counter.ends_at > now);
+            self.overflow.retain(|_, counter| counter.ends_at > now);
+            self.swept_at = Some(now);
         }
     }
 }
 
-/// An IPv6 caller has a whole network of addresses, of 64 bits.
-fn network(address: IpAddr) -> IpAddr {
+/// Fails with the seconds to wait if a counter has reached its limit.
+fn check(counters: &[(Key, Counter)], max: u32, now: Instant) -> Result<(), u64> {
+    let exhausted = counters.iter().filter(|((scope, _), counter)| counter.count >= scope.limit(max));
+    exhausted.map(|(_, counter)| counter.ends_at.duration_since(now).as_secs() + 1).max().map_or(Ok(()), Err)
+}
+
+fn slot((scope, hash): Key) -> Key {
+    (scope, hash % OVERFLOW_SLOTS)
+}
+
+/// The IPv6 network with that prefix length; an IPv4 address stands for itself.
+fn network(address: IpAddr, prefix_bits: u32) -> IpAddr {
     match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & !(u128::MAX >> prefix_bits)).into(),
         address => address,
     }
 }
@@ -77,12 +162,43 @@ mod tests {
         let here = "10.0.0.1";
         assert!(admit("a", here) && admit("a", here) && !admit("a", here));
         assert!(admit("a", "10.0.0.2"), "another address is not locked out");
-        attempts.forget("a", here.parse().unwrap());
+        attempts.refund("a", here.parse().unwrap());
         assert!(admit("a", here));
         let guessed = (0..50).filter(|n| admit("victim", &format!("10.0.1.{n}"))).count();
         assert_eq!(guessed, 20, "all addresses together");
         let admitted = (0..30).filter(|n| admit(&format!("b{n}"), "2001:db8::1")).count();
         assert_eq!(admitted, 20);
         assert!(!admit("c", "2001:db8::2") && admit("c", "2001:db8:0:1::2"));
+    }
+
+    #[test]
+    fn a_full_table_unlocks_nobody_and_still_admits_and_limits_new_names() {
+        let (attempts, start) = (Attempts::default(), Instant::now());
+        let admit = |name: &str, source: u32, secs| {
+            attempts
+                .admit_at(name, source.to_be_bytes().into(), 10, start + Duration::from_secs(secs))
+                .is_ok()
+        };
+        let admitted = |name, source, secs| (0..20).filter(|_| admit(name, source, secs)).count();
+        assert_eq!(admitted("locked", 1, 0), 10);
+        for source in 10..25_000 {
+            admit(&source.to_string(), source, 0);
+        }
+        assert_eq!(attempts.table.lock().unwrap().exact.len(), TRACKED_MAX);
+        assert_eq!(admitted("locked", 1, 299), 0);
+        assert!((1..=10).contains(&admitted("new", 2, 299)));
+        assert_eq!(admitted("locked", 1, 600), 10);
+    }
+
+    #[test]
+    fn one_source_cannot_fill_the_table() {
+        let attempts = Attempts::default();
+        for n in 0..25_000 {
+            for source in [IpAddr::from([192, 0, 2, 1]), IpAddr::from([0x2001, 0xdb8, 0, n, 0, 0, 0, 1])] {
+                attempts.admit(&n.to_string(), source, 10).ok();
+            }
+        }
+        assert!(attempts.table.lock().unwrap().exact.len() < TRACKED_MAX / 5);
+        assert_eq!(attempts.admit("1", [192, 0, 2, 2].into(), 10), Ok(()));
     }
 }

@@ -1,14 +1,18 @@
 //! Settings of approvals. Without an address they are off.
+//!
+//! Inconsistent values are reported at start-up, each with the name of its setting.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use bowline_http::TlsConfig;
-use bowline_types::Secret;
+use bowline_types::{Secret, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::DocumentsConfig;
 use crate::casper::CasperConfig;
 use crate::openid::OpenIdConfig;
+use crate::people::normalized;
 
 /// Where approvals are served, and their limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,10 +33,22 @@ pub struct Config {
     pub documents: DocumentsConfig,
     /// Attempts to sign in under one name from one address in five minutes; an address, and a name, have ten times as many in all.
     pub sign_ins_max: u32,
+    /// Names for organizations. People who belong to several organizations choose one by name at sign-in.
+    pub organizations: Vec<OrganizationName>,
     /// The Casper chain that approvals are registered on.
     pub casper: CasperConfig,
     /// The OpenID provider that people sign in with.
     pub openid: OpenIdConfig,
+}
+
+/// An organization's name at sign-in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OrganizationName {
+    /// The organization's ID.
+    pub id: TenantId,
+    /// A unique name; case is ignored.
+    pub name: String,
 }
 
 impl Default for Config {
@@ -45,6 +61,7 @@ impl Default for Config {
             document_kib_max: 4_096,
             documents: DocumentsConfig::default(),
             sign_ins_max: 10,
+            organizations: Vec::new(),
             casper: CasperConfig::default(),
             openid: OpenIdConfig::default(),
         }
@@ -56,13 +73,26 @@ impl Config {
     pub(crate) fn problems(&self) -> Vec<String> {
         let half = self.tls.certificate_file.is_some() != self.tls.key_file.is_some();
         let half = half.then(|| "approvals.tls needs both certificate_file and key_file".to_owned());
-        half.into_iter().chain(self.casper.problems()).chain(self.openid.problems()).collect()
+        let mut names = BTreeSet::from([String::new()]);
+        let invalid = self.organizations.iter().filter(|known| !names.insert(normalized(&known.name)));
+        let invalid = invalid.map(|known| {
+            format!("approvals.organizations: the name `{}` is empty or used twice", known.name)
+        });
+        half.into_iter().chain(invalid).chain(self.casper.problems()).chain(self.openid.problems()).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn organization_names_must_be_unique() {
+        let named = |name: &str| OrganizationName { id: TenantId::random(), name: name.to_owned() };
+        let config =
+            Config { organizations: ["north", "south", "North"].map(named).into(), ..Config::default() };
+        assert_eq!(config.problems(), ["approvals.organizations: the name `North` is empty or used twice"]);
+    }
 
     #[test]
     fn half_a_certificate_is_a_fault() {

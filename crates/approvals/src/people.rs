@@ -5,13 +5,14 @@
 
 use bowline_types::{AgentId, Timestamp};
 use bowline_ves::{AgentPublicKey, Hash};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use unicode_normalization::UnicodeNormalization as _;
 use utoipa::ToSchema;
 
 use crate::definition::{Problem, is_role, problem_of_name};
 use crate::instance::Named;
 use crate::messages::Mailbox;
-use crate::record::{Absent, Roles};
+use crate::record::{Absent, Affiliation, Roles};
 use crate::wallet::wallet_key;
 
 /// The role of an organization's administrators.
@@ -25,15 +26,26 @@ const ROLES_MAX: usize = 32;
 const PASSWORD_CHARS_MIN: usize = 12;
 const PASSWORD_CHARS_MAX: usize = 1_000;
 
-/// A person's delegate, and the end of the delegation.
+/// A person's delegate, and the period of the delegation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Delegate {
     /// The person who stands in.
     #[schema(value_type = String, format = "uuid")]
     pub(crate) id: AgentId,
+    /// When it starts; absent if it started immediately.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "date-time")]
+    pub(crate) from: Option<Timestamp>,
     /// The last moment of it.
     #[schema(value_type = String, format = "date-time")]
     pub(crate) until: Timestamp,
+}
+
+impl Delegate {
+    /// Whether both delegations are in effect at some moment from `now` on.
+    pub(crate) fn overlaps(self, other: Self, now: Timestamp) -> bool {
+        self.from.max(other.from).unwrap_or(now).max(now) < self.until.min(other.until)
+    }
 }
 
 /// An invitation to choose a password; only the hash of its token is stored.
@@ -59,6 +71,16 @@ pub(crate) struct Person {
     /// The signing key as the node holds it; none if only the person has it.
     pub(crate) sealed_key: Option<String>,
     pub(crate) delegate: Option<Delegate>,
+    /// A delegation with a start date. It is stored separately because earlier releases would apply it immediately.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) scheduled_delegate: Option<Delegate>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) manager_id: Option<AgentId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) department: Option<String>,
+    /// The login before an OpenID identity replaced it, which keeps the person's position in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) original_login: Option<String>,
     /// The open invitation to choose a password.
     #[serde(default)]
     pub(crate) invitation: Option<Invitation>,
@@ -81,7 +103,29 @@ impl Person {
 
     /// The person's delegate now.
     pub(crate) fn delegate_at(&self, now: Timestamp) -> Option<AgentId> {
-        self.delegate.filter(|delegate| delegate.until > now).map(|delegate| delegate.id)
+        let is_in_effect =
+            |delegate: &Delegate| (delegate.from.unwrap_or(now)..delegate.until).contains(&now);
+        self.delegation().filter(is_in_effect).map(|delegate| delegate.id)
+    }
+
+    /// The person's delegation, whether past, current or scheduled.
+    pub(crate) fn delegation(&self) -> Option<Delegate> {
+        self.delegate.or(self.scheduled_delegate)
+    }
+
+    /// The person's manager and department, in the form that routing rules compare.
+    pub(crate) fn affiliation(&self) -> Affiliation {
+        Affiliation { manager: self.manager_id, department: self.department.as_deref().map(case_folded) }
+    }
+
+    /// Whether the person is active and has the same credentials as in an earlier state.
+    pub(crate) fn signs_in_like(&self, earlier: &Self) -> bool {
+        self.is_active && self.login == earlier.login && self.password == earlier.password
+    }
+
+    /// The key by which people are listed. It never changes.
+    pub(crate) fn sort_key(&self) -> &str {
+        self.original_login.as_deref().unwrap_or(&self.login)
     }
 
     /// The person as the absent one of an event.
@@ -91,7 +135,7 @@ impl Person {
 }
 
 /// A person to be made.
-#[derive(Debug, Clone, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewPerson {
     /// The name to sign in with; capital letters don't count.
@@ -100,23 +144,20 @@ pub struct NewPerson {
     pub name: String,
     /// The roles.
     #[serde(default)]
-    #[schema(value_type = Vec<String>)]
     pub roles: Roles,
     /// The password; the person can't sign in without one.
     pub password: Option<String>,
     /// The person's own key; the node makes and holds one if it is absent.
-    #[schema(value_type = Option<String>)]
     pub public_key: Option<AgentPublicKey>,
 }
 
 /// An administrator's change of a person; absent fields stay.
-#[derive(Debug, Clone, Default, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PersonChange {
     /// The name for people.
     pub name: Option<String>,
     /// The roles.
-    #[schema(value_type = Option<Vec<String>>)]
     pub roles: Option<Roles>,
     /// Whether the person may sign in and act.
     pub is_active: Option<bool>,
@@ -124,9 +165,44 @@ pub struct PersonChange {
     pub password: Option<String>,
 }
 
-/// The spelling of a name to sign in with.
-pub(crate) fn login_of(text: &str) -> String {
-    text.trim().to_lowercase()
+/// A change of manager and department: `None` keeps a value, and `Some(None)` clears it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AffiliationChange {
+    pub(crate) manager_id: Option<Option<AgentId>>,
+    pub(crate) department: Option<Option<String>>,
+}
+
+/// Deserializes a member for which `null` differs from absence.
+pub(crate) fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    value: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(value).map(Some)
+}
+
+/// The form in which logins and other names are compared: trimmed, lowercase and in NFC.
+pub fn normalized(text: &str) -> String {
+    text.trim().to_lowercase().nfc().collect()
+}
+
+/// [`normalized`], and also equal for letters that only match in upper case, such as `ß` and `ss`.
+fn case_folded(text: &str) -> String {
+    normalized(&normalized(text).to_uppercase())
+}
+
+/// The spellings under which a typed login may be stored, best match first. Earlier releases did not normalize logins.
+pub(crate) fn spellings(typed: &str) -> [String; 3] {
+    let login = normalized(typed);
+    let decomposed = login.nfd().collect();
+    [typed.trim().to_lowercase(), login, decomposed]
+}
+
+/// A key that is equal for logins that differ only in Unicode form, character width or invisible characters.
+pub(crate) fn lookalike_key(login: &str) -> String {
+    let is_invisible = |c: &char| {
+        matches!(c, '\u{ad}' | '\u{34f}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
+            || matches!(c, '\u{2060}'..='\u{206f}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}')
+    };
+    normalized(&login.chars().filter(|c| !is_invisible(c)).nfkc().collect::<String>())
 }
 
 /// Problems of a name, roles and a password.
@@ -145,4 +221,15 @@ pub(crate) fn problems(name: Option<&str>, roles: Option<&Roles>, password: Opti
         problems.push(Problem::new("password", message));
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn departments_match_in_any_case() {
+        assert_eq!(
+            ["Außendienst", " AUSSENDIENST", "AUẞENDIENST"].map(super::case_folded),
+            ["aussendienst"; 3]
+        );
+    }
 }

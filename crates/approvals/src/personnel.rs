@@ -7,6 +7,7 @@ use bowline_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::instance::Named;
+use crate::people::present;
 use crate::record::{Actor, Method, Roles};
 
 /// The entity type of people.
@@ -90,9 +91,46 @@ pub struct PersonRecord {
     pub person: Named,
     /// The change.
     pub deed: Deed,
+    #[serde(default, skip_serializing_if = "DeedDetails::is_empty")]
+    pub(crate) details: DeedDetails,
+}
+
+/// Further values that a change set; `null` means that a value was cleared.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DeedDetails {
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub(crate) manager: Option<Option<Named>>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub(crate) department: Option<Option<String>>,
+    /// The start of a delegation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) from: Option<Timestamp>,
+}
+
+impl DeedDetails {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn affiliation_phrases(&self) -> Vec<String> {
+        let manager = self.manager.as_ref().map(|manager| match manager {
+            Some(manager) => format!("reports to {}", manager.name),
+            None => "has no manager".to_owned(),
+        });
+        let department = self.department.as_ref().map(|department| match department {
+            Some(department) => format!("is in the department {department}"),
+            None => "has no department".to_owned(),
+        });
+        manager.into_iter().chain(department).collect()
+    }
 }
 
 impl PersonRecord {
+    pub(crate) fn new(actor: &Actor, person: Named, deed: Deed) -> Self {
+        Self { actor: actor.clone(), person, deed, details: DeedDetails::default() }
+    }
+
     /// The event in words for people.
     pub(crate) fn told(&self) -> String {
         let name = &self.person.name;
@@ -100,8 +138,12 @@ impl PersonRecord {
             true => "no role".to_owned(),
             false => format!("the roles {}", roles.iter().map(String::as_str).collect::<Vec<_>>().join(", ")),
         };
+        let (affiliation, is_own) = (self.details.affiliation_phrases(), self.actor.id == self.person.id);
         match &self.deed {
-            Deed::Added { roles } => format!("added {name} with {}", listed(roles)),
+            Deed::Added { roles } if affiliation.is_empty() => format!("added {name} with {}", listed(roles)),
+            Deed::Added { roles } => {
+                format!("added {name}, who {}, with {}", affiliation.join(" and "), listed(roles))
+            }
             Deed::Invited { until } => format!("invited {name} until {until}"),
             Deed::Changed { name: new_name, roles, is_active, has_new_password } => {
                 let changes = [
@@ -112,11 +154,16 @@ impl PersonRecord {
                 ];
                 format!(
                     "changed {name}, who now {}",
-                    changes.into_iter().flatten().collect::<Vec<_>>().join(", ")
+                    changes.into_iter().flatten().chain(affiliation).collect::<Vec<_>>().join(", ")
                 )
             }
-            Deed::StoodInFor { by, until } => format!("has {} stand in until {until}", by.name),
-            Deed::Back => "is back".to_owned(),
+            Deed::StoodInFor { by, until } => {
+                let whom = if is_own { String::new() } else { format!(" for {name}") };
+                let from = self.details.from.map(|from| format!(" from {from}")).unwrap_or_default();
+                format!("has {} stand in{whom}{from} until {until}", by.name)
+            }
+            Deed::Back if is_own => "is back".to_owned(),
+            Deed::Back => format!("ended the delegation of {name}"),
             Deed::Joined { method: Method::OpenId } => {
                 "signs in with the OpenID provider from now on".to_owned()
             }
@@ -149,8 +196,13 @@ mod tests {
         };
         let roles = Some(Roles::from(["APPROVER".to_owned(), "REQUESTER".to_owned()]));
         let deed = Deed::Changed { name: None, roles, is_active: Some(false), has_new_password: false };
-        let record = PersonRecord { actor, person: Named { id, name: "Bob".to_owned() }, deed };
-        let told = "changed Bob, who now has the roles APPROVER, REQUESTER, may not act";
+        let record = PersonRecord {
+            actor,
+            person: Named { id, name: "Bob".to_owned() },
+            deed,
+            details: DeedDetails { manager: Some(None), ..DeedDetails::default() },
+        };
+        let told = "changed Bob, who now has the roles APPROVER, REQUESTER, may not act, has no manager";
         assert_eq!(record.told(), told);
         let text = serde_json::to_string(&record).unwrap();
         assert_eq!(serde_json::from_str::<PersonRecord>(&text).unwrap(), record);

@@ -9,15 +9,15 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_types::{TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Desk, SignedIn, payload};
+use super::invitations::invited;
+use super::organizations::Account;
+use super::{Desk, OrganizationFilter, SignedIn, payload};
 use crate::metrics;
-use crate::openid::OpenId;
+use crate::openid::{OpenId, rejected};
 use crate::passwords::random_text;
-use crate::people::Person;
-use crate::personnel::Deed;
+use crate::personnel::{Deed, PersonRecord};
 use crate::record::Method;
 use crate::refusal::Refusal;
-use crate::tables::{self, parse};
 
 const GOOD_FOR_MICROS: i64 = 900_000_000;
 /// The purpose that the state of an attempt is sealed with.
@@ -26,7 +26,8 @@ const PLACE: &[u8] = b"openid attempt";
 /// An attempt to sign in with the provider.
 #[derive(Debug, Serialize, Deserialize)]
 struct Attempt {
-    tenant_id: TenantId,
+    tenant_id: Option<TenantId>,
+    organization: Option<String>,
     verifier: String,
     invitation: Option<String>,
     until: Timestamp,
@@ -37,46 +38,47 @@ impl Desk {
     pub(crate) async fn begin_with_openid(
         &self,
         openid: &OpenId,
-        tenant_id: TenantId,
+        filter: OrganizationFilter,
         invitation: Option<String>,
         address: IpAddr,
     ) -> Result<(String, String), Refusal> {
         let until = Timestamp::from_micros(self.now().micros().saturating_add(GOOD_FOR_MICROS));
-        let attempt = Attempt { tenant_id, verifier: random_text()?, invitation, until };
+        let tenant_id = filter.id.or_else(|| Some(invited(invitation.as_deref()?)?.0));
+        let attempt =
+            Attempt { tenant_id, organization: filter.name, verifier: random_text()?, invitation, until };
         // Each attempt asks the provider, which must not take this node for an attacker.
-        self.admit(&format!("{tenant_id}/openid {}", attempt.verifier), address)?;
+        self.admit(&format!("openid {}", attempt.verifier), address)?;
         let sealed = self.0.sealer.seal(payload(&attempt).as_bytes(), PLACE);
         let sealed = sealed.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
         let state = URL_SAFE_NO_PAD.encode(sealed);
         Ok((openid.address(&state, &attempt.verifier).await?, state))
     }
 
-    /// Signs a person in by the provider's code and the state of the attempt.
+    /// Signs a person in by the provider's code and the state of the attempt, or logs the error that came instead of a code.
     pub(crate) async fn finish_with_openid(
         &self,
         openid: &OpenId,
-        (code, state): (&str, &str),
+        (code, state): (Result<&str, &str>, &str),
         address: IpAddr,
     ) -> Result<SignedIn, Refusal> {
         let unknown = || Refusal::unauthorized("the attempt to sign in is unknown or too old: begin again");
         let sealed = URL_SAFE_NO_PAD.decode(state).map_err(|_| unknown())?;
         let opened = self.0.sealer.open(&sealed, PLACE).map_err(|_| unknown())?;
         let attempt: Attempt = serde_json::from_slice(&opened).map_err(|_| unknown())?;
-        let Attempt { tenant_id, verifier, invitation, until } = attempt;
+        let Attempt { tenant_id, organization, verifier, invitation, until } = attempt;
         let now = self.now();
         if now >= until {
             return Err(unknown());
         }
-        self.admit(&format!("{tenant_id}/openid {verifier}"), address)?;
-        let login = openid.login(code, &verifier, now).await?;
-        let kept = tables::person_of_login(&self.0.engine, tenant_id, login.clone()).await?;
-        let known: Option<Person> = kept.as_deref().map(parse).transpose()?;
-        let person = match (known, invitation) {
-            (Some(person), _) => Some(person),
-            (None, Some(invitation)) => self.join(tenant_id, &invitation, &login).await?,
-            (None, None) => None,
+        self.admit(&format!("openid {verifier}"), address)?;
+        let login = openid.login(code.map_err(rejected)?, &verifier, now).await?;
+        let tenants = self.organizations(&OrganizationFilter { id: tenant_id, name: organization }).await?;
+        let known = self.only_account(self.accounts(tenants, &login).await?)?;
+        let account = match (known, tenant_id.zip(invitation)) {
+            (None, Some((tenant_id, invitation))) => self.join(tenant_id, &invitation, &login).await?,
+            (known, _) => known,
         };
-        let Some(person) = person.filter(|person| person.is_active) else {
+        let Some((tenant_id, person)) = account else {
             metrics::count_sign_in("refused");
             return Err(Refusal::unauthorized(
                 "this account belongs to no person of the organization: ask for an invitation",
@@ -91,19 +93,20 @@ impl Desk {
         tenant_id: TenantId,
         invitation: &str,
         login: &str,
-    ) -> Result<Option<Person>, Refusal> {
+    ) -> Result<Option<Account>, Refusal> {
         let Some(person) = self.invited_person(tenant_id, invitation).await? else { return Ok(None) };
+        let mut lock = self.lock_people(tenant_id).await?;
+        let mut person = lock.load(person.id).await?;
+        if !person.is_invited_by(invitation, self.now()) {
+            return Ok(None);
+        }
+        self.require_free_login(tenant_id, login).await?;
+        let previous = std::mem::replace(&mut person.login, login.to_owned());
+        person.original_login.get_or_insert(previous);
+        (person.password, person.invitation) = (None, None);
         let who = Self::signed_in(tenant_id, person.clone(), Method::OpenId);
-        self.tell(&who, person.named(), Deed::Joined { method: Method::OpenId }).await?;
-        let now = self.now();
-        let changed = self.change(tenant_id, person.id, |person| {
-            if person.is_invited_by(invitation, now) {
-                login.clone_into(&mut person.login);
-                (person.password, person.invitation) = (None, None);
-            }
-        });
-        let person = changed.await?;
-        tables::end_sessions(&self.0.engine, tenant_id, person.id, None).await?;
-        Ok(Some(person).filter(|person| person.login == login))
+        let event = PersonRecord::new(&who.actor, person.named(), Deed::Joined { method: Method::OpenId });
+        lock.save(&person, Some(event)).await?;
+        Ok(Some((tenant_id, person)))
     }
 }

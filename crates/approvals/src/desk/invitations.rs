@@ -13,10 +13,9 @@ use super::{Desk, SignedIn};
 use crate::caller::Caller;
 use crate::passwords::{hash_of_token, random_text};
 use crate::people::{Invitation, Person, problems};
-use crate::personnel::Deed;
+use crate::personnel::{Deed, PersonRecord};
 use crate::record::Method;
 use crate::refusal::Refusal;
-use crate::tables;
 
 /// The prefix of invitations; the person's id and a secret follow.
 const PREFIX: &str = "bwi_";
@@ -25,7 +24,7 @@ const DAYS: i64 = 7;
 const DAY_MICROS: i64 = 86_400_000_000;
 
 /// The person in an invitation.
-fn invited(token: &str) -> Option<(TenantId, AgentId)> {
+pub(super) fn invited(token: &str) -> Option<(TenantId, AgentId)> {
     let (person, _secret) = token.strip_prefix(PREFIX)?.split_once('.')?;
     let ids: [u8; 32] = URL_SAFE_NO_PAD.decode(person).ok()?.try_into().ok()?;
     let (tenant, person) = ids.split_at(16);
@@ -48,14 +47,17 @@ impl Desk {
     /// The caller is no administrator, there is no such person, or the store failed.
     pub async fn invite(&self, by: &Caller, id: AgentId) -> Result<(Secret, Timestamp), Refusal> {
         by.require_admin()?;
-        let person = self.person(by.tenant_id, id).await?.filter(|person| person.is_active);
-        let person = person.ok_or_else(|| Refusal::not_found("person"))?;
+        let mut lock = self.lock_people_as(by).await?;
+        let mut person = lock.load(id).await?;
+        if !person.is_active {
+            return Err(Refusal::not_found("person"));
+        }
         let until = Timestamp::from_micros(self.now().micros().saturating_add(DAYS * DAY_MICROS));
-        self.tell(by, person.named(), Deed::Invited { until }).await?;
         let ids = [by.tenant_id.as_bytes().as_slice(), id.as_bytes()].concat();
         let token = format!("{PREFIX}{}.{}", URL_SAFE_NO_PAD.encode(ids), random_text()?);
-        let invitation = Some(Invitation { token: hash_of_token(&token), until });
-        self.change(by.tenant_id, id, |person| person.invitation = invitation).await?;
+        person.invitation = Some(Invitation { token: hash_of_token(&token), until });
+        lock.save(&person, Some(PersonRecord::new(&by.actor, person.named(), Deed::Invited { until })))
+            .await?;
         Ok((Secret::new(token), until))
     }
 
@@ -85,24 +87,16 @@ impl Desk {
         if !problems.is_empty() {
             return Err(Refusal::invalid(&problems));
         }
-        let now = self.now();
-        let person = self.invited_person(tenant_id, token).await?.ok_or_else(unknown)?;
-        let chosen = Some(self.0.passwords.hash(password).await?);
-        let who = Self::signed_in(tenant_id, person.clone(), Method::Password);
-        let deed = Deed::Changed { name: None, roles: None, is_active: None, has_new_password: true };
-        self.tell(&who, person.named(), deed).await?;
-        let changed = self.change(tenant_id, id, |person| {
-            if person.is_invited_by(token, now) {
-                person.password.clone_from(&chosen);
-                person.invitation = None;
-            }
-        });
-        let person = changed.await?;
-        // A concurrent request has used it.
-        if person.password != chosen {
+        // Checked twice, so that an invalid token costs neither a hash nor the lock.
+        self.invited_person(tenant_id, token).await?.ok_or_else(unknown)?;
+        let hash = self.0.passwords.hash(password).await?;
+        let mut lock = self.lock_people(tenant_id).await?;
+        let mut person = lock.load(id).await?;
+        if !person.is_invited_by(token, self.now()) {
             return Err(unknown());
         }
-        tables::end_sessions(&self.0.engine, tenant_id, id, None).await?;
+        let who = Self::signed_in(tenant_id, person.clone(), Method::Password);
+        Self::save_own_password(lock, &who, &mut person, hash).await?;
         self.open_session(tenant_id, person, Method::Password).await
     }
 }

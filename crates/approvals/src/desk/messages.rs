@@ -25,7 +25,7 @@ use crate::messages::{Digest, Mailbox, NewSender, News, PERSON, Sender, ShownSen
 use crate::metrics;
 use crate::people::Person;
 use crate::personnel::Deed;
-use crate::record::{Absent, Method};
+use crate::record::Method;
 use crate::refusal::Refusal;
 use crate::tables::messages::{self, DigestRow};
 use crate::tables::{self, parse};
@@ -59,15 +59,15 @@ impl Reader {
 
 /// The people of an organization who get messages.
 fn readers(tenant_id: TenantId, people: Vec<Person>, now: Timestamp) -> Vec<Reader> {
-    let mut absent: HashMap<AgentId, Vec<Absent>> = HashMap::new();
+    let mut absent: HashMap<AgentId, Vec<Person>> = HashMap::new();
     for person in &people {
         if let Some(delegate) = person.delegate_at(now) {
-            absent.entry(delegate).or_default().push(person.clone().absent());
+            absent.entry(delegate).or_default().push(person.clone());
         }
     }
     let reader = |mut person: Person| {
         let (mailbox, absent) = (person.mailbox.take()?, absent.remove(&person.id).unwrap_or_default());
-        let caller = Caller { absent, ..Desk::signed_in(tenant_id, person, Method::Password) };
+        let caller = Desk::signed_in(tenant_id, person, Method::Password).representing(absent);
         let places = caller.places().into_iter().collect();
         Some(Reader { caller, places, mailbox })
     };
@@ -107,6 +107,7 @@ impl Desk {
     pub async fn set_sender(&self, caller: &Caller, new: Option<NewSender>) -> Result<(), Refusal> {
         caller.require_admin()?;
         let tenant_id = caller.tenant_id;
+        let _lock = self.lock_people_as(caller).await?;
         let sender = match new {
             Some(new) => {
                 let before = self.sender(tenant_id).await?;
@@ -128,6 +129,7 @@ impl Desk {
     /// # Errors
     /// The organization sends no messages, the address is invalid, the caller is no person, or the store failed.
     pub async fn choose_messages(&self, caller: &Caller, mailbox: Option<Mailbox>) -> Result<(), Refusal> {
+        let mut lock = self.lock_people_as(caller).await?;
         if let Some(mailbox) = &mailbox {
             let problems = mailbox.problems(self.action_rules()?, caller.tenant_id);
             if !problems.is_empty() {
@@ -138,9 +140,8 @@ impl Desk {
                 return Err(Refusal::new(409, "NO_SENDER", message));
             }
         }
-        let chosen =
-            self.change(caller.tenant_id, caller.actor.id, |person| person.mailbox.clone_from(&mailbox));
-        chosen.await.map(drop)
+        let person = Person { mailbox, ..lock.load(caller.actor.id).await? };
+        lock.save(&person, None).await
     }
 
     /// Makes the messages that are due; returns how many. With a lease, it writes only while the lease is held.
@@ -221,8 +222,7 @@ impl Desk {
         let Some(last) = digest.notices.iter().max_by_key(|notice| notice.number).cloned() else {
             return Ok(None);
         };
-        let absent = self.absent(tenant_id, person_id, self.now()).await?;
-        let caller = Caller { absent, ..Self::signed_in(tenant_id, person, Method::Password) };
+        let caller = self.acting_as(tenant_id, person, Method::Password).await?;
         let ids = digest.notices.iter().map(|notice| notice.approval_id).collect();
         let known: Vec<Instance> = tables::find_all(&self.0.engine, tenant_id, ids).await?;
         let waits = |id: Uuid| known.iter().any(|known| known.id == id && caller.is_awaited_at(known));

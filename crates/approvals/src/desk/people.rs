@@ -1,35 +1,30 @@
-//! People: administrators add and change them, and a delegate may act for an absent person.
+//! People: administrators add and change them.
 //!
-//! A change is written only over the row that it was decided on, so no concurrent change is lost. Each change is on the audit
-//! trail before it takes effect.
+//! Rules are checked under the organization's lock, and each change is on the audit trail before it takes effect.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bowline_store::StoreError;
-use bowline_types::{AgentId, EventId, TenantId, Timestamp};
+use bowline_types::{AgentId, EventId, TenantId};
 use bowline_ves::SecretKey;
 
-use super::{Desk, RACES_MAX, Statement, busy, payload, place_of_key};
+use super::people_lock::PeopleLock;
+use super::{Desk, Statement, busy, payload, place_of_key};
 use crate::caller::Caller;
 use crate::definition::{Problem, problem_of_name};
 use crate::instance::Named;
 use crate::metrics;
-use crate::people::{Delegate, MACHINE, NewPerson, Person, PersonChange, login_of, problems};
-use crate::personnel::{Deed, PERSON, PersonRecord};
+use crate::people::{
+    AffiliationChange, MACHINE, NewPerson, Person, PersonChange, lookalike_key, normalized, problems,
+};
+use crate::personnel::{Deed, DeedDetails, PERSON, PersonRecord};
 use crate::record::{Method, Roles};
 use crate::refusal::Refusal;
 use crate::tables::{self, parse};
 use crate::wallet::{has_form_of_key, wallet_key};
 
-/// People that are read at a time.
-const PEOPLE_AT_ONCE: usize = 1_000;
-
 /// The most people of one organization: the check of a workflow's steps reads all of them.
 const PEOPLE_MAX: u64 = 10_000;
-
-/// The most people whom one person stands in for: each request of that person reads them, and checks every transition
-/// for each.
-const STOOD_IN_FOR_MAX: usize = 20;
 
 /// Why a text can't be a name to sign in with, if that is so. One in the form of a wallet's key must be a key that can sign.
 fn problem_of_login(login: &str) -> Option<String> {
@@ -46,9 +41,16 @@ impl Desk {
 
     /// Writes a change of a person into the audit trail. The node always signs it.
     pub(super) async fn tell(&self, by: &Caller, person: Named, deed: Deed) -> Result<(), Refusal> {
-        let node = self.node(by.tenant_id, Method::Node, "the node".to_owned(), Roles::new());
-        let event_type = deed.event_type();
-        let record = PersonRecord { actor: by.actor.clone(), person, deed };
+        self.record_person_event(by.tenant_id, PersonRecord::new(&by.actor, person, deed)).await
+    }
+
+    pub(super) async fn record_person_event(
+        &self,
+        tenant_id: TenantId,
+        record: PersonRecord,
+    ) -> Result<(), Refusal> {
+        let node = self.node(tenant_id, Method::Node, "the node".to_owned(), Roles::new());
+        let event_type = record.deed.event_type();
         let statement = Statement {
             entity_type: PERSON,
             id: record.person.id.uuid(),
@@ -66,22 +68,31 @@ impl Desk {
     /// # Errors
     /// A field has an invalid value, the name to sign in with is taken, or the store failed.
     pub async fn add_person(&self, by: &Caller, new: NewPerson) -> Result<AgentId, Refusal> {
+        self.add_affiliated_person(by, new, AffiliationChange::default()).await
+    }
+
+    pub(crate) async fn add_affiliated_person(
+        &self,
+        by: &Caller,
+        new: NewPerson,
+        affiliation: AffiliationChange,
+    ) -> Result<AgentId, Refusal> {
         let tenant_id = by.tenant_id;
         let mut problems = problems(Some(&new.name), Some(&new.roles), new.password.as_deref());
-        let login = login_of(&new.login);
+        let login = normalized(&new.login);
         problems.extend(problem_of_login(&login).map(|problem| Problem::new("login", problem)));
         if !problems.is_empty() {
             return Err(Refusal::invalid(&problems));
         }
-        let taken = || Refusal::new(409, "DUPLICATE_ENTRY", "another person signs in with that name");
-        if tables::person_of_login(&self.0.engine, tenant_id, login.clone()).await?.is_some() {
-            return Err(taken());
-        }
+        let password = self.hash_password(new.password.as_deref()).await?;
+        let lock = self.lock_people_as(by).await?;
+        self.require_free_login(tenant_id, &login).await?;
         if tables::people_count(&self.0.engine, tenant_id).await? >= PEOPLE_MAX {
             let message = format!("the organization has {PEOPLE_MAX} people already, which is its limit");
             return Err(Refusal::new(409, "TOO_MANY_PEOPLE", message));
         }
         let id = AgentId::random();
+        let details = self.check_affiliation(tenant_id, id, &affiliation).await?;
         let (public_key, sealed_key) = match new.public_key {
             Some(key) => (key, None),
             None => {
@@ -92,13 +103,9 @@ impl Desk {
                 (key.public(), Some(STANDARD_NO_PAD.encode(sealed)))
             }
         };
-        let password = match &new.password {
-            Some(password) => Some(self.0.passwords.hash(password).await?),
-            None => None,
-        };
         let person = Person {
             id,
-            login: login.clone(),
+            login,
             name: new.name,
             roles: new.roles,
             is_active: true,
@@ -107,15 +114,17 @@ impl Desk {
             key_id: self.register(tenant_id, id, &public_key.to_bytes()).await?,
             sealed_key,
             delegate: None,
+            scheduled_delegate: None,
+            manager_id: affiliation.manager_id.flatten(),
+            department: details.department.clone().flatten(),
+            original_login: None,
             invitation: None,
             mailbox: None,
             created_at: self.now(),
         };
-        self.tell(by, person.named(), Deed::Added { roles: person.roles.clone() }).await?;
-        match tables::add_person(&self.0.engine, tenant_id, id, login, payload(&person)).await? {
-            true => Ok(id),
-            false => Err(taken()),
-        }
+        let event = PersonRecord::new(&by.actor, person.named(), Deed::Added { roles: person.roles.clone() });
+        lock.save(&person, Some(PersonRecord { details, ..event })).await?;
+        Ok(id)
     }
 
     pub(crate) async fn person(
@@ -127,35 +136,34 @@ impl Desk {
         kept.as_deref().map(parse).transpose()
     }
 
-    /// People behind a name to sign in with, ascending by it.
+    /// The people after a position in the order of [`Person::sort_key`] and ID.
     pub(crate) async fn people(
         &self,
         tenant_id: TenantId,
-        after: String,
+        after: (String, AgentId),
         limit: usize,
     ) -> Result<Vec<Person>, StoreError> {
-        let people = tables::people(&self.0.engine, tenant_id, after, limit).await?;
+        let people = tables::people::page(&self.0.engine, tenant_id, after, limit).await?;
         people.iter().map(|person| parse(person)).collect()
     }
 
     /// Everyone who may act.
-    pub(super) async fn active_people(&self, tenant_id: TenantId) -> Result<Vec<Person>, StoreError> {
+    pub(crate) async fn active_people(&self, tenant_id: TenantId) -> Result<Vec<Person>, StoreError> {
         self.of_active_people(tenant_id, Some).await
     }
 
-    /// The result of `part` for each person who may act. Only these results are kept while the next page is read.
+    /// The result of `part` for each person who may act. One statement reads them all, so a concurrent change of login
+    /// cannot count a person twice.
     async fn of_active_people<T: Send>(
         &self,
         tenant_id: TenantId,
         part: impl Fn(Person) -> Option<T> + Send,
     ) -> Result<Vec<T>, StoreError> {
-        let (mut parts, mut after) = (Vec::new(), String::new());
-        loop {
-            let people = self.people(tenant_id, after, PEOPLE_AT_ONCE).await?;
-            let Some(last) = people.last().map(|person| person.login.clone()) else { return Ok(parts) };
-            parts.extend(people.into_iter().filter(|person| person.is_active).filter_map(&part));
-            after = last;
+        let mut parts = Vec::new();
+        for row in tables::people(&self.0.engine, tenant_id, String::new(), u32::MAX as usize).await? {
+            parts.extend(Some(parse::<Person>(&row)?).filter(|person| person.is_active).and_then(&part));
         }
+        Ok(parts)
     }
 
     /// The roles of each person who may act and passes the filter.
@@ -167,102 +175,105 @@ impl Desk {
         self.of_active_people(tenant_id, |person| is_meant(&person).then_some(person.roles)).await
     }
 
-    /// Changes a person as `change` says.
-    pub(super) async fn change(
-        &self,
-        tenant_id: TenantId,
-        id: AgentId,
-        change: impl Fn(&mut Person) + Send,
-    ) -> Result<Person, Refusal> {
-        for _ in 0..RACES_MAX {
-            let before = tables::person(&self.0.engine, tenant_id, id).await?;
-            let before = before.ok_or_else(|| Refusal::not_found("person"))?;
-            let mut person: Person = parse(&before)?;
-            change(&mut person);
-            let after = payload(&person);
-            let columns = (person.login.clone(), person.delegate.map(|delegate| delegate.id));
-            if tables::change_person(&self.0.engine, (tenant_id, id), columns, before, after).await? {
-                return Ok(person);
-            }
-        }
-        Err(busy())
-    }
-
     /// Applies an administrator's change to a person. Deactivation and a new password end the person's sessions and open
     /// invitation.
     ///
     /// # Errors
     /// There is no such person, a field has no right value, or the store failed.
     pub async fn change_person(&self, by: &Caller, id: AgentId, new: PersonChange) -> Result<(), Refusal> {
-        let tenant_id = by.tenant_id;
-        let problems = problems(new.name.as_deref(), new.roles.as_ref(), new.password.as_deref());
+        self.change_affiliated_person(by, id, new, AffiliationChange::default()).await
+    }
+
+    /// Replaces a person's manager and department.
+    ///
+    /// # Errors
+    /// The caller is not an administrator, the person does not exist, a value is invalid, or the store failed.
+    pub async fn set_affiliation(
+        &self,
+        by: &Caller,
+        id: AgentId,
+        manager: Option<AgentId>,
+        department: Option<String>,
+    ) -> Result<(), Refusal> {
+        by.require_admin()?;
+        let affiliation = AffiliationChange { manager_id: Some(manager), department: Some(department) };
+        self.change_affiliated_person(by, id, PersonChange::default(), affiliation).await
+    }
+
+    pub(crate) async fn change_affiliated_person(
+        &self,
+        by: &Caller,
+        id: AgentId,
+        new: PersonChange,
+        affiliation: AffiliationChange,
+    ) -> Result<(), Refusal> {
+        let PersonChange { name, roles, is_active, password } = new;
+        let problems = problems(name.as_deref(), roles.as_ref(), password.as_deref());
         if !problems.is_empty() {
             return Err(Refusal::invalid(&problems));
         }
-        let password = match &new.password {
-            Some(password) => Some(self.0.passwords.hash(password).await?),
-            None => None,
-        };
-        let person = self.person(tenant_id, id).await?.ok_or_else(|| Refusal::not_found("person"))?;
-        let deed = Deed::Changed {
-            name: new.name.clone(),
-            roles: new.roles.clone(),
-            is_active: new.is_active,
-            has_new_password: new.password.is_some(),
-        };
-        self.tell(by, person.named(), deed).await?;
-        let ends_sessions = new.password.is_some() || new.is_active == Some(false);
-        let changed = self.change(tenant_id, id, |person| {
-            person.name = new.name.clone().unwrap_or_else(|| person.name.clone());
-            person.roles = new.roles.clone().unwrap_or_else(|| person.roles.clone());
-            person.is_active = new.is_active.unwrap_or(person.is_active);
-            person.password = password.clone().or_else(|| person.password.clone());
-            person.invitation = person.invitation.filter(|_| !ends_sessions);
-        });
-        changed.await?;
-        if ends_sessions {
-            tables::end_sessions(&self.0.engine, tenant_id, id, None).await?;
-        }
-        Ok(())
+        let password = self.hash_password(password.as_deref()).await?;
+        let mut lock = self.lock_people_as(by).await?;
+        let mut person = lock.load(id).await?;
+        let details = self.check_affiliation(by.tenant_id, id, &affiliation).await?;
+        let has_new_password = password.is_some();
+        let deed = Deed::Changed { name: name.clone(), roles: roles.clone(), is_active, has_new_password };
+        let event = PersonRecord::new(&by.actor, person.named(), deed);
+        person.name = name.unwrap_or(person.name);
+        person.roles = roles.unwrap_or(person.roles);
+        person.is_active = is_active.unwrap_or(person.is_active);
+        person.password = password.or(person.password);
+        person.invitation = person.invitation.filter(|_| person.is_active && !has_new_password);
+        person.manager_id = affiliation.manager_id.unwrap_or(person.manager_id);
+        person.department = details.department.clone().unwrap_or(person.department);
+        lock.save(&person, Some(PersonRecord { details, ..event })).await
     }
 
-    /// Sets a person's delegate until a time, or removes the delegate if `delegate` is absent.
-    ///
-    /// # Errors
-    /// There is no such person, or the delegate is absent, too.
-    pub async fn delegate(
-        &self,
-        caller: &Caller,
-        delegate: Option<(AgentId, Timestamp)>,
+    /// Saves the hash of a password that the person chose, which also ends an open invitation.
+    pub(super) async fn save_own_password(
+        lock: PeopleLock,
+        by: &Caller,
+        person: &mut Person,
+        hash: String,
     ) -> Result<(), Refusal> {
-        let (tenant_id, now) = (caller.tenant_id, self.now());
-        let mut deed = Deed::Back;
-        if let Some((to, until)) = delegate {
-            if to == caller.actor.id || until <= now {
-                return Err(Refusal::field("until", "takes another person, and a time to come"));
-            }
-            let found = self.person(tenant_id, to).await?.filter(|person| person.is_active);
-            let found = found.ok_or_else(|| Refusal::not_found("person"))?;
-            // Delegation is not transitive, so a chain of delegates would have no effect: refuse it now.
-            if found.delegate_at(now).is_some() {
-                let message = format!("{} has a delegate, too: name another person", found.name);
-                return Err(Refusal::new(409, "DELEGATE_AWAY", message));
-            }
-            let stood_in_for = self.absent(tenant_id, to, now).await?;
-            let others = stood_in_for.iter().filter(|absent| absent.id != caller.actor.id).count();
-            if others >= STOOD_IN_FOR_MAX {
-                let message =
-                    format!("{} stands in for {others} people already: name another person", found.name);
-                return Err(Refusal::new(409, "DELEGATE_BUSY", message));
-            }
-            deed = Deed::StoodInFor { by: found.named(), until };
+        (person.password, person.invitation) = (Some(hash), None);
+        let deed = Deed::Changed { name: None, roles: None, is_active: None, has_new_password: true };
+        lock.save(person, Some(PersonRecord::new(&by.actor, person.named(), deed))).await
+    }
+
+    /// Rejects a login that equals or looks like an existing one.
+    pub(super) async fn require_free_login(&self, tenant_id: TenantId, login: &str) -> Result<(), Refusal> {
+        let key = lookalike_key(login);
+        let similar = tables::people::similar_logins(&self.0.engine, tenant_id, key.clone()).await?;
+        match similar.iter().any(|other| lookalike_key(other) == key) {
+            true => Err(Refusal::new(409, "DUPLICATE_ENTRY", "another person signs in with that name")),
+            false => Ok(()),
         }
-        if self.person(tenant_id, caller.actor.id).await?.is_none() {
-            return Err(Refusal::not_found("person"));
+    }
+
+    async fn hash_password(&self, password: Option<&str>) -> Result<Option<String>, Refusal> {
+        let Some(password) = password else { return Ok(None) };
+        Ok(Some(self.0.passwords.hash(password).await?))
+    }
+
+    /// Validates a person's new manager and department, and returns them as the audit trail records them.
+    async fn check_affiliation(
+        &self,
+        tenant_id: TenantId,
+        id: AgentId,
+        change: &AffiliationChange,
+    ) -> Result<DeedDetails, Refusal> {
+        let department = change.department.as_ref().map(|name| name.as_deref().map(str::trim));
+        if let Some(problem) = department.flatten().and_then(problem_of_name) {
+            return Err(Refusal::field("department", problem));
         }
-        let own = Named { id: caller.actor.id, name: caller.actor.name.clone() };
-        self.tell(caller, own, deed).await?;
-        let delegate = delegate.map(|(id, until)| Delegate { id, until });
-        self.change(tenant_id, caller.actor.id, |person| person.delegate = delegate).await.map(drop)
+        let mut manager = change.manager_id.map(|_| None);
+        if let Some(manager_id) = change.manager_id.flatten() {
+            let found =
+                self.person(tenant_id, manager_id).await?.filter(|found| found.is_active && found.id != id);
+            let invalid = || Refusal::field("managerId", "must be another active person of the organization");
+            manager = Some(Some(found.ok_or_else(invalid)?.named()));
+        }
+        Ok(DeedDetails { manager, department: department.map(|name| name.map(str::to_owned)), from: None })
     }
 }

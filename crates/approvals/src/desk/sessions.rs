@@ -8,18 +8,21 @@ use std::time::Duration;
 use bowline_store::StoreError;
 use bowline_types::{AgentId, Secret, TenantId, Timestamp};
 
-use super::{Desk, busy};
+use super::{Desk, OrganizationFilter, busy};
 use crate::caller::{Caller, Signer};
 use crate::definition::problem_of_name;
 use crate::metrics;
 use crate::passwords::{hash_of_token, method_of_token, new_token};
-use crate::people::{Person, PersonChange, login_of};
+use crate::people::{Person, normalized, problems};
 use crate::personnel::Deed;
-use crate::record::{Absent, Actor, Method};
+use crate::record::{Actor, Method};
 use crate::refusal::Refusal;
-use crate::tables::{self, parse};
+use crate::tables;
 
 const HOUR_MICROS: i64 = 3_600_000_000;
+
+/// Accounts with the same login whose passwords one sign-in checks. People with newer accounts must name their organization.
+const CANDIDATES_MAX: usize = 5;
 
 /// The answer to a successful sign-in.
 #[derive(Debug, Clone)]
@@ -30,6 +33,8 @@ pub struct SignedIn {
     pub expires_at: Timestamp,
     /// The person.
     pub person: AgentId,
+    /// The person's organization.
+    pub organization: TenantId,
 }
 
 impl Desk {
@@ -43,24 +48,51 @@ impl Desk {
         (login, password): (&str, &str),
         address: IpAddr,
     ) -> Result<SignedIn, Refusal> {
-        let login = login_of(login);
+        self.sign_in_with_password(&tenant_id.into(), (login, password), address).await
+    }
+
+    /// Signs a person in to the organization in which the login and password are valid.
+    pub(crate) async fn sign_in_with_password(
+        &self,
+        filter: &OrganizationFilter,
+        (typed, password): (&str, &str),
+        address: IpAddr,
+    ) -> Result<SignedIn, Refusal> {
+        let login = normalized(typed);
         let wrong = || {
             metrics::count_sign_in("refused");
             Refusal::unauthorized("the organization, the name or the password is wrong")
         };
         // No person has such a name, and it may be too long to count attempts under.
-        if problem_of_name(&login).is_some() {
+        if problem_of_name(&login).is_some() && problem_of_name(typed).is_some() {
             return Err(wrong());
         }
-        let name = format!("{tenant_id}/{login}");
+        let tenants = self.organizations(filter).await?;
+        // A search of several organizations has its own counter: charging the accounts that it finds would reveal them. Each
+        // kind of attempt also honours the other's lockout.
+        let (anywhere, within) = (format!("*/{login}"), |id: &TenantId| format!("{id}/{login}"));
+        let peek = |name: &str| self.0.attempts.peek(name, address, self.0.config.sign_ins_max);
+        peek(&anywhere).map_err(limited)?;
+        let name = if let [only] = tenants.as_slice() { within(only) } else { anywhere };
         self.admit(&name, address)?;
-        let kept = tables::person_of_login(&self.0.engine, tenant_id, login).await?;
-        let person: Option<Person> = kept.as_deref().map(parse).transpose()?;
-        let person = person.filter(|person| person.is_active);
-        let known = person.as_ref().and_then(|person| person.password.as_deref());
-        let is_right = self.0.passwords.is_right(password, known).await?;
-        let Some(person) = person.filter(|_| is_right) else { return Err(wrong()) };
-        self.0.attempts.forget(&name, address);
+        // The number of hashes does not depend on the login, so the response time does not reveal its accounts.
+        let hashes = tenants.len().clamp(1, CANDIDATES_MAX);
+        let mut candidates = self.accounts(tenants, typed).await?;
+        candidates
+            .retain(|(id, person)| person.password.is_some() && (hashes == 1 || peek(&within(id)).is_ok()));
+        let mut matches = Vec::new();
+        for index in 0..hashes {
+            let candidate = candidates.get(index);
+            let hash = candidate.and_then(|(_, person)| person.password.as_deref());
+            if self.0.passwords.is_right(password, hash).await? {
+                matches.extend(candidate.cloned());
+            }
+        }
+        let (tenant_id, person) = self.only_account(matches)?.ok_or_else(wrong)?;
+        // With several candidates, this was also a wrong guess at the others' passwords.
+        if candidates.len() == 1 {
+            self.0.attempts.refund(&name, address);
+        }
         self.open_session(tenant_id, person, Method::Password).await
     }
 
@@ -71,6 +103,8 @@ impl Desk {
         person: Person,
         method: Method,
     ) -> Result<SignedIn, Refusal> {
+        let _lock = self.lock_people(tenant_id).await?;
+        self.require_same_credentials(tenant_id, &person).await?;
         let who = Self::signed_in(tenant_id, person.clone(), method);
         self.tell(&who, person.named(), Deed::SignedIn).await?;
         let (token, now) = (new_token(method)?, self.now());
@@ -81,16 +115,18 @@ impl Desk {
         if !tables::add_session(&self.0.engine, hash, (tenant_id, person.id), (now, expires_at)).await? {
             return Err(busy());
         }
-        // A change of the person ends the sessions that are there, and may have come before this one was.
-        let after = self.person(tenant_id, person.id).await?;
-        let is_same = |after: &Person| (&after.login, &after.password) == (&person.login, &person.password);
-        if after.is_none_or(|after| !after.is_active || !is_same(&after)) {
-            tables::end_sessions(&self.0.engine, tenant_id, person.id, Some(hash)).await?;
-            metrics::count_sign_in("refused");
-            return Err(Refusal::unauthorized("the person was changed at this moment: sign in again"));
-        }
+        // The lease may have expired, and nodes of earlier releases take no lock. On failure, nobody learns the token.
+        self.require_same_credentials(tenant_id, &person).await?;
         metrics::count_sign_in("done");
-        Ok(SignedIn { token, expires_at, person: person.id })
+        Ok(SignedIn { token, expires_at, person: person.id, organization: tenant_id })
+    }
+
+    async fn require_same_credentials(&self, tenant_id: TenantId, person: &Person) -> Result<(), Refusal> {
+        if self.person(tenant_id, person.id).await?.is_some_and(|current| current.signs_in_like(person)) {
+            return Ok(());
+        }
+        metrics::count_sign_in("refused");
+        Err(Refusal::unauthorized("the account changed during sign-in; sign in again"))
     }
 
     /// How long a person stays signed in.
@@ -100,10 +136,7 @@ impl Desk {
 
     /// Counts an attempt to sign in.
     pub(super) fn admit(&self, name: &str, address: IpAddr) -> Result<(), Refusal> {
-        self.0.attempts.admit(name, address, self.0.config.sign_ins_max).map_err(|seconds| {
-            metrics::count_sign_in("limited");
-            Refusal::too_many("too many attempts to sign in; wait", seconds)
-        })
+        self.0.attempts.admit(name, address, self.0.config.sign_ins_max).map_err(limited)
     }
 
     /// Ends the session of a token.
@@ -127,9 +160,18 @@ impl Desk {
         if !self.0.passwords.is_right(current, kept.as_deref()).await? {
             return Err(Refusal::unauthorized("the present password is wrong"));
         }
-        self.0.attempts.forget(&name, address);
-        let change = PersonChange { password: Some(new), ..PersonChange::default() };
-        self.change_person(caller, caller.actor.id, change).await
+        self.0.attempts.refund(&name, address);
+        let problems = problems(None, None, Some(&new));
+        if !problems.is_empty() {
+            return Err(Refusal::invalid(&problems));
+        }
+        let hash = self.0.passwords.hash(&new).await?;
+        let mut lock = self.lock_people_as(caller).await?;
+        let mut person = lock.load(caller.actor.id).await?;
+        if person.password != kept {
+            return Err(Refusal::unauthorized("another request has changed the password; sign in again"));
+        }
+        Self::save_own_password(lock, caller, &mut person, hash).await
     }
 
     /// The person of a session's token.
@@ -142,32 +184,23 @@ impl Desk {
         let found = tables::session(&self.0.engine, hash_of_token(token), now).await?;
         let (tenant_id, id) = found.ok_or_else(ended)?;
         let person = self.person(tenant_id, id).await?.filter(|person| person.is_active).ok_or_else(ended)?;
-        let absent = self.absent(tenant_id, id, now).await?;
-        Ok(Caller { absent, ..Self::signed_in(tenant_id, person, method_of_token(token)) })
-    }
-
-    /// The absent people whom a person represents.
-    pub(super) async fn absent(
-        &self,
-        tenant_id: TenantId,
-        id: AgentId,
-        now: Timestamp,
-    ) -> Result<Vec<Absent>, StoreError> {
-        let delegators = tables::delegators(&self.0.engine, tenant_id, id).await?;
-        let people =
-            delegators.iter().map(|person| parse::<Person>(person)).collect::<Result<Vec<_>, _>>()?;
-        let is_absent = |person: &Person| person.is_active && person.delegate_at(now) == Some(id);
-        Ok(people.into_iter().filter(is_absent).map(Person::absent).collect())
+        Ok(self.acting_as(tenant_id, person, method_of_token(token)).await?)
     }
 
     /// A person with that method of sign-in, as a caller who represents no absent person.
     pub(super) fn signed_in(tenant_id: TenantId, person: Person, method: Method) -> Caller {
+        let affiliations = [(person.id, person.affiliation())].into();
         let Person { id, name, roles, public_key: key, key_id, sealed_key, .. } = person;
         let (signer, method) = match sealed_key {
             Some(sealed) => (Signer::Held { sealed, key_id }, method),
             None => (Signer::Own { key_id }, Method::OwnKey),
         };
         let actor = Actor { id, name, roles, key, method };
-        Caller { tenant_id, actor, absent: Vec::new(), has_admin_key: false, signer }
+        Caller { tenant_id, actor, absent: Vec::new(), affiliations, has_admin_key: false, signer }
     }
+}
+
+fn limited(seconds: u64) -> Refusal {
+    metrics::count_sign_in("limited");
+    Refusal::too_many("too many attempts to sign in; wait", seconds)
 }

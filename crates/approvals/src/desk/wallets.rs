@@ -10,14 +10,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_types::{TenantId, Timestamp};
 use casper_types::PublicKey;
 
-use super::{Desk, SignedIn};
+use super::{Desk, OrganizationFilter, SignedIn};
 use crate::entity::NODE_AGENT;
 use crate::metrics;
 use crate::passwords::hash_of_token;
-use crate::people::Person;
 use crate::record::Method;
 use crate::refusal::Refusal;
-use crate::tables::{self, parse};
+use crate::tables;
 use crate::wallet::{is_signed, wallet_key};
 
 const GOOD_FOR_MICROS: i64 = 300_000_000;
@@ -44,11 +43,13 @@ pub struct WalletAnswer {
     pub signature: String,
 }
 
-fn message(tenant_id: TenantId, nonce: &str, until: Timestamp) -> String {
-    format!("Sign in to the approvals of {tenant_id}.\nThis is good until {until}.\nNonce: {nonce}")
+fn message(tenant_id: Option<TenantId>, nonce: &str, until: Timestamp) -> String {
+    let organization = tenant_id.map_or_else(|| "your organization".to_owned(), |id| id.to_string());
+    format!("Sign in to the approvals of {organization}.\nThis is good until {until}.\nNonce: {nonce}")
 }
 
-fn place(tenant_id: TenantId, key: &PublicKey) -> Vec<u8> {
+fn place(tenant_id: Option<TenantId>, key: &PublicKey) -> Vec<u8> {
+    let tenant_id = tenant_id.map(|id| id.to_string()).unwrap_or_default();
     format!("{tenant_id}|{}|wallet", key.to_hex_string()).into_bytes()
 }
 
@@ -62,6 +63,15 @@ impl Desk {
     /// # Errors
     /// The key is none of Casper's.
     pub fn challenge(&self, tenant_id: TenantId, public_key: &str) -> Result<Challenge, Refusal> {
+        self.wallet_challenge(Some(tenant_id), public_key)
+    }
+
+    /// A challenge for one organization, or for whichever the wallet belongs to.
+    pub(crate) fn wallet_challenge(
+        &self,
+        tenant_id: Option<TenantId>,
+        public_key: &str,
+    ) -> Result<Challenge, Refusal> {
         let key = key_of(public_key)?;
         let until = Timestamp::from_micros(self.now().micros().saturating_add(GOOD_FOR_MICROS));
         let sealed = self.0.sealer.seal(&until.micros().to_le_bytes(), &place(tenant_id, &key));
@@ -80,10 +90,21 @@ impl Desk {
         answer: &WalletAnswer,
         address: IpAddr,
     ) -> Result<SignedIn, Refusal> {
+        self.sign_in_with_wallet(&tenant_id.into(), answer, address).await
+    }
+
+    /// Signs in to the wallet's organization. `filter.id` must be the one that the challenge was requested with.
+    pub(crate) async fn sign_in_with_wallet(
+        &self,
+        filter: &OrganizationFilter,
+        answer: &WalletAnswer,
+        address: IpAddr,
+    ) -> Result<SignedIn, Refusal> {
         let WalletAnswer { public_key, nonce, signature } = answer;
         let key = key_of(public_key)?;
         let login = key.to_hex_string();
-        self.admit(&format!("{tenant_id}/{login}"), address)?;
+        let name = format!("wallet {:?} {login}", filter.id);
+        self.admit(&name, address)?;
         let wrong = || {
             metrics::count_sign_in("refused");
             Refusal::unauthorized(
@@ -91,22 +112,22 @@ impl Desk {
             )
         };
         let sealed = URL_SAFE_NO_PAD.decode(nonce).map_err(|_| wrong())?;
-        let opened = self.0.sealer.open(&sealed, &place(tenant_id, &key)).map_err(|_| wrong())?;
+        let opened = self.0.sealer.open(&sealed, &place(filter.id, &key)).map_err(|_| wrong())?;
         let until = <[u8; 8]>::try_from(opened.as_slice()).map_err(|_| wrong())?;
         let until = Timestamp::from_micros(i64::from_le_bytes(until));
         let now = self.now();
-        if now >= until || !is_signed(&message(tenant_id, nonce, until), signature, &key) {
+        if now >= until || !is_signed(&message(filter.id, nonce, until), signature, &key) {
             return Err(wrong());
         }
-        let kept = tables::person_of_login(&self.0.engine, tenant_id, login).await?;
-        let person: Option<Person> = kept.as_deref().map(parse).transpose()?;
-        let person = person.filter(|person| person.is_active).ok_or_else(wrong)?;
+        let accounts = self.accounts(self.organizations(filter).await?, &login).await?;
+        let (tenant_id, person) = self.only_account(accounts)?.ok_or_else(wrong)?;
         // The row is no session: no token has that hash, since tokens begin with other letters. It is the node's, so that it stays
         // when the person's sessions end.
         let used = hash_of_token(&format!("used nonce {nonce}"));
         if !tables::add_session(&self.0.engine, used, (tenant_id, NODE_AGENT), (now, until)).await? {
             return Err(wrong());
         }
+        self.0.attempts.refund(&name, address);
         self.open_session(tenant_id, person, Method::Wallet).await
     }
 }

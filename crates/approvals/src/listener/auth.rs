@@ -16,7 +16,7 @@ use super::answer::{Answer, Done, done};
 use super::description::SignInRefusals;
 use super::{WithoutQuery, token_of};
 use crate::caller::Caller;
-use crate::desk::{Challenge, Desk, SignedIn, WalletAnswer};
+use crate::desk::{Challenge, Desk, OrganizationFilter, SignedIn, WalletAnswer};
 use crate::openid::OpenId;
 use crate::record::{Absent, Roles};
 use crate::refusal::Refusal;
@@ -49,12 +49,20 @@ struct Session {
     /// The person.
     #[schema(value_type = String, format = "uuid")]
     user_id: AgentId,
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
 }
 
 /// The session of a successful sign-in.
 fn opened(signed_in: &SignedIn) -> Json<Done<Session>> {
-    let SignedIn { token, expires_at, person } = signed_in;
-    done(Session { token: token.reveal().to_owned(), expires_at: *expires_at, user_id: *person })
+    let SignedIn { token, expires_at, person, organization } = signed_in;
+    done(Session {
+        token: token.reveal().to_owned(),
+        expires_at: *expires_at,
+        user_id: *person,
+        organization_id: *organization,
+    })
 }
 
 /// A person's name and password.
@@ -62,9 +70,11 @@ fn opened(signed_in: &SignedIn) -> Json<Done<Session>> {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = PersonCredentials)]
 struct Credentials {
-    /// The organization.
-    #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    /// The organization's ID. If omitted, the node finds the organization from the credentials.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    organization_id: Option<TenantId>,
+    /// The organization's name or ID, as listed by an `ORGANIZATION_REQUIRED` error.
+    organization: Option<String>,
     /// The name to sign in with.
     login: String,
     /// The password.
@@ -74,14 +84,16 @@ struct Credentials {
 /// Sign in with a name and a password.
 #[utoipa::path(post, path = "/login", operation_id = "sign_in", tag = "sign-in", security(()),
     request_body = Credentials, responses(
+    (status = 409, description = "`ORGANIZATION_REQUIRED`: choose from `details.organizations`; `BUSY`"),
     (status = 200, description = "The session", body = Done<Session>), SignInRefusals))]
 async fn sign_in(
     State(desk): State<Desk>,
     ClientAddress(address): ClientAddress,
     JsonBody(given): JsonBody<Credentials>,
 ) -> Answer<Session> {
-    let Credentials { organization_id, login, password } = given;
-    Ok(opened(&desk.sign_in(organization_id, (&login, &password), address).await?))
+    let Credentials { organization_id, organization, login, password } = given;
+    let filter = OrganizationFilter { id: organization_id, name: organization };
+    Ok(opened(&desk.sign_in_with_password(&filter, (&login, &password), address).await?))
 }
 
 /// A wallet that a person wants to sign in with.
@@ -89,9 +101,9 @@ async fn sign_in(
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = SigningWallet)]
 struct Wallet {
-    /// The organization.
-    #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    /// The organization's ID. If omitted, the node finds the organization from the credentials.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    organization_id: Option<TenantId>,
     /// The wallet's public key, as Casper writes it.
     public_key: String,
 }
@@ -115,7 +127,8 @@ struct SignInText {
     security(()), request_body = Wallet,
     responses((status = 200, description = "The text", body = Done<SignInText>), SignInRefusals))]
 async fn nonce(State(desk): State<Desk>, JsonBody(wallet): JsonBody<Wallet>) -> Answer<SignInText> {
-    let Challenge { nonce, message, until } = desk.challenge(wallet.organization_id, &wallet.public_key)?;
+    let Challenge { nonce, message, until } =
+        desk.wallet_challenge(wallet.organization_id, &wallet.public_key)?;
     Ok(done(SignInText { nonce, message, expires_at: until }))
 }
 
@@ -124,9 +137,11 @@ async fn nonce(State(desk): State<Desk>, JsonBody(wallet): JsonBody<Wallet>) -> 
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = SignedWalletChallenge)]
 struct SignedNonce {
-    /// The organization.
-    #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    /// The organization's ID. If omitted, the node finds the organization from the credentials.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    organization_id: Option<TenantId>,
+    /// The organization's name or ID, as listed by an `ORGANIZATION_REQUIRED` error.
+    organization: Option<String>,
     /// The wallet's public key, as Casper writes it.
     public_key: String,
     /// The text's mark.
@@ -139,15 +154,17 @@ struct SignedNonce {
 #[utoipa::path(post, path = "/wallet", operation_id = "sign_in_by_wallet", tag = "sign-in", security(()),
     request_body = SignedNonce,
     responses(
+    (status = 409, description = "`ORGANIZATION_REQUIRED`: choose from `details.organizations`; `BUSY`"),
     (status = 200, description = "The session", body = Done<Session>), SignInRefusals))]
 async fn sign_in_by_wallet(
     State(desk): State<Desk>,
     ClientAddress(address): ClientAddress,
     JsonBody(given): JsonBody<SignedNonce>,
 ) -> Answer<Session> {
-    let SignedNonce { organization_id, public_key, nonce, signature } = given;
+    let SignedNonce { organization_id, organization, public_key, nonce, signature } = given;
+    let filter = OrganizationFilter { id: organization_id, name: organization };
     let answer = WalletAnswer { public_key, nonce, signature };
-    Ok(opened(&desk.sign_in_by_wallet(organization_id, &answer, address).await?))
+    Ok(opened(&desk.sign_in_with_wallet(&filter, &answer, address).await?))
 }
 
 /// The OpenID provider, if there is one.
@@ -162,9 +179,11 @@ fn there(openid: Option<OpenId>) -> Result<OpenId, Refusal> {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = OpenIdBeginning)]
 struct Beginning {
-    /// The organization.
-    #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    /// The organization's ID. If omitted, the node finds the organization from the credentials.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    organization_id: Option<TenantId>,
+    /// The organization's name or ID, as listed by an `ORGANIZATION_REQUIRED` error.
+    organization: Option<String>,
     /// The invitation that a first sign-in needs.
     invitation: Option<String>,
 }
@@ -188,9 +207,10 @@ async fn begin_with_openid(
     State(desk): State<Desk>,
     Extension(openid): Provider,
     ClientAddress(address): ClientAddress,
-    JsonBody(Beginning { organization_id, invitation }): JsonBody<Beginning>,
+    JsonBody(Beginning { organization_id, organization, invitation }): JsonBody<Beginning>,
 ) -> Answer<ProviderPage> {
-    let begun = desk.begin_with_openid(&there(openid)?, organization_id, invitation, address).await?;
+    let filter = OrganizationFilter { id: organization_id, name: organization };
+    let begun = desk.begin_with_openid(&there(openid)?, filter, invitation, address).await?;
     let (url, state) = begun;
     Ok(done(ProviderPage { url, state }))
 }
@@ -200,23 +220,29 @@ async fn begin_with_openid(
 #[serde(deny_unknown_fields)]
 #[schema(as = OpenIdReturn)]
 struct Return {
-    /// The provider's code.
-    code: String,
+    /// The provider's code; required unless there is an `error`.
+    code: Option<String>,
+    /// The provider's error and its description, if it sent no code. The node logs it.
+    error: Option<String>,
     /// The text that the sign-in began with.
     state: String,
 }
 
 /// Sign in with what the OpenID provider answered.
 #[utoipa::path(post, path = "/openid/finish", operation_id = "finish_openid_sign_in", tag = "sign-in", security(()),
-    request_body = Return, responses((status = 200, description = "The session", body = Done<Session>),
+    request_body = Return, responses(
+    (status = 409, description = "`ORGANIZATION_REQUIRED`: choose from `details.organizations`; `DUPLICATE_ENTRY`; `BUSY`"),
+    (status = 200, description = "The session", body = Done<Session>),
     (status = 404, description = "`NOT_FOUND`: the settings name no provider"), SignInRefusals))]
 async fn finish_with_openid(
     State(desk): State<Desk>,
     Extension(openid): Provider,
     ClientAddress(address): ClientAddress,
-    JsonBody(Return { code, state }): JsonBody<Return>,
+    JsonBody(Return { code, error, state }): JsonBody<Return>,
 ) -> Answer<Session> {
-    let signed_in = desk.finish_with_openid(&there(openid)?, (&code, &state), address).await?;
+    let code = error.as_deref().map(Err).or(code.as_deref().map(Ok));
+    let code = code.ok_or_else(|| Refusal::field("code", "is required"))?;
+    let signed_in = desk.finish_with_openid(&there(openid)?, (code, &state), address).await?;
     Ok(opened(&signed_in))
 }
 
@@ -234,7 +260,7 @@ struct Acceptance {
 /// Take an invitation: its person chooses a password, and is signed in.
 #[utoipa::path(post, path = "/accept", operation_id = "accept_invitation", tag = "sign-in", security(()),
     request_body = Acceptance,
-    responses(
+    responses((status = 409, description = "`BUSY`"),
     (status = 200, description = "The session", body = Done<Session>), SignInRefusals))]
 async fn accept(
     State(desk): State<Desk>,

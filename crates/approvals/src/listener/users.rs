@@ -1,6 +1,8 @@
 //! People of the caller's organization. Administrators add and change them; all people see names, to assign an approval or to
 //! name a delegate.
 
+mod delegations;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -16,14 +18,14 @@ use super::{WithoutQuery, sought};
 use crate::caller::Caller;
 use crate::desk::Desk;
 use crate::messages::Mailbox;
-use crate::people::{Delegate, NewPerson, Person, PersonChange};
+use crate::people::{AffiliationChange, Delegate, NewPerson, Person, PersonChange, present};
 use crate::record::Roles;
 use crate::refusal::Refusal;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
         .routes(routes!(me).into())
-        .routes(routes!(delegate, take_back).into())
+        .merge(delegations::routes())
         .routes(routes!(one, change).into())
         .routes(routes!(invite).into())
         .layer(Extension(WithoutQuery))
@@ -52,6 +54,11 @@ struct Details {
     public_key: AgentPublicKey,
     /// Whether only the person has the secret one.
     holds_own_key: bool,
+    /// The person's manager.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    manager_id: Option<AgentId>,
+    /// The person's department.
+    department: Option<String>,
     /// Who stands in for the person.
     delegate: Option<Delegate>,
     /// The person's address and topics for messages.
@@ -89,6 +96,7 @@ enum ShownPerson {
 impl From<Person> for Details {
     fn from(person: Person) -> Self {
         Self {
+            delegate: person.delegation(),
             id: person.id,
             login: person.login,
             name: person.name,
@@ -96,7 +104,8 @@ impl From<Person> for Details {
             is_active: person.is_active,
             public_key: person.public_key,
             holds_own_key: person.sealed_key.is_none(),
-            delegate: person.delegate,
+            manager_id: person.manager_id,
+            department: person.department,
             mailbox: person.mailbox,
             created_at: person.created_at,
         }
@@ -112,12 +121,61 @@ impl ShownPerson {
     }
 }
 
+/// A person to be made.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = NewPerson)]
+struct NewPersonBody {
+    /// The name to sign in with; capital letters don't count.
+    login: String,
+    /// The name for people.
+    name: String,
+    /// The roles.
+    #[serde(default)]
+    #[schema(value_type = Vec<String>)]
+    roles: Roles,
+    /// The password; the person can't sign in without one.
+    password: Option<String>,
+    /// The person's own key; the node makes and holds one if it is absent.
+    #[schema(value_type = Option<String>)]
+    public_key: Option<AgentPublicKey>,
+    /// The person's manager.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    manager_id: Option<AgentId>,
+    /// The person's department; compared without regard to case.
+    department: Option<String>,
+}
+
+/// An administrator's change of a person; absent fields stay.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = PersonChange)]
+struct PersonChangeBody {
+    /// The name for people.
+    name: Option<String>,
+    /// The roles.
+    #[schema(value_type = Option<Vec<String>>)]
+    roles: Option<Roles>,
+    /// Whether the person may sign in and act.
+    is_active: Option<bool>,
+    /// The password. All sessions of the person end.
+    password: Option<String>,
+    /// The person's manager; null removes the manager.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    manager_id: Option<Option<AgentId>>,
+    /// The person's department; null removes the department.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<String>)]
+    department: Option<Option<String>>,
+}
+
 /// Which people.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct People {
-    /// `next` of the page before, which is the last name to sign in with. Also called `after`.
+    /// `next` of the page before, or a login. Also called `after`.
     #[serde(alias = "after")]
     cursor: Option<String>,
     /// People on the page: 20 if absent, 1 to 100.
@@ -136,7 +194,7 @@ struct Page {
     next: Option<String>,
 }
 
-/// People of the organization, by their names to sign in with.
+/// People of the organization, ordered by the login that they were added with.
 #[utoipa::path(get, path = "/", operation_id = "list_people", tag = "people", params(People), responses(
     (status = 200, description = "The page", body = Page)))]
 async fn list(
@@ -145,11 +203,18 @@ async fn list(
     Params(query): Params<People>,
 ) -> Result<Json<Page>, Refusal> {
     let limit = limit(query.limit)?;
-    let after = sought("cursor", query.cursor)?.unwrap_or_default();
+    let cursor = sought("cursor", query.cursor)?.unwrap_or_default();
+    // A login can be reused once its owner has moved to OpenID, so the cursor then also carries the ID.
+    let after = match cursor.split_once('\t') {
+        Some((key, id)) => (key.to_owned(), id.parse().map_err(|_| Refusal::field("cursor", "is invalid"))?),
+        None => (cursor, AgentId::from_bytes([0xff; 16])),
+    };
     let mut people = desk.people(caller.tenant_id, after, limit + 1).await?;
-    let has_more = people.len() > limit;
+    let next = people.get(limit - 1).zip(people.get(limit)).map(|(last, following)| match last.sort_key() {
+        key if key == following.sort_key() => format!("{key}\t{}", last.id),
+        key => key.to_owned(),
+    });
     people.truncate(limit);
-    let next = people.last().filter(|_| has_more).map(|last| last.login.clone());
     let data = people.into_iter().map(|person| ShownPerson::by(&caller, person)).collect();
     Ok(Json(Page { success: true, data, next }))
 }
@@ -183,23 +248,27 @@ async fn me(State(desk): State<Desk>, caller: Caller) -> Answer<Details> {
 }
 
 /// Add a person.
-#[utoipa::path(post, path = "/", operation_id = "add_person", tag = "people", request_body = NewPerson, responses(
+#[utoipa::path(post, path = "/", operation_id = "add_person", tag = "people", request_body = NewPersonBody, responses(
     (status = 201, description = "The person", body = Done<Details>),
     (status = 409, description = "`DUPLICATE_ENTRY`: another person signs in with that name; `TOO_MANY_PEOPLE`")))]
 async fn add(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
-    JsonBody(new): JsonBody<NewPerson>,
+    JsonBody(new): JsonBody<NewPersonBody>,
 ) -> Result<(StatusCode, Json<Done<Details>>), Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
-    let id = desk.add_person(&caller, new).await?;
+    let NewPersonBody { login, name, roles, password, public_key, manager_id, department } = new;
+    let new = NewPerson { login, name, roles, password, public_key };
+    let affiliation =
+        AffiliationChange { manager_id: manager_id.map(Some), department: department.map(Some) };
+    let id = desk.add_affiliated_person(&caller, new, affiliation).await?;
     Ok((StatusCode::CREATED, done(details(&desk, &caller, id).await?)))
 }
 
 /// Change a person; what the body leaves out stays.
-#[utoipa::path(patch, path = "/{id}", operation_id = "change_person", tag = "people", request_body = PersonChange,
+#[utoipa::path(patch, path = "/{id}", operation_id = "change_person", tag = "people", request_body = PersonChangeBody,
     params(("id" = Uuid, Path, description = "The person")), responses(
     (status = 200, description = "The person as it is now", body = Done<Details>),
     (status = 404, description = "`NOT_FOUND`"),
@@ -209,11 +278,13 @@ async fn change(
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<AgentId>,
-    JsonBody(new): JsonBody<PersonChange>,
+    JsonBody(new): JsonBody<PersonChangeBody>,
 ) -> Answer<Details> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
-    desk.change_person(&caller, id, new).await?;
+    let PersonChangeBody { name, roles, is_active, password, manager_id, department } = new;
+    let new = PersonChange { name, roles, is_active, password };
+    desk.change_affiliated_person(&caller, id, new, AffiliationChange { manager_id, department }).await?;
     Ok(done(details(&desk, &caller, id).await?))
 }
 
@@ -243,54 +314,4 @@ async fn invite(
 ) -> Answer<Invitation> {
     let (invitation, until) = desk.invite(&caller, id).await?;
     Ok(done(Invitation { invitation: invitation.reveal().to_owned(), until }))
-}
-
-/// A delegate of the caller.
-#[derive(Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Delegation {
-    /// The person who stands in.
-    #[schema(value_type = String, format = "uuid")]
-    user_id: AgentId,
-    /// The last moment of it.
-    #[schema(value_type = String, format = "date-time")]
-    until: Timestamp,
-}
-
-/// Who stands in for the caller.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = PresentDelegate)]
-struct StandIn {
-    /// The person; null if there is none.
-    #[schema(value_type = Option<String>, format = "uuid")]
-    user_id: Option<AgentId>,
-    /// The last moment of it; absent if there is none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = "date-time")]
-    until: Option<Timestamp>,
-}
-
-/// Have a person stand in for the caller.
-#[utoipa::path(put, path = "/me/delegate", operation_id = "set_delegate", tag = "people",
-    request_body = Delegation, responses(
-    (status = 200, description = "The delegate", body = Done<StandIn>),
-    (status = 404, description = "`NOT_FOUND`: the caller or the delegate is no person"),
-    (status = 409, description = "`DELEGATE_AWAY`: that person is away, too; `DELEGATE_BUSY`; `BUSY`")))]
-async fn delegate(
-    State(desk): State<Desk>,
-    caller: Caller,
-    JsonBody(Delegation { user_id, until }): JsonBody<Delegation>,
-) -> Answer<StandIn> {
-    desk.delegate(&caller, Some((user_id, until))).await?;
-    Ok(done(StandIn { user_id: Some(user_id), until: Some(until) }))
-}
-
-/// End the delegation: the caller is back.
-#[utoipa::path(delete, path = "/me/delegate", operation_id = "end_delegation", tag = "people", responses(
-    (status = 200, description = "It has ended", body = Done<StandIn>),
-    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
-async fn take_back(State(desk): State<Desk>, caller: Caller) -> Answer<StandIn> {
-    desk.delegate(&caller, None).await?;
-    Ok(done(StandIn { user_id: None, until: None }))
 }

@@ -1,28 +1,44 @@
 //! An OpenID provider that people sign in with: the authorization code with PKCE, and the check of the id token.
 //!
 //! The provider identifies a person by issuer and subject alone: an e-mail address is no identity, and roles belong to the
-//! organization.
+//! organization. The `openidconnect` crate implements the protocol. Metadata and keys are fetched for each sign-in, so a key
+//! rotation takes effect immediately.
 
 mod token;
+mod transport;
 
+use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_types::{Secret, Timestamp};
-use reqwest::redirect::Policy;
-use reqwest::{Client, RequestBuilder, Url, header};
-use serde::de::DeserializeOwned;
+use openidconnect::core::{CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreProviderMetadata};
+use openidconnect::{
+    AuthType, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
+    EndpointSet, IssuerUrl, Nonce, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError,
+    TokenResponse as _,
+};
+use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use self::token::{Expected, Keys, subject_of};
+use self::token::{Expected, subject_of};
+use self::transport::Transport;
 use crate::refusal::Refusal;
 
-const CALL_TIME_MAX: Duration = Duration::from_secs(10);
-/// Bytes of one answer.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Characters of a provider's error that are logged or returned.
+const ERROR_CHARS_MAX: usize = 500;
+
+/// A client with the endpoints that discovery provides.
+type Client = CoreClient<
+    EndpointSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointMaybeSet,
+    EndpointMaybeSet,
+>;
 
 /// Settings of the provider. Without an issuer there is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +61,9 @@ impl OpenIdConfig {
         let mut problems = Vec::new();
         if !Url::parse(issuer).is_ok_and(|url| is_safe(&url)) {
             problems.push("approvals.openid.issuer is no address that begins with https://".to_owned());
+        }
+        if self.redirect_url.as_ref().is_some_and(|url| Url::parse(url).is_err()) {
+            problems.push("approvals.openid.redirect_url must be an absolute URL".to_owned());
         }
         for (name, is_there) in
             [("client_id", self.client_id.is_some()), ("redirect_url", self.redirect_url.is_some())]
@@ -69,152 +88,115 @@ pub(crate) struct OpenId(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    http: Client,
-    issuer: String,
-    client_id: String,
+    transport: Transport,
+    issuer: IssuerUrl,
+    client_id: ClientId,
     client_secret: Option<Secret>,
-    redirect_url: String,
-}
-
-#[derive(Deserialize)]
-struct Discovered {
-    issuer: String,
-    authorization_endpoint: String,
-    token_endpoint: String,
-    jwks_uri: String,
-}
-
-#[derive(Deserialize)]
-struct Tokens {
-    id_token: String,
-}
-
-/// The hash of a text as OpenID providers write it.
-fn digest(text: &str) -> String {
-    URL_SAFE_NO_PAD.encode(Sha256::digest(text))
-}
-
-/// The nonce that goes with a verifier: it is in the id token, and tells nothing of the verifier.
-fn nonce_of(verifier: &str) -> String {
-    digest(&format!("nonce {verifier}"))
-}
-
-fn away(problem: impl std::fmt::Display) -> Refusal {
-    Refusal::new(
-        502,
-        "PROVIDER_UNAVAILABLE",
-        format!("the OpenID provider does not answer as it should: {problem}"),
-    )
+    redirect_url: RedirectUrl,
 }
 
 impl OpenId {
     /// The provider of these settings; none if they name none.
     ///
     /// # Errors
-    /// TLS can't be set up.
+    /// A URL is invalid, or TLS can't be set up.
     pub(crate) fn new(config: &OpenIdConfig) -> Result<Option<Self>, String> {
         let OpenIdConfig { issuer, client_id, client_secret, redirect_url } = config.clone();
         let (Some(issuer), Some(client_id), Some(redirect_url)) = (issuer, client_id, redirect_url) else {
             return Ok(None);
         };
-        // An error says that there is a provider already.
-        drop(rustls::crypto::ring::default_provider().install_default());
-        let http = Client::builder().timeout(CALL_TIME_MAX).redirect(Policy::none()).build();
-        let http = http.map_err(|error| format!("no HTTP client: {error}"))?;
-        Ok(Some(Self(Arc::new(Inner { http, issuer, client_id, client_secret, redirect_url }))))
+        let issuer = IssuerUrl::new(issuer).map_err(|error| format!("approvals.openid.issuer: {error}"))?;
+        let redirect_url = RedirectUrl::new(redirect_url)
+            .map_err(|error| format!("approvals.openid.redirect_url: {error}"))?;
+        let transport = Transport::new(issuer.url()).map_err(|error| format!("no HTTP client: {error}"))?;
+        let client_id = ClientId::new(client_id);
+        Ok(Some(Self(Arc::new(Inner { transport, issuer, client_id, client_secret, redirect_url }))))
     }
 
-    async fn ask<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Refusal> {
-        let mut response = request.send().await.map_err(|error| away(error.without_url()))?;
-        let status = response.status();
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| away(error.without_url()))? {
-            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(away("its answer is too long"));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        match status.is_success() {
-            true => serde_json::from_slice(&body).map_err(away),
-            false if status.is_client_error() => {
-                Err(Refusal::unauthorized("the OpenID provider refuses the code: sign in again"))
-            }
-            false => Err(away(format!("HTTP status {status}"))),
-        }
-    }
-
-    async fn discover(&self) -> Result<Discovered, Refusal> {
-        let issuer = &self.0.issuer;
-        let address = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let found: Discovered = self.ask(self.0.http.get(address)).await?;
-        // Codes and secrets go to these addresses. Only a provider on this machine may name others of this machine.
-        let is_fit = |address: &String| {
-            let url = Url::parse(address);
-            url.is_ok_and(|url| url.scheme() == "https" || (issuer.starts_with("http:") && is_safe(&url)))
-        };
-        let named = [&found.authorization_endpoint, &found.token_endpoint, &found.jwks_uri];
-        if let Some(unfit) = named.into_iter().find(|address| !is_fit(address)) {
-            return Err(away(format!("it names {unfit:?}, which does not begin with https://")));
-        }
-        match found.issuer == *issuer {
-            true => Ok(found),
-            false => Err(away(format!(
-                "it calls itself {:?}, and approvals.openid.issuer is {issuer:?}",
-                found.issuer
-            ))),
-        }
-    }
-
-    /// The provider's page for a sign-in with that state and verifier.
+    /// The provider's page for a sign-in with that state and PKCE verifier (43 to 128 characters).
     ///
     /// # Errors
-    /// The provider does not answer.
+    /// Discovery failed.
     pub(crate) async fn address(&self, state: &str, verifier: &str) -> Result<String, Refusal> {
-        let endpoint = self.discover().await?.authorization_endpoint;
-        let mut address = Url::parse(&endpoint).map_err(away)?;
-        address.query_pairs_mut().extend_pairs([
-            ("response_type", "code"),
-            ("scope", "openid"),
-            ("client_id", self.0.client_id.as_str()),
-            ("redirect_uri", self.0.redirect_url.as_str()),
-            ("state", state),
-            ("nonce", nonce_of(verifier).as_str()),
-            ("code_challenge", digest(verifier).as_str()),
-            ("code_challenge_method", "S256"),
-        ]);
-        Ok(address.into())
+        let client = self.client(self.discover().await?);
+        let (state, nonce) = (CsrfToken::new(state.to_owned()), Nonce::new(nonce_of(verifier)));
+        let challenge =
+            PkceCodeChallenge::from_code_verifier_sha256(&PkceCodeVerifier::new(verifier.to_owned()));
+        let request = client.authorize_url(CoreAuthenticationFlow::AuthorizationCode, || state, || nonce);
+        Ok(request.set_pkce_challenge(challenge).url().0.into())
     }
 
-    /// Exchanges a code for the account's name to sign in with: the hash of issuer and subject.
+    /// Exchanges a code for the account's login: the hash of issuer and subject.
     ///
     /// # Errors
-    /// The provider refuses the code, its token does not hold, or it does not answer.
+    /// The provider rejects the code or is unreachable, or its ID token is invalid.
     pub(crate) async fn login(&self, code: &str, verifier: &str, now: Timestamp) -> Result<String, Refusal> {
-        let Inner { http, issuer, client_id, client_secret, redirect_url } = &*self.0;
-        let Discovered { token_endpoint, jwks_uri, .. } = self.discover().await?;
-        // The query of an address is written as a form is.
-        let mut form = Url::parse(&token_endpoint).map_err(away)?;
-        form.query_pairs_mut().clear().extend_pairs([
-            ("grant_type", "authorization_code"),
-            ("code", code),
-            ("redirect_uri", redirect_url.as_str()),
-            ("client_id", client_id.as_str()),
-            ("code_verifier", verifier),
-        ]);
-        let form = form.query().unwrap_or_default().to_owned();
-        let request = http.post(token_endpoint).body(form);
-        let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let request = match client_secret {
-            Some(secret) => request.basic_auth(client_id, Some(secret.reveal())),
-            None => request,
-        };
-        let Tokens { id_token } = self.ask(request).await?;
-        let keys: Keys = self.ask(http.get(jwks_uri)).await?;
-        let nonce = nonce_of(verifier);
-        let subject = subject_of(&id_token, &keys, Expected { issuer, client_id, nonce: &nonce, now });
-        let subject = subject.map_err(|problem| {
-            Refusal::unauthorized(format!("the provider's id token does not hold: {problem}"))
+        let Inner { transport, issuer, client_id, .. } = &*self.0;
+        let metadata = self.discover().await?;
+        let keys = metadata.jwks().clone();
+        let client = self.client(metadata);
+        let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
+        let request = request.map_err(|error| unavailable(&error))?;
+        let request = request.set_pkce_verifier(PkceCodeVerifier::new(verifier.to_owned()));
+        let tokens = request.request_async(transport).await.map_err(|error| match error {
+            RequestTokenError::ServerResponse(response) => rejected(&response.to_string()),
+            other => unavailable(&other),
         })?;
-        Ok(format!("openid:{}", hex::encode(Sha256::digest(format!("{issuer}\n{subject}")))))
+        let token = tokens.id_token().ok_or_else(|| rejected("the provider returned no ID token"))?;
+        let subject =
+            subject_of(token, keys, Expected { issuer, client_id, nonce: &nonce_of(verifier), now });
+        let subject = subject.map_err(|problem| rejected(&format!("invalid ID token: {problem}")))?;
+        Ok(format!("openid:{}", hex::encode(Sha256::digest(format!("{}\n{subject}", issuer.as_str())))))
     }
+
+    async fn discover(&self) -> Result<CoreProviderMetadata, Refusal> {
+        let Inner { transport, issuer, .. } = &*self.0;
+        let metadata = CoreProviderMetadata::discover_async(issuer.clone(), transport).await;
+        let metadata = metadata.map_err(|error| unavailable(&error))?;
+        let token_endpoint = metadata.token_endpoint().map(|endpoint| endpoint.url());
+        for url in token_endpoint.into_iter().chain([metadata.authorization_endpoint().url()]) {
+            transport.check(url).map_err(|error| unavailable(&error))?;
+        }
+        Ok(metadata)
+    }
+
+    fn client(&self, metadata: CoreProviderMetadata) -> Client {
+        let Inner { client_id, client_secret, redirect_url, .. } = &*self.0;
+        let methods = metadata.token_endpoint_auth_methods_supported();
+        let offers = |method| methods.is_some_and(|methods| methods.contains(&method));
+        // HTTP Basic is the default when the provider advertises nothing.
+        let needs_post = offers(CoreClientAuthMethod::ClientSecretPost)
+            && !offers(CoreClientAuthMethod::ClientSecretBasic);
+        let secret = client_secret.as_ref().map(|secret| ClientSecret::new(secret.reveal().to_owned()));
+        CoreClient::from_provider_metadata(metadata, client_id.clone(), secret)
+            .set_redirect_uri(redirect_url.clone())
+            .set_auth_type(if needs_post { AuthType::RequestBody } else { AuthType::BasicAuth })
+    }
+}
+
+/// Logs why a sign-in was rejected, and returns the error for the client.
+pub(crate) fn rejected(problem: &str) -> Refusal {
+    let problem = excerpt(problem);
+    tracing::warn!(component = "approvals", problem, "OpenID sign-in was rejected");
+    Refusal::unauthorized(format!("OpenID sign-in was rejected: {problem}"))
+}
+
+fn unavailable(error: &dyn Error) -> Refusal {
+    let problem = excerpt(&with_causes(error));
+    tracing::warn!(component = "approvals", problem, "Request to the OpenID provider failed");
+    Refusal::new(502, "PROVIDER_UNAVAILABLE", format!("the request to the OpenID provider failed: {problem}"))
+}
+
+fn with_causes(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
+}
+
+/// Untrusted text, shortened to one log line.
+fn excerpt(text: &str) -> String {
+    text.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// The nonce that goes with a verifier: it is in the ID token, and does not reveal the verifier.
+fn nonce_of(verifier: &str) -> String {
+    URL_SAFE_NO_PAD.encode(Sha256::digest(format!("nonce {verifier}")))
 }

@@ -11,6 +11,7 @@ use bowline_conformance::{Engine, TestDatabase};
 use bowline_types::Timestamp;
 use serde_json::json;
 
+use crate::people::one_wins;
 use crate::rig::{APPROVED, PENDING, Rig};
 
 const HOUR: i64 = 3_600_000_000;
@@ -59,7 +60,11 @@ pub(crate) async fn a_person_stands_in_for_so_many_others(database: Arc<TestData
     // A person who is stood in for may say so again, and makes room by coming back.
     rig.desk.delegate(&absent[0], Some((dan_id, until))).await.unwrap();
     rig.desk.delegate(&absent[0], None).await.unwrap();
-    rig.desk.delegate(&next, Some((dan_id, until))).await.unwrap();
+    one_wins(
+        "DELEGATE_BUSY",
+        [&next, &absent[0]].map(|person| rig.desk.delegate(person, Some((dan_id, until)))),
+    )
+    .await;
 }
 
 pub(crate) async fn an_organization_has_so_many_people(database: Arc<TestDatabase>) {
@@ -70,7 +75,7 @@ pub(crate) async fn an_organization_has_so_many_people(database: Arc<TestDatabas
         Engine::Postgres => "md5(n::text)::uuid",
     };
     // Copies of the only person, made past the store.
-    let copies = PEOPLE_MAX - 1;
+    let copies = PEOPLE_MAX - 2;
     database
         .execute(&format!(
             "WITH RECURSIVE copies (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copies WHERE n < {copies})
@@ -85,7 +90,10 @@ pub(crate) async fn an_organization_has_so_many_people(database: Arc<TestDatabas
         password: None,
         public_key: None,
     };
-    let refused = rig.desk.add_person(&rig.desk.operator(rig.tenant_id), bob()).await.unwrap_err();
+    let operator = rig.desk.operator(rig.tenant_id);
+    let add = |login: &str| rig.desk.add_person(&operator, NewPerson { login: login.to_owned(), ..bob() });
+    one_wins("TOO_MANY_PEOPLE", ["first", "second"].into_iter().map(add)).await;
+    let refused = rig.desk.add_person(&operator, bob()).await.unwrap_err();
     assert_eq!((refused.status(), refused.code()), (409, "TOO_MANY_PEOPLE"));
     let other = rig.desk.operator(bowline_types::TenantId::random());
     rig.desk.add_person(&other, bob()).await.unwrap();

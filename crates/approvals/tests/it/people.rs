@@ -6,13 +6,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use bowline_approvals::proof::{Proven, Trusted, verify};
-use bowline_approvals::{Action, NewPerson, PersonChange, WalletAnswer};
+use bowline_approvals::{Action, NewPerson, PersonChange, Refusal, WalletAnswer, stream_of};
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::at;
+use bowline_types::Timestamp;
 use casper_types::{AsymmetricType as _, PublicKey, SecretKey};
+use futures_util::future::join_all;
 use serde_json::json;
 
-use crate::rig::{APPROVED, PASSWORD, Rig, definition, purchase};
+use crate::rig::{APPROVED, PASSWORD, Rig, definition, desk, purchase};
 
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -156,4 +158,99 @@ pub(crate) async fn what_needs_a_wallet_is_decided_by_nothing_else(database: Arc
 
 fn proven_wallets(proven: &Proven) -> Vec<String> {
     proven.steps.iter().filter_map(|step| step.wallet.clone()).collect()
+}
+
+fn new_person(login: &str) -> NewPerson {
+    NewPerson {
+        login: login.to_owned(),
+        name: "Buyer".to_owned(),
+        roles: [].into(),
+        password: None,
+        public_key: None,
+    }
+}
+
+/// Asserts that exactly one of the concurrent requests succeeds, and that the others fail with `code`.
+pub(crate) async fn one_wins<T>(
+    code: &str,
+    requests: impl IntoIterator<Item: Future<Output = Result<T, Refusal>>>,
+) {
+    let results = join_all(requests).await;
+    let codes: Vec<_> =
+        results.iter().filter_map(|result| result.as_ref().err()).map(Refusal::code).collect();
+    assert_eq!(codes, vec![code; results.len() - 1]);
+}
+
+pub(crate) async fn concurrent_changes_keep_the_rules_and_the_trail_true(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    // Only PostgreSQL is shared between processes.
+    let other = match database.engine() {
+        bowline_conformance::Engine::Sqlite => rig.desk.clone(),
+        bowline_conformance::Engine::Postgres => desk(&database.open().await, &rig.clock).await,
+    };
+    let (desks, operator) = ([&rig.desk, &other], rig.desk.operator(rig.tenant_id));
+    let admins =
+        [rig.person_with("first", &["ADMIN"], None).await, rig.person_with("second", &["ADMIN"], None).await];
+    let invited = rig.desk.add_person(&operator, new_person("invited")).await.unwrap();
+    let (token, _) = rig.desk.invite(&operator, invited).await.unwrap();
+    let events = async || rig.store.head(stream_of(rig.tenant_id)).await.unwrap().unwrap().head;
+    let before = events().await;
+
+    one_wins("DUPLICATE_ENTRY", (0..4).map(|n| desks[n % 2].add_person(&operator, new_person("buyer"))))
+        .await;
+    assert_eq!(events().await, before + 1);
+    one_wins("UNAUTHORIZED", desks.map(|desk| desk.accept(token.reveal(), PASSWORD, HERE))).await;
+    assert_eq!(events().await, before + 3, "one new password and one sign-in");
+    let until = Timestamp::from_micros(at(0).micros() + 1_000_000);
+    one_wins(
+        "DELEGATE_AWAY",
+        [0, 1].map(|n| desks[n].delegate(&admins[n].1, Some((admins[1 - n].0, until)))),
+    )
+    .await;
+    let demotion = || PersonChange { roles: Some([].into()), ..PersonChange::default() };
+    one_wins("FORBIDDEN", [0, 1].map(|n| desks[n].change_person(&admins[n].1, admins[1 - n].0, demotion())))
+        .await;
+    assert_eq!(events().await, before + 5);
+
+    let set_active = |is_active| {
+        other.change_person(
+            &operator,
+            invited,
+            PersonChange { is_active: Some(is_active), ..PersonChange::default() },
+        )
+    };
+    let (session, changed) =
+        tokio::join!(rig.desk.sign_in(rig.tenant_id, ("invited", PASSWORD), HERE), set_active(false));
+    changed.unwrap();
+    assert_eq!(events().await, before + 6 + u64::from(session.is_ok()), "a failed sign-in leaves no event");
+    set_active(true).await.unwrap();
+    if let Ok(session) = session {
+        assert_eq!(rig.desk.caller(session.token.reveal()).await.unwrap_err().status(), 401);
+    }
+}
+
+pub(crate) async fn logins_are_compared_in_normal_form(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (current, _) = rig.person_with("BU\u{308}RO", &[], None).await;
+    let (legacy, _) = rig.person_with("legacy-login", &[], None).await;
+    // Earlier releases stored a login as it was typed.
+    let decompose = "UPDATE approval_people SET login = 'cafe\u{301}',
+         person = replace(person, 'legacy-login', 'cafe\u{301}') WHERE login = 'legacy-login'";
+    database.execute(decompose).await;
+    for (login, id) in [("b\u{fc}ro", current), ("caf\u{e9}", legacy), ("Cafe\u{301}", legacy)] {
+        assert_eq!(
+            rig.desk.sign_in(rig.tenant_id, (login, PASSWORD), HERE).await.unwrap().person,
+            id,
+            "{login}"
+        );
+    }
+    let operator = rig.desk.operator(rig.tenant_id);
+    rig.desk.add_person(&operator, new_person("cafe")).await.unwrap();
+    for login in ["b\u{fc}ro", "caf\u{e9}", "ca\u{200b}fe", "\u{ff43}afe"] {
+        assert_eq!(
+            rig.desk.add_person(&operator, new_person(login)).await.unwrap_err().code(),
+            "DUPLICATE_ENTRY",
+            "{login}"
+        );
+    }
 }

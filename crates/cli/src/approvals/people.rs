@@ -1,15 +1,19 @@
-//! `bowline approvals assign` and `delegate`: a person is named by the name that others know, or by id.
+//! The commands about people. A person is identified by name or ID; administrators can also use the login.
 //!
 //! A name that two people have is refused, so that no approval goes to the wrong one.
 
-use bowline_approvals::Action;
-use bowline_client::{Call, answers};
-use bowline_types::{AgentId, Timestamp};
+mod commands;
+mod sign_in;
+
+use bowline_approvals::{Action, normalized};
+use bowline_client::answers;
+use bowline_types::AgentId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{API, Listener, decide, show};
+pub(super) use self::commands::{Command, run};
+use super::{Listener, decide};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
 
@@ -17,14 +21,21 @@ use crate::terminal::exit::{Failure, Outcome};
 const PAGE: usize = 100;
 
 #[derive(Debug, Clone, Deserialize)]
-struct Known {
+pub(super) struct Known {
+    pub(super) id: AgentId,
+    pub(super) name: String,
+}
+
+#[derive(Deserialize)]
+struct Listed {
     id: AgentId,
     name: String,
+    login: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct People {
-    data: Vec<Known>,
+    data: Vec<Listed>,
     next: Option<String>,
 }
 
@@ -38,26 +49,8 @@ pub(super) async fn assign(context: &Context, listener: &Listener, id: Uuid, per
     decide::act(context, listener, id, &call, &Action::Assign { person: user_id, name }).await
 }
 
-/// Names the person who decides for the caller until a time, or takes that back.
-pub(super) async fn delegate(
-    context: &Context,
-    listener: &Listener,
-    to: Option<(String, Timestamp)>,
-) -> Outcome {
-    context.refuse_curl()?;
-    let path = [API.as_slice(), &["users", "me", "delegate"]].concat();
-    let (call, name) = match to {
-        Some((person, until)) => {
-            let Known { id, name } = find(context, listener, &person).await?;
-            (Call::put(&path, &json!({ "userId": id, "until": until }))?, Some(name))
-        }
-        None => (Call::delete(&path), None),
-    };
-    listener.told(context, &listener.of(call), |data| show::delegate(name, data)).await
-}
-
 /// The one person with that id or that name; capital letters don't count.
-async fn find(context: &Context, listener: &Listener, person: &str) -> Result<Known, Failure> {
+pub(super) async fn find(context: &Context, listener: &Listener, person: &str) -> Result<Known, Failure> {
     if let Ok(id) = person.parse::<AgentId>() {
         let call = listener.get(&["users", &id.to_string()]);
         let text = listener.call(context, &call).await?.unwrap_or_default();
@@ -70,7 +63,11 @@ async fn find(context: &Context, listener: &Listener, person: &str) -> Result<Kn
         let call = listener.get(&["users"]).query("limit", Some(PAGE)).query("cursor", cursor);
         let text = listener.call(context, &call).await?.unwrap_or_default();
         let People { data, next } = answers::parse(&text)?;
-        found.extend(data.into_iter().filter(|known| known.name.to_lowercase() == person.to_lowercase()));
+        for Listed { id, name, login } in data {
+            if login.iter().chain([&name]).any(|text| normalized(text) == normalized(person)) {
+                found.push(Known { id, name });
+            }
+        }
         cursor = next;
         if cursor.is_none() {
             break;
@@ -79,7 +76,7 @@ async fn find(context: &Context, listener: &Listener, person: &str) -> Result<Kn
     match found.as_slice() {
         [only] => Ok(only.clone()),
         [] => Err(Failure::no(format!("no person has the name {person}"))
-            .next("`bowline approvals people` lists all names")),
+            .next("`bowline approvals people` lists all names; only administrators can use a login instead")),
         several => {
             let ids = several.iter().map(|known| known.id.to_string()).collect::<Vec<_>>().join(", ");
             Err(Failure::usage(format!("several people have the name {person}: {ids}"))

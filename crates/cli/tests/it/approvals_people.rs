@@ -116,7 +116,7 @@ impl Provider {
     pub(crate) async fn settings(&mut self) -> String {
         let issuer = self.next().await;
         format!(
-            "{SETTINGS}  openid:\n    issuer: {issuer}\n    client_id: bowline\n    client_secret: a-secret-of-both\n    \
+            "{SETTINGS}  openid:\n    issuer: {issuer}\n    client_id: bowline\n    client_secret: k7+Zp/qw=\n    \
              redirect_url: {REDIRECT_URL}\n"
         )
     }
@@ -129,6 +129,12 @@ impl Provider {
                 return line;
             }
         }
+    }
+
+    /// Rotates the signing key, and sets `algorithm`, `method` or `secret`.
+    pub(crate) async fn configure(&mut self, options: &Value) {
+        self.addresses.write_all(format!("{options}\n").as_bytes()).await.unwrap();
+        self.next().await;
     }
 
     /// Signs in at an address; what the browser brings back.

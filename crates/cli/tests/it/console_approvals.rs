@@ -59,7 +59,7 @@ pub(crate) async fn people_decide_in_a_browser(site: Arc<TestSite>) {
     let inbox = async || bob.get("/api/v1/workflow-instances/my-assigned").await.json()["data"].take();
     until(async || inbox().await.as_array().unwrap().len() == 2).await;
 
-    let mut browser = signed_in(&site, &node, &office, "bob").await;
+    let mut browser = signed_in(&site, &node, "bob").await;
     assert_eq!(browser.run("document.querySelectorAll('tbody a').length").await, 2);
     let (cookie, copy) = session_of(&mut browser, &node, "person").await;
     assert_eq!((&cookie["httpOnly"], &cookie["path"]), (&json!(true), &json!("/approvals")), "{cookie}");
@@ -88,12 +88,11 @@ pub(crate) async fn people_decide_in_a_browser(site: Arc<TestSite>) {
 }
 
 /// A browser in which a person has signed in with a password, at the list of approvals.
-async fn signed_in(site: &TestSite, node: &Node, office: &Office, login: &str) -> Browser {
+async fn signed_in(site: &TestSite, node: &Node, login: &str) -> Browser {
     let mut browser = Browser::start(site);
     browser.screen(WIDTH).await;
     browser.go(&format!("{}/console#/approvals", node.address())).await;
     browser.until_headed("Sign in").await;
-    browser.write("organization", &office.organization.to_string()).await;
     browser.write("login", login).await;
     browser.write("password", PASSWORD).await;
     browser.submit("login").await;
@@ -105,7 +104,7 @@ pub(crate) async fn messages_are_chosen_in_a_browser(site: Arc<TestSite>) {
     let node = site.node("data").config(SETTINGS).start().await;
     let office = Office::at(&node, TenantId::random()).await;
     office.add("zoe", "Zoe", &["ADMIN"]).await;
-    let mut browser = signed_in(&site, &node, &office, "zoe").await;
+    let mut browser = signed_in(&site, &node, "zoe").await;
     browser.open("#/mailbox", "Messages about approvals").await;
     browser.press("Send messages").await;
     browser.until_told("People who have chosen an address get messages.").await;
@@ -158,7 +157,7 @@ pub(crate) async fn a_person_with_a_wallet_designs_a_workflow(site: Arc<TestSite
     let office = Office::at(&node, TenantId::random()).await;
     let mut browser = Browser::start(&site);
     browser.screen(WIDTH).await;
-    browser.go(&format!("{}/console#/person?organization={}", node.address(), office.organization)).await;
+    browser.go(&format!("{}/console#/person", node.address())).await;
     browser.until_headed("Sign in as a person").await;
     let key = browser.run(WALLET).await;
     office.add(key.as_str().unwrap(), "Zoe", &["ADMIN", "REQUESTER", "APPROVER"]).await;
@@ -209,7 +208,7 @@ pub(crate) async fn people_come_to_the_console_from_a_provider(site: Arc<TestSit
     let invited = office.admin().post(&invite, "").await.json();
     let invitation = invited["data"]["invitation"].as_str().unwrap();
     let console = format!("{}/console", node.address());
-    let page = format!("{console}#/person?organization={}&invitation={invitation}", office.organization);
+    let page = format!("{console}#/person?invitation={invitation}");
 
     let mut browser = Browser::start(&site);
     // Nobody can have a person sign in as somebody else by a link.
@@ -223,4 +222,8 @@ pub(crate) async fn people_come_to_the_console_from_a_provider(site: Arc<TestSit
     browser.until_headed("Approvals").await;
     browser.until_told("Ann").await;
     assert_eq!(browser.run("[location.search, sessionStorage.length]").await, json!(["", 0]));
+}
+
+pub(crate) async fn a_purchase_is_reviewed_in_a_browser(site: Arc<TestSite>) {
+    crate::console_screens::run(&site, "approvals").await;
 }

@@ -40,7 +40,7 @@ impl Drop for ProcessGroup {
 }
 
 /// Runs the tests of `console/e2e/NAME.test.ts`, which must pass.
-async fn run(site: &TestSite, name: &str) {
+pub(crate) async fn run(site: &TestSite, name: &str) {
     let mut command = Command::new("node");
     command.args(["node_modules/vitest/vitest.mjs", "run", "--project=e2e", &format!("e2e/{name}.test.ts")]);
     command.env("BOWLINE_TEST_BINARY", soak_binary().unwrap_or_else(|| BINARY.to_owned()));

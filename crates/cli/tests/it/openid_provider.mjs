@@ -1,6 +1,7 @@
 // An OpenID provider (npm `oidc-provider`), and the browser of a person who signs in there: each line of the standard input is an
-// address to go to, and the address that the browser is sent back to is printed.
+// address to go to, and the address that the browser is sent back to is printed. A line of JSON reconfigures the provider instead.
 
+import { generateKeyPairSync } from 'node:crypto';
 import { createServer } from 'node:http';
 import { createRequire } from 'node:module';
 import { createInterface } from 'node:readline';
@@ -12,17 +13,37 @@ const { default: Provider } = await import(pathToFileURL(require.resolve('oidc-p
 const server = createServer();
 await new Promise((listens) => server.listen(0, '127.0.0.1', listens));
 const issuer = `http://127.0.0.1:${server.address().port}`;
-const provider = new Provider(issuer, {
-  clients: [{
-    client_id: 'bowline',
-    client_secret: 'a-secret-of-both',
-    redirect_uris: [process.env.REDIRECT_URL],
-    response_types: ['code'],
-  }],
-  pkce: { required: () => true },
-});
-server.on('request', provider.callback());
-console.log(issuer);
+const KEY_TYPES = { RS256: 'rsa', PS256: 'rsa', ES256: 'ec', EdDSA: 'ed25519' };
+
+// Serves a provider with a new signing key and one method of client authentication.
+function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret = 'k7+Zp/qw=' }) {
+  const { privateKey } = generateKeyPairSync(KEY_TYPES[algorithm], { modulusLength: 2048, namedCurve: 'P-256' });
+  const provider = new Provider(issuer, {
+    clients: [{
+      client_id: 'bowline',
+      client_secret: secret,
+      redirect_uris: [process.env.REDIRECT_URL],
+      response_types: ['code'],
+      id_token_signed_response_alg: algorithm,
+      token_endpoint_auth_method: method,
+    }],
+    clientAuthMethods: [method],
+    jwks: { keys: [privateKey.export({ format: 'jwk' })] },
+    pkce: { required: () => true },
+  });
+  // This provider tolerates credentials in either place; stricter ones do not.
+  provider.use(async (context, next) => {
+    await next();
+    const isBasic = method === 'client_secret_basic';
+    if (context.path === '/token' && ('client_id' in context.oidc.body === isBasic || 'authorization' in context.headers !== isBasic)) {
+      context.status = 400;
+      context.body = { error: 'invalid_request', error_description: `identify the client once, by ${method}` };
+    }
+  });
+  server.removeAllListeners('request').on('request', provider.callback());
+  return issuer;
+}
+console.log(configure({}));
 
 // Signs in as `ann`, agrees to everything, and follows until the provider sends the browser elsewhere.
 async function browse(address) {
@@ -52,6 +73,6 @@ async function browse(address) {
 }
 
 for await (const address of createInterface({ input: process.stdin })) {
-  console.log(await browse(address));
+  console.log(address.startsWith('{') ? configure(JSON.parse(address)) : await browse(address));
 }
 process.exit();

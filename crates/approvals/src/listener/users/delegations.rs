@@ -1,0 +1,112 @@
+//! Routes that set and end delegations.
+//!
+//! People manage their own; administrators manage anyone's.
+
+use axum::extract::State;
+use bowline_http::{JsonBody, PathParams, routes};
+use bowline_types::{AgentId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::listener::answer::{Answer, Done, done};
+use crate::people::Delegate;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(delegate, take_back).into())
+        .routes(routes!(delegate_for, end_for).into())
+}
+
+/// A delegate and a period.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Delegation {
+    /// The person who stands in.
+    #[schema(value_type = String, format = "uuid")]
+    user_id: AgentId,
+    /// When it starts; immediately if omitted.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    from: Option<Timestamp>,
+    /// The last moment of it.
+    #[schema(value_type = String, format = "date-time")]
+    until: Timestamp,
+}
+
+/// Who stands in for the person.
+#[derive(Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = PresentDelegate)]
+struct StandIn {
+    /// The person; null if there is none.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    user_id: Option<AgentId>,
+    /// When it starts; absent if it started immediately.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "date-time")]
+    from: Option<Timestamp>,
+    /// The last moment of it; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "date-time")]
+    until: Option<Timestamp>,
+}
+
+/// Have a person stand in for the caller.
+#[utoipa::path(put, path = "/me/delegate", operation_id = "set_delegate", tag = "people",
+    request_body = Delegation, responses(
+    (status = 200, description = "The delegate", body = Done<StandIn>),
+    (status = 404, description = "`NOT_FOUND`: the caller or the delegate is no person"),
+    (status = 409, description = "`DELEGATE_AWAY`: that person is away, too; `DELEGATE_BUSY`; `BUSY`")))]
+async fn delegate(
+    State(desk): State<Desk>,
+    caller: Caller,
+    JsonBody(new): JsonBody<Delegation>,
+) -> Answer<StandIn> {
+    set(&desk, &caller, caller.actor.id, new).await
+}
+
+/// End the delegation: the caller is back.
+#[utoipa::path(delete, path = "/me/delegate", operation_id = "end_delegation", tag = "people", responses(
+    (status = 200, description = "It has ended", body = Done<StandIn>),
+    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
+async fn take_back(State(desk): State<Desk>, caller: Caller) -> Answer<StandIn> {
+    desk.delegate(&caller, None).await?;
+    Ok(done(StandIn::default()))
+}
+
+/// Set a person's delegate. Only an administrator may do this for someone else.
+#[utoipa::path(put, path = "/{id}/delegate", operation_id = "set_delegate_of_person", tag = "people",
+    params(("id" = Uuid, Path, description = "The absent person")), request_body = Delegation, responses(
+    (status = 200, description = "The delegate", body = Done<StandIn>),
+    (status = 404, description = "`NOT_FOUND`: the person or the delegate does not exist"),
+    (status = 409, description = "`DELEGATE_AWAY`: the delegate is also away; `DELEGATE_BUSY`; `BUSY`")))]
+async fn delegate_for(
+    State(desk): State<Desk>,
+    caller: Caller,
+    PathParams(id): PathParams<AgentId>,
+    JsonBody(new): JsonBody<Delegation>,
+) -> Answer<StandIn> {
+    set(&desk, &caller, id, new).await
+}
+
+/// End a person's delegation. Only an administrator may do this for someone else.
+#[utoipa::path(delete, path = "/{id}/delegate", operation_id = "end_delegation_of_person", tag = "people",
+    params(("id" = Uuid, Path, description = "The absent person")), responses(
+    (status = 200, description = "The delegation has ended", body = Done<StandIn>),
+    (status = 404, description = "`NOT_FOUND`"), (status = 409, description = "`BUSY`")))]
+async fn end_for(
+    State(desk): State<Desk>,
+    caller: Caller,
+    PathParams(id): PathParams<AgentId>,
+) -> Answer<StandIn> {
+    desk.set_delegation(&caller, id, None).await?;
+    Ok(done(StandIn::default()))
+}
+
+async fn set(desk: &Desk, caller: &Caller, id: AgentId, new: Delegation) -> Answer<StandIn> {
+    let Delegation { user_id, from, until } = new;
+    desk.set_delegation(caller, id, Some(Delegate { id: user_id, from, until })).await?;
+    Ok(done(StandIn { user_id: Some(user_id), from, until: Some(until) }))
+}

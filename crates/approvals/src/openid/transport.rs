@@ -1,0 +1,113 @@
+//! The HTTP client through which `openidconnect` reaches the provider.
+//!
+//! It requires HTTPS, follows no redirects, and limits the duration and size of every response.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Request, StatusCode, Url};
+
+use super::{excerpt, is_safe};
+
+const CALL_TIME_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct Transport {
+    http: Client,
+    /// Only a provider that itself uses plain HTTP on this machine may advertise such endpoints.
+    allows_loopback: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TransportError {
+    #[error("the endpoint {0} does not use HTTPS")]
+    Insecure(String),
+    #[error("the response exceeds {RESPONSE_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error("HTTP status {0}")]
+    Status(StatusCode),
+    #[error(transparent)]
+    Http(#[from] reqwest::Error),
+}
+
+impl Transport {
+    pub(super) fn new(issuer: &Url) -> reqwest::Result<Self> {
+        // This fails only if a crypto provider is already installed.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let http = Client::builder().timeout(CALL_TIME_MAX).redirect(Policy::none()).build()?;
+        Ok(Self { http, allows_loopback: issuer.scheme() == "http" })
+    }
+
+    /// Checks that codes and secrets may be sent to an endpoint.
+    pub(super) fn check(&self, url: &Url) -> Result<(), TransportError> {
+        match url.scheme() == "https" || (self.allows_loopback && is_safe(url)) {
+            true => Ok(()),
+            false => Err(TransportError::Insecure(url.to_string())),
+        }
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, TransportError> {
+        let request = Request::try_from(request)?;
+        self.check(request.url())?;
+        let mut response = self.http.execute(request).await.map_err(reqwest::Error::without_url)?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)? {
+            if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+                return Err(TransportError::TooLarge);
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let status = response.status();
+        // OAuth errors come with a 4xx status; the library parses those.
+        if !status.is_success() && !status.is_client_error() {
+            let body = excerpt(&String::from_utf8_lossy(&body));
+            tracing::warn!(component = "approvals", %status, body, "OpenID provider returned an unexpected response");
+            return Err(TransportError::Status(status));
+        }
+        let mut buffered = HttpResponse::new(body);
+        *buffered.status_mut() = status;
+        *buffered.headers_mut() = std::mem::take(response.headers_mut());
+        Ok(buffered)
+    }
+}
+
+impl<'c> AsyncHttpClient<'c> for Transport {
+    type Error = TransportError;
+    type Future = BoxFuture<'c, Result<HttpResponse, TransportError>>;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        Box::pin(self.send(request))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::response::Redirect;
+    use axum::routing::get;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn plain_http_redirects_and_large_responses_are_rejected() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let routes = Router::new()
+            .route("/fits", get(async || "x".repeat(RESPONSE_BYTES_MAX)))
+            .route("/large", get(async || "x".repeat(RESPONSE_BYTES_MAX + 1)))
+            .route("/moved", get(async || Redirect::to("/fits")));
+        tokio::spawn(async { axum::serve(listener, routes).await });
+        let fetch = async |issuer_scheme: &str, path: &str| {
+            let transport = Transport::new(&format!("{issuer_scheme}://{address}").parse().unwrap()).unwrap();
+            let request = axum::http::Request::get(format!("http://{address}{path}"));
+            transport.send(request.body(Vec::new()).unwrap()).await
+        };
+        assert_eq!(fetch("http", "/fits").await.unwrap().body().len(), RESPONSE_BYTES_MAX);
+        assert!(matches!(fetch("http", "/large").await, Err(TransportError::TooLarge)));
+        assert!(matches!(fetch("http", "/moved").await, Err(TransportError::Status(_))));
+        assert!(matches!(fetch("https", "/fits").await, Err(TransportError::Insecure(_))));
+    }
+}

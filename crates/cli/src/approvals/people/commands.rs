@@ -1,0 +1,205 @@
+//! The commands that list, add, change and invite people, and that set delegations.
+//!
+//! They send only the options that were given; the node validates the values and the caller's rights.
+
+use bowline_client::Call;
+use bowline_types::Timestamp;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::{find, sign_in};
+use crate::approvals::{API, Listener, Page};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Failure, Outcome};
+use crate::terminal::output;
+
+#[derive(Debug, Subcommand)]
+pub(in crate::approvals) enum Command {
+    /// Sign in with the password on standard input, and print a token to use as the API key
+    SignIn {
+        /// The name to sign in with
+        login: String,
+        /// The organization's name, if you belong to several
+        #[arg(long, value_name = "NAME")]
+        to: Option<String>,
+    },
+    /// List the people of the organization
+    People(Page),
+    /// Add a person (administrators only)
+    AddPerson {
+        /// The name to sign in with
+        login: String,
+        /// The person's own signing key, as printed by `bowline approvals key`
+        #[arg(long, value_name = "KEY")]
+        public_key: Option<String>,
+        #[command(flatten)]
+        profile: Profile,
+    },
+    /// Change or deactivate a person (administrators only)
+    ChangePerson {
+        /// The person's name, login or ID
+        person: String,
+        /// Whether the person may sign in and act
+        #[arg(long, value_name = "BOOL")]
+        active: Option<bool>,
+        #[command(flatten)]
+        profile: Profile,
+    },
+    /// Print a single-use invitation with which a person chooses a password (administrators only)
+    Invite {
+        /// The person's name, login or ID
+        person: String,
+    },
+    /// Have a person decide for you while you are away; without a person you are back
+    Delegate(Delegation),
+}
+
+#[derive(Debug, Args)]
+pub(in crate::approvals) struct Profile {
+    /// The display name; a new person's defaults to the login
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// All roles, separated by commas; '' removes them
+    #[arg(long, value_name = "ROLES")]
+    roles: Option<String>,
+    /// The manager's name, login or ID; '' removes the manager
+    #[arg(long, value_name = "PERSON")]
+    manager: Option<String>,
+    /// The department; '' removes it
+    #[arg(long, value_name = "NAME")]
+    department: Option<String>,
+    /// Read a password for the person from standard input
+    #[arg(long)]
+    password_stdin: bool,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::approvals) struct Delegation {
+    /// The person's name or id
+    #[arg(requires = "until")]
+    person: Option<String>,
+    /// When the delegation starts, or its first day in UTC [default: now]
+    #[arg(long, value_name = "TIME", requires = "person", value_parser = |text: &str| moment(text, "00:00:00"))]
+    from: Option<Timestamp>,
+    /// The time at which you are back, such as 2026-08-31T08:00:00Z, or your last day away in UTC
+    #[arg(long, value_name = "TIME", requires = "person", value_parser = |text: &str| moment(text, "23:59:59"))]
+    until: Option<Timestamp>,
+    /// Set or end this person's delegation instead of your own (administrators only)
+    #[arg(long = "for", value_name = "PERSON")]
+    absent: Option<String>,
+}
+
+pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, command: Command) -> Outcome {
+    match command {
+        Command::SignIn { login, to } => sign_in::run(context, listener, &login, to).await,
+        Command::People(page) => listener.told(context, &page.of(listener.get(&["users"])), show).await,
+        Command::AddPerson { login, public_key, profile } => {
+            context.refuse_curl()?;
+            let mut body = json!({ "login": login, "name": login, "publicKey": public_key });
+            profile.add_to(&mut body, context, listener).await?;
+            listener.told(context, &listener.post(&["users"], &body)?, show).await
+        }
+        Command::ChangePerson { person, active, profile } => {
+            context.refuse_curl()?;
+            let mut body = active.map_or_else(|| json!({}), |active| json!({ "isActive": active }));
+            profile.add_to(&mut body, context, listener).await?;
+            if body == json!({}) {
+                return Err(
+                    Failure::usage("nothing to change").next("pass an option such as --roles or --manager")
+                );
+            }
+            let id = find(context, listener, &person).await?.id.to_string();
+            let call = Call::patch(&[API.as_slice(), &["users", &id]].concat(), &body)?;
+            listener.told(context, &listener.of(call), show).await
+        }
+        Command::Invite { person } => {
+            context.refuse_curl()?;
+            let id = find(context, listener, &person).await?.id.to_string();
+            let call = listener.post(&["users", &id, "invite"], &json!({}))?;
+            listener.told(context, &call, |data| output::line(&text(&data["invitation"]))).await
+        }
+        Command::Delegate(delegation) => delegate(context, listener, delegation).await,
+    }
+}
+
+impl Profile {
+    async fn add_to(self, body: &mut Value, context: &Context, listener: &Listener) -> Result<(), Failure> {
+        if let Some(name) = self.name {
+            body["name"] = json!(name);
+        }
+        if let Some(roles) = self.roles {
+            body["roles"] = roles.split(',').map(str::trim).filter(|role| !role.is_empty()).collect();
+        }
+        match self.manager.as_deref() {
+            Some("") => body["managerId"] = Value::Null,
+            Some(manager) => body["managerId"] = json!(find(context, listener, manager).await?.id),
+            None => {}
+        }
+        if let Some(department) = self.department {
+            body["department"] = if department.is_empty() { Value::Null } else { json!(department) };
+        }
+        if self.password_stdin {
+            body["password"] = json!(sign_in::read_password()?);
+        }
+        Ok(())
+    }
+}
+
+async fn delegate(context: &Context, listener: &Listener, delegation: Delegation) -> Outcome {
+    context.refuse_curl()?;
+    let Delegation { person, from, until, absent } = delegation;
+    let (id, whom) = match absent {
+        Some(absent) => {
+            find(context, listener, &absent).await.map(|known| (known.id.to_string(), known.name))?
+        }
+        None => ("me".to_owned(), "you".to_owned()),
+    };
+    let path = [API.as_slice(), &["users", &id, "delegate"]].concat();
+    let (call, summary) = match person.zip(until) {
+        Some((person, until)) => {
+            let delegate = find(context, listener, &person).await?;
+            let mut body = json!({ "userId": delegate.id, "until": until });
+            if let Some(from) = from {
+                body["from"] = json!(from);
+            }
+            let start = from.map(|from| format!(" from {from}")).unwrap_or_default();
+            (Call::put(&path, &body)?, format!("{} decides for {whom}{start} until {until}", delegate.name))
+        }
+        None => (Call::delete(&path), format!("no person decides for {whom}")),
+    };
+    listener.told(context, &listener.of(call), |_| output::line(&summary)).await
+}
+
+/// Parses a timestamp, or a date, which gets the given time of day.
+fn moment(text: &str, time_of_day: &str) -> Result<Timestamp, &'static str> {
+    let parsed = text.parse().or_else(|_| format!("{text}T{time_of_day}Z").parse());
+    parsed.map_err(|_| "expected a date such as 2030-08-31, or a time such as 2030-08-31T08:00:00Z")
+}
+
+/// Prints one person or a list. A manager who is not in the list is shown by ID.
+fn show(data: &Value) -> Result<(), Failure> {
+    let people = data.as_array().map_or(std::slice::from_ref(data), Vec::as_slice);
+    let row = |person: &Value| {
+        let manager = people.iter().find(|other| other["id"] == person["managerId"]);
+        let manager = manager.map_or(&person["managerId"], |manager| &manager["name"]);
+        [
+            &person["id"],
+            &person["name"],
+            &person["isActive"],
+            &person["roles"],
+            &person["department"],
+            manager,
+        ]
+        .map(text)
+    };
+    output::table(["id", "name", "may act", "roles", "department", "manager"], people.iter().map(row))
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
