@@ -63,6 +63,8 @@ function screensOf(site: Site): Record<string, [string, string]> {
     workflows: [tenant, DEFUSED],
     workflow: [`${tenant}&id=${site.workflowId}`, DEFUSED],
     trail: [tenant, DEFUSED],
+    people: [tenant, DEFUSED],
+    profile: [`${tenant}&id=${site.requesterId}`, DEFUSED],
     mailbox: [tenant, "It sends no messages"],
     settings: [tenant, "administrator"],
     audit: [tenant, "administrator"],

@@ -227,7 +227,8 @@ async function fillApprovals({ ask, stream }: Node, named: Named) {
   };
   const [approvedId, pendingId] = [await request("A printer"), await request("Two laptops")];
   await ask(`${api}/workflow-instances/${approvedId}/transition`, { toState: 10, comment: named("Within the budget") }, bob);
-  return { approvedId, pendingId, workflowId: workflow.id, ann };
+  const requesterId = (await ask(`${api}/auth/me`, undefined, ann)).data.id;
+  return { approvedId, pendingId, requesterId, workflowId: workflow.id, ann };
 }
 
 export function purchase(name: string, needsWallet = false) {

@@ -334,7 +334,7 @@ test("an invited person requests, documents and comments, takes a rejected reque
   expect(await saved("Save the next 5,000 as CSV, unfiltered")).toContain("approval.started");
   await open(page, `workflow?id=${site.workflowId}`);
   await page.getByLabel("What it is for").fill("Things for the office");
-  await confirm("Publish");
+  await confirm("Publish version 2");
   await heading("Purchase version 2");
   await confirm("Retire");
   await row("Things for the office").getByText("retired").waitFor();

@@ -81,6 +81,15 @@ export function put<P extends Route<"put">>(route: P, parameters: Parameters<"pu
   return ask("put", address(route, parameters), body, options) as Promise<Answer<"put", P>>;
 }
 
+export function patch<P extends Route<"patch">>(
+  route: P,
+  parameters: Parameters<"patch", P>,
+  body: Body<"patch", P>,
+  options?: Options,
+) {
+  return ask("patch", address(route, parameters), body, options) as Promise<Answer<"patch", P>>;
+}
+
 export function remove<P extends Route<"delete">>(route: P, parameters: Parameters<"delete", P>, options?: Options) {
   return ask("delete", address(route, parameters), undefined, options) as Promise<Answer<"delete", P>>;
 }

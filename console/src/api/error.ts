@@ -11,12 +11,16 @@ const REMEDIES: Record<string, string> = {
   DEAD_LETTER_NOT_FOUND: "Load the list again: the letter was retried or deleted.",
   DELIVERY_NOT_ENDED: "Wait until the delivery has ended.",
   EVENT_NOT_FOUND: "Check the id and the stream.",
+  EXPORT_TOO_LARGE: "Narrow the filters, and export in parts.",
+  IDEMPOTENCY_KEY_REUSED: "An earlier attempt already created this request. Open it from your drafts to change it.",
   NO_SENDER: "Ask an administrator of the organization: this page has a form for it there.",
   NOT_COMMITTED: "Commit the events that no commitment covers yet: bowline commitments create",
   SIGNATURE_REQUIRED: "Only you have your signing key: decide with `bowline approvals --signing-key FILE approve ID`.",
   SUBSYSTEM_DISABLED: "Set what the message names in the node's configuration, and restart it.",
   TRANSITION_NOT_ALLOWED: "Load the page again: another person may have been faster.",
   TRIGGER_NOT_FOUND: "Load the list again: the trigger was deleted, or belongs to another organization.",
+  VERSION_CONFLICT:
+    "Nothing was recorded: someone acted on this request after you opened it. Review it as it is now, then try again.",
 };
 
 function remedyOf(status: number, code: string): string {
@@ -37,11 +41,16 @@ export class ApiError extends Error {
   readonly code: string;
   readonly requestId: string;
   readonly remedy: string;
+  readonly details: unknown;
 
-  constructor(message: string, { status = 0, code = "", requestId = "", fix = undefined as unknown } = {}) {
+  constructor(
+    message: string,
+    { status = 0, code = "", requestId = "", fix = undefined as unknown, details = undefined as unknown } = {},
+  ) {
     super(message);
     this.status = status;
     this.code = code;
+    this.details = details;
     this.requestId = requestId;
     this.remedy = typeof fix === "string" ? fix : remedyOf(status, code);
   }
@@ -61,6 +70,7 @@ export function refusal(response: Response, text: string): ApiError {
     status: response.status,
     code: String(told.code ?? "").toUpperCase(),
     requestId: response.headers.get("x-request-id") ?? "",
+    details: told.details,
     fix: isObject(told.details) ? told.details.fix : undefined,
   });
 }

@@ -14,11 +14,11 @@ type Routes = { [P in keyof node.paths as P extends `/api/v1/${infer Rest}` ? Re
 };
 
 export type AnyRoute = keyof Routes;
-export type Method = "get" | "post" | "put" | "delete";
+export type Method = "get" | "post" | "put" | "patch" | "delete";
 export type Route<M extends Method> = {
-  [P in keyof Routes]: Routes[P][M] extends { responses: unknown } ? P : never;
+  [P in keyof Routes]: Operation<M, P> extends { responses: unknown } ? P : never;
 }[keyof Routes];
-type Operation<M extends Method, P> = P extends keyof Routes ? Routes[P][M] : never;
+type Operation<M extends Method, P> = P extends keyof Routes ? (M extends keyof Routes[P] ? Routes[P][M] : undefined) : never;
 
 export type Value = string | number | boolean | null | undefined;
 

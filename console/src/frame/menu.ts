@@ -10,6 +10,7 @@ import { undelivered } from "../pages/agents/undelivered";
 import { approval } from "../pages/approvals/approval";
 import { approvals } from "../pages/approvals/approvals";
 import { mailbox } from "../pages/approvals/mailbox";
+import { people, profile } from "../pages/approvals/people";
 import { trail } from "../pages/approvals/trail";
 import { workflow, workflows } from "../pages/approvals/workflows";
 import { casper, transactions } from "../pages/chains/casper";
@@ -90,6 +91,7 @@ export const SECTIONS: { text: string; entries: Entry[] }[] = [
     entries: [
       { text: "Approvals", key: "a", pages: { approvals, approval, person: asPerson, accept } },
       { text: "Workflows", pages: { workflows, workflow } },
+      { text: "People", pages: { people, profile } },
       { text: "Who did what", pages: { trail } },
       { text: "Messages", pages: { mailbox } },
     ],
@@ -122,7 +124,7 @@ export function targetOf(entry: Entry | undefined): string {
 
 /** Whether a person of an organization may open a page without an API key. */
 export function isOfPeople(name: string): boolean {
-  return ["approvals", "approval", "trail", "mailbox", "workflows", "workflow"].includes(name);
+  return ["approvals", "approval", "trail", "mailbox", "people", "profile", "workflows", "workflow"].includes(name);
 }
 
 export function mayOpen(name: string): boolean {

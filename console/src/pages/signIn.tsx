@@ -3,9 +3,10 @@
 
 import { useState } from "preact/hooks";
 import { person, post, session } from "../api/client";
+import { ApiError } from "../api/error";
 import { page } from "../frame/page";
 import { go, here } from "../frame/place";
-import { Field, Form, UUID, type Values } from "../ui/forms";
+import { Action, Field, Form, type Values } from "../ui/forms";
 import { Heading, Link, Problem } from "../ui/values";
 import { hasWallet, keyOfWallet, SignElsewhere, signedByWallet } from "./wallet";
 
@@ -23,7 +24,7 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
   return (
     <>
       <Heading text="Sign in" />
-      {error !== undefined && <Problem error={error} />}
+      {error !== undefined && (organizationChoice(error, toProvider) ?? <Problem error={error} />)}
       <Form stacked label="With an API key" actions={{ "Sign in": withKey }}>
         <Field label="API key" name="key" id="key" type="password" aria-describedby="key-hint" />
         <p id="key-hint" class="quiet">
@@ -41,36 +42,49 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
   );
 }
 
-function Organization() {
+/** An organization's name or ID. A link may carry it; otherwise the node finds it from the credentials. */
+const linkedOrganization = () => here().parameters.organization;
+
+type Attempt = (organization?: string) => Promise<void>;
+
+/** Buttons that repeat a sign-in for one organization, if the error asks for that choice. */
+function organizationChoice(error: unknown, attempt: Attempt) {
+  if (!(error instanceof ApiError && error.code === "ORGANIZATION_REQUIRED")) return undefined;
+  const { organizations } = error.details as { organizations: { id: string; name: string }[] };
   return (
-    <Field
-      label="Organization"
-      name="organization"
-      value={here().parameters.organization}
-      required
-      pattern={UUID}
-      placeholder="its id"
-    />
+    <div class="notice">
+      <p>You belong to several organizations. Choose one:</p>
+      <div class="actions">
+        {organizations.map(({ id, name }) => (
+          <Action key={id} text={name} run={() => attempt(id)} />
+        ))}
+      </div>
+    </div>
+  );
+}
+
+function signInOrChoose(attempt: Attempt) {
+  return attempt(linkedOrganization()).then(
+    () => undefined,
+    (error: unknown) => organizationChoice(error, attempt) ?? Promise.reject(error),
   );
 }
 
 function AsPerson({ done }: Done) {
-  const byPassword = async ({ organization: organizationId = "", login = "", password = "" }: Values) => {
-    await opened(await post("approvals/auth/login", {}, { organizationId, login, password }));
-    await done();
-  };
+  const byPassword = ({ login = "", password = "" }: Values) =>
+    signInOrChoose(async (organization) => {
+      await opened(await post("approvals/auth/login", {}, { organization, login, password }));
+      await done();
+    });
   return (
     <>
       <Form stacked label="As a person" actions={{ "Sign in as a person": byPassword }}>
-        <Organization />
         <Field label="Name" name="login" required autoComplete="username" />
         <Field label="Password" name="password" type="password" required autoComplete="current-password" />
       </Form>
       <details>
         <summary>By the organization's OpenID provider</summary>
-        <Form stacked label="At a provider" actions={{ "Go to the provider": toProvider }}>
-          <Organization />
-        </Form>
+        <Form stacked label="At a provider" actions={{ "Go to the provider": () => toProvider(linkedOrganization()) }} />
       </details>
       <details>
         <summary>With a Casper wallet</summary>
@@ -80,9 +94,9 @@ function AsPerson({ done }: Done) {
   );
 }
 
-async function toProvider({ organization: organizationId = "" }: Values): Promise<void> {
+async function toProvider(organization?: string): Promise<void> {
   const { name, parameters } = here();
-  const { data } = await post("approvals/auth/openid", {}, { organizationId, invitation: parameters.invitation });
+  const { data } = await post("approvals/auth/openid", {}, { organization, invitation: parameters.invitation });
   sessionStorage.setItem(PROVIDER, JSON.stringify({ state: data.state, hash: name === "person" ? "" : location.hash }));
   location.assign(data.url);
 }
@@ -90,22 +104,22 @@ async function toProvider({ organization: organizationId = "" }: Values): Promis
 /** Signs in a person whose name is a wallet's public key: the wallet signs a text of the node, here or elsewhere. */
 function ByWallet({ done }: Done) {
   const [asked, setAsked] = useState<Parameters<typeof SignElsewhere>[0] | undefined>(undefined);
-  const begin = async ({ organization: organizationId = "", publicKey: given }: Values) => {
+  const begin = async ({ publicKey: given }: Values) => {
     setAsked(undefined);
     if (given === undefined && !hasWallet()) throw new Error("This browser has no Casper Wallet: write the public key of yours.");
     const publicKey = given ?? (await keyOfWallet());
-    const { data } = await post("approvals/auth/nonce", {}, { organizationId, publicKey });
-    const onSigned = async (signature: string) => {
-      await opened(await post("approvals/auth/wallet", {}, { organizationId, publicKey, nonce: data.nonce, signature }));
-      await done();
-    };
-    if (given === undefined) await onSigned(await signedByWallet(data.message, publicKey));
-    else setAsked({ text: data.message, publicKey, verb: "Sign in with this signature", onSigned });
+    const { data } = await post("approvals/auth/nonce", {}, { publicKey });
+    const onSigned = (signature: string) =>
+      signInOrChoose(async (organization) => {
+        await opened(await post("approvals/auth/wallet", {}, { organization, publicKey, nonce: data.nonce, signature }));
+        await done();
+      });
+    if (given === undefined) return onSigned(await signedByWallet(data.message, publicKey));
+    setAsked({ text: data.message, publicKey, verb: "Sign in with this signature", onSigned });
   };
   return (
     <>
       <Form stacked label="With a wallet" actions={{ "Sign in with the wallet": begin }}>
-        <Organization />
         <Field label="Public key" name="publicKey" placeholder="the wallet's own, if it is in this browser" />
       </Form>
       {asked && <SignElsewhere {...asked} />}
@@ -122,13 +136,14 @@ function opened({ data }: { data: { token: string } }): Promise<void> {
 export async function backFromProvider(): Promise<void> {
   const given = new URLSearchParams(location.search);
   const [code, state] = [given.get("code"), given.get("state")];
-  if (code === null || state === null) return;
+  const error = [...given.getAll("error"), ...given.getAll("error_description")].join(": ") || undefined;
+  if ((code === null && error === undefined) || state === null) return;
   const begun = JSON.parse(sessionStorage.getItem(PROVIDER) ?? "{}") as { state?: string; hash?: string };
   sessionStorage.removeItem(PROVIDER);
   // The code must not stay in the history.
   history.replaceState(history.state, "", `${location.pathname}${begun.hash || "#/approvals"}`);
   if (begun.state !== state) throw new Error("This sign-in was not begun in this tab: begin again.");
-  await opened(await post("approvals/auth/openid/finish", {}, { code, state }));
+  await opened(await post("approvals/auth/openid/finish", {}, { code, error, state }));
 }
 
 /** Signing in as a person beside an API key, which may not decide. */

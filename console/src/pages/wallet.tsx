@@ -1,7 +1,7 @@
 // The person's Casper Wallet, an extension of the browser that holds the key and asks the person before it signs.
 // Without it, the person signs a text elsewhere and enters the signature.
 
-import { Field, Form } from "../ui/forms";
+import { Field, Form, type Outcome } from "../ui/forms";
 import { Copyable, Id } from "../ui/values";
 
 const REFUSED = "The wallet was not allowed to do that.";
@@ -47,7 +47,7 @@ interface Props {
   text: string;
   publicKey: string;
   verb: string;
-  onSigned: (signature: string) => Promise<void>;
+  onSigned: (signature: string) => Outcome;
 }
 
 export function SignElsewhere({ text, publicKey, verb, onSigned }: Props) {

@@ -24,10 +24,16 @@ export function useCheck() {
     }
   };
   const verdict = state?.isDone ? verdictOf(state.steps) : undefined;
+  const result = state?.steps.find((step) => step.result)?.result;
   const report = (
     <>
       <div class="verdict" role="status">
         {verdict && <strong class={`state ${verdict.kind}`}>{verdict.told}</strong>}
+        {result && (
+          <p>
+            Status of the request: <State is={result} />
+          </p>
+        )}
         {state?.error !== undefined ? <Problem error={state.error} /> : state && !verdict && <State is="checking" />}
       </div>
       {verdict && <p>{verdict.meaning}</p>}

@@ -126,7 +126,7 @@ interface FieldProps extends Attributes {
   label: string;
   name: string;
   value?: string | number | null;
-  type?: "text" | "password" | "email" | "url" | "number" | "datetime-local";
+  type?: "text" | "password" | "email" | "url" | "number" | "date" | "datetime-local";
   /** Values that the browser offers. */
   suggestions?: readonly string[];
   suggestionsId?: string;
@@ -167,15 +167,16 @@ interface SelectProps {
   name: string;
   options: Choices;
   value?: string | null;
+  required?: boolean;
   onChange?: (value: string) => void;
 }
 
-export function Select({ label, name, options, value, onChange }: SelectProps) {
+export function Select({ label, name, options, value, required, onChange }: SelectProps) {
   const pairs = options.map((one) => (typeof one === "string" ? [one, one || "any"] : one));
   return (
     <label>
       <span>{label}</span>
-      <select name={name} onChange={(event) => onChange?.(event.currentTarget.value)}>
+      <select name={name} required={required} onChange={(event) => onChange?.(event.currentTarget.value)}>
         {pairs.map(([key, text]) => (
           <option key={key} value={key} selected={key === (value ?? "")}>
             {text}

@@ -108,7 +108,9 @@ const GOOD = new Set(
   `healthy ready done active valid anchored succeeded success closed enabled yes live resolved ok connected approved running handled
   answered completed accepted`.split(/\s+/),
 );
-const BAD = new Set("wrong dead failed open degraded not_ready revoked refused no fail rejected late lost slow".split(" "));
+const BAD = new Set(
+  "wrong dead failed open degraded not_ready revoked refused no fail rejected late lost slow expired blocked".split(" "),
+);
 
 /** A state as a word with a colour; the word says it all. */
 export function State({ is: word }: { is: string }) {

@@ -1,5 +1,4 @@
-// The proof of an approval: signatures, receipts and commitments of each step. The workflow's rules are followed by
-// `bowline verify approval` alone, and the check says so.
+// The proof of an approval: signatures, receipts and commitments of each step, and the status that the steps lead to.
 
 import { secp256k1 } from "@noble/curves/secp256k1.js";
 import {
@@ -19,28 +18,13 @@ import { hex, isSigned, sha256, unhex, utf8 } from "bowline-ves/signing";
 import { dayTime, zone } from "../ui/format";
 import { cut } from "../ui/layout";
 import { keysFor } from "./keys";
+import { Replay, type StepRecord } from "./replay";
 import { bare, type Steps, type Trusted } from "./steps";
 
-export const APPROVAL_PROOF = "bowline-approval-proof/1";
+export const APPROVAL_PROOFS = ["bowline-approval-proof/1", "bowline-approval-proof/2"];
 
 /** Characters of a request's data that a step shows. */
 const DATA_CHARS_MAX = 500;
-
-type StepRecord = {
-  actor: { id: string; name: string; key: string };
-  seen: { version: number };
-  action: {
-    toState?: number;
-    comment?: string | null;
-    text?: string;
-    title?: string;
-    data?: Json;
-    name?: string;
-    sha256?: string;
-    definition?: { states?: { id: number; name: string }[] };
-  };
-  wallet?: { publicKey: string; signature: string };
-};
 
 interface ProvenStep {
   event: SignedEvent & { payload: StepRecord; receipt: Receipt };
@@ -68,17 +52,25 @@ export async function ofApproval(proof: ApprovalProof, trusted: Trusted, steps: 
   });
   if (proof.events.length === 0) throw new VerificationError("the proof has no event");
   const isPinned = trusted.keys.length > 0;
+  let replay: Replay | undefined;
   for (const [index, { event }] of proof.events.entries()) {
     const { actor, wallet } = event.payload;
-    await steps.take(deedOf(event, proof.events[0]?.event.payload), () => ofStep(proof, index, trusted), { isPinned });
+    const check = async () => {
+      const detail = await ofStep(proof, index, trusted);
+      if (replay) replay.take(event.payload);
+      else replay = new Replay(event.payload);
+      return detail;
+    };
+    await steps.take(deedOf(event, proof.events[0]?.event.payload), check, { isPinned });
     if (wallet)
       await steps.take(`The wallet of ${actor.name} signed this step, too`, () => ofWallet(proof.approval_id, event.payload));
   }
+  await steps.take(`These steps lead to the status ${replay?.status}`, () => replay?.explanation, { result: replay?.status });
   const ofFile = Object.values(proof.sequencer_keys).join(", ");
   if (!isPinned) steps.open(`The sequencer's key comes from the file itself. Compare it with the one that you know: ${ofFile}`);
   if (trusted.roots.length === 0)
     steps.open("The Merkle roots come from the file itself. If you have roots from an anchor on a chain, check again with them.");
-  steps.open("This page does not check that the workflow allowed each step. `bowline verify approval FILE` does.");
+  steps.open("This page counts the votes. `bowline verify approval FILE` also checks that every other step was allowed.");
   steps.open("A file can't show that nothing happened after it was saved, or that each signing key belongs to the person named.");
 }
 
@@ -91,6 +83,9 @@ async function ofStep(proof: ApprovalProof, index: number, trusted: Trusted): Pr
     throw new VerificationError("it is of another approval, or of another person");
   if (payload.seen.version !== index)
     throw new VerificationError(`it follows ${payload.seen.version} events, and the proof has ${index} before it`);
+  const previous = proof.events[index - 1]?.event;
+  if (previous?.payload.seen.head != null && bare(payload.seen.head ?? "") !== bare(previous.payload_plain_hash))
+    throw new VerificationError("it was signed after a different event than the previous one");
   const ofFile = proof.sequencer_keys[receipt.sequencerKeyVersion];
   const keys = trusted.keys.length > 0 || ofFile === undefined ? trusted.keys : [ofFile];
   await verifyReceipt(receipt, event, await keysFor(receipt, keys));
@@ -124,14 +119,16 @@ function deedOf({ event_type, payload: { actor, action } }: ProvenStep["event"],
     ["approval.commented", "commented"],
     ["approval.withdrawn", "took a decision back"],
     ["approval.assigned", "asked others to look at it"],
+    ["approval.reassigned", `reassigned the request to ${action.approvers?.map(({ name }) => name).join(", ")}`],
+    ["approval.terminated", "cancelled the request as an administrator"],
     ["approval.changed", "changed the request"],
     ["approval.resubmitted", "took the request up again"],
   ]);
   return `${actor.name} ${deeds.get(event_type) ?? `recorded ${event_type}`}`;
 }
 
-function particularsOf({ action: { title, data, sha256: hash, comment, text } }: StepRecord): string[] {
-  const said = comment ?? text;
+function particularsOf({ action: { title, data, sha256: hash, comment, text, reason } }: StepRecord): string[] {
+  const said = comment ?? text ?? reason;
   return [
     title != null && `Title: “${title}”`,
     data != null && `Data: ${cut(canonical(data), DATA_CHARS_MAX)}`,
@@ -144,7 +141,9 @@ function particularsOf({ action: { title, data, sha256: hash, comment, text } }:
 export async function ofWallet(approvalId: string, { wallet, ...record }: StepRecord): Promise<string> {
   const { publicKey = "", signature = "" } = wallet ?? {};
   const { toState, comment } = record.action;
-  const hash = hex(sha256(canonical(record as Json)));
+  // Earlier releases verify this signature without knowing `seen.data`. The data is covered through `seen.head`.
+  const { data: _, ...seen } = record.seen;
+  const hash = hex(sha256(canonical({ ...record, seen } as Json)));
   const decision = `Decision of ${record.actor.name}: state ${toState}${comment == null ? "" : `, ${comment}`}`;
   const text = `Casper Message:\nApproval ${approvalId}\n${decision}\nSHA-256 of the record: ${hash}`;
   const [key, signed] = [publicKey.slice(2), unhex(signature.slice(-128), 64)];

@@ -129,7 +129,7 @@ test("another history than that of the last check is wrong, and moves no checkpo
 
 test("a newer format is inconclusive, not wrong", async () => {
   const newerExport = vectors.exports.valid.replaceAll('"version":', '"version":9');
-  for (const file of [newerExport, { format: "bowline-approval-proof/2" }]) {
+  for (const file of [newerExport, { format: "bowline-approval-proof/3" }]) {
     const last = (await check([file], known)).at(-1);
     expect(last).toMatchObject({ status: "unable", told: expect.stringContaining("upgrade") });
   }

@@ -20,7 +20,7 @@ import {
 } from "bowline-ves";
 import { checkFormat, hex, unhex } from "bowline-ves/signing";
 import { isObject } from "../api/json";
-import { APPROVAL_PROOF, type ApprovalProof, ofApproval } from "./approval";
+import { APPROVAL_PROOFS, type ApprovalProof, ofApproval } from "./approval";
 import { hasStateProof, ofStateProof } from "./chain";
 import { ofCheckpoint } from "./checkpoints";
 import { keysFor } from "./keys";
@@ -58,7 +58,8 @@ export function checkFiles(files: File[], trusted: Trusted, show: Show): Promise
 function noteAmbiguous([problem]: string[], documents: unknown[], steps: Steps) {
   if (problem === undefined) return;
   const isLater = (document: Record<string, unknown>) =>
-    document.format === APPROVAL_PROOF || ((document.receipt ?? document) as Partial<Receipt>).attestation?.path?.length;
+    APPROVAL_PROOFS.includes(String(document.format)) ||
+    ((document.receipt ?? document) as Partial<Receipt>).attestation?.path?.length;
   if (documents.filter(isObject).some(isLater)) throw new VerificationError(problem);
   steps.open(`Warning: ${problem}. The signature covers only the last value of a key and the nearest double of a number.`);
 }
@@ -155,8 +156,8 @@ async function ofDocuments(documents: Record<string, unknown>[], trusted: Truste
   const having = <T>(member: string, lacking = "") =>
     documents.find((one) => member in one && !(lacking in one)) as T | undefined;
   for (const { format } of documents)
-    checkFormat("approval proof", Number(/^bowline-approval-proof\/(\d+)$/.exec(String(format))?.[1]), 1);
-  const approval = documents.find((one) => one.format === APPROVAL_PROOF);
+    checkFormat("approval proof", Number(/^bowline-approval-proof\/(\d+)$/.exec(String(format))?.[1]), APPROVAL_PROOFS.length);
+  const approval = documents.find((one) => APPROVAL_PROOFS.includes(String(one.format)));
   if (approval) return ofApproval(approval as unknown as ApprovalProof, trusted, steps);
   const state = documents.find(hasStateProof);
   if (state) return ofStateProof(state, trusted, steps);

@@ -13,6 +13,8 @@ export interface Step {
   path?: readonly string[];
   /** Whether it was held against a key that the person knows. */
   isPinned?: boolean;
+  /** The status of a request, shown beside the verdict so that a valid proof is not mistaken for an approval. */
+  result?: string;
 }
 
 /** What a check is held against. */
@@ -55,7 +57,7 @@ export class Steps {
   }
 
   /** A step that holds if `check` returns; a text that it returns is shown beside it. */
-  async take(told: string, check: () => unknown, more: Pick<Step, "path" | "isPinned"> = {}): Promise<void> {
+  async take(told: string, check: () => unknown, more: Pick<Step, "path" | "isPinned" | "result"> = {}): Promise<void> {
     try {
       const result = await check();
       this.#add({ told, status: "done", detail: typeof result === "string" ? result : undefined, ...more });

@@ -412,6 +412,16 @@ export interface paths {
     delete?: never;
     patch: operations["change_person"];
   };
+  "/api/v1/users/{id}/delegate": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put: operations["set_delegate_of_person"];
+    post?: never;
+    delete: operations["end_delegation_of_person"];
+  };
   "/api/v1/users/{id}/invite": {
     parameters: {
       query?: never;
@@ -442,6 +452,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/workflow-instances/export": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["export_approvals"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/workflow-instances/my-assigned": {
     parameters: {
       query?: never;
@@ -450,6 +470,16 @@ export interface paths {
     get: operations["list_awaited_approvals"];
     put?: never;
     post?: never;
+    delete?: never;
+  };
+  "/api/v1/workflow-instances/rebuild": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["rebuild_approvals"];
     delete?: never;
   };
   "/api/v1/workflow-instances/search/by-user": {
@@ -570,6 +600,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["submit_signed_step"];
+    delete?: never;
+  };
+  "/api/v1/workflow-instances/{id}/reassign": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["reassign_approval"];
     delete?: never;
   };
   "/api/v1/workflow-instances/{id}/resubmit": {
@@ -758,6 +798,7 @@ export interface components {
       password: string;
     };
     AllowedTransition: {
+      intent: components["schemas"]["TransitionIntent"];
       name: string;
       needsWallet: boolean;
       outcome?: components["schemas"]["ApprovalOutcome"] | null;
@@ -776,19 +817,26 @@ export interface components {
       assignedRoles: string[];
       assignees: components["schemas"]["NamedPerson"][];
       availableTransitions: components["schemas"]["AllowedTransition"][];
+      blockedReason?: string | null;
       createdAt: string;
       currentState?: components["schemas"]["ApprovalState"] | null;
       data: unknown;
+      dataHash: string;
       documents: {
         [key: string]: components["schemas"]["ApprovalDocument"];
       };
       dueAt?: string | null;
+      fields?: components["schemas"]["WorkflowField"][] | null;
       id: string;
       isLate: boolean;
+      permissions: components["schemas"]["ApprovalPermissions"];
       proofHash?: string | null;
+      reassignedTo: components["schemas"]["NamedPerson"][];
       registration?: components["schemas"]["ApprovalRegistration"] | null;
       requester: components["schemas"]["NamedPerson"];
+      requireVersion: boolean;
       status: string;
+      summary?: components["schemas"]["ApprovalSummaryLine"][] | null;
       title: string;
       updatedAt: string;
       version: number;
@@ -801,6 +849,10 @@ export interface components {
     ApprovalAssignment: {
       role?: string | null;
       userId?: string | null;
+    };
+    ApprovalCancellation: {
+      reason?: string | null;
+      version?: number | null;
     };
     ApprovalComment: {
       text: string;
@@ -819,6 +871,7 @@ export interface components {
     ApprovalDecision: {
       comment?: string | null;
       toState: number;
+      version?: number | null;
       walletSignature?: string | null;
     };
     ApprovalDocument: {
@@ -837,7 +890,16 @@ export interface components {
       event: components["schemas"]["SequencedEvent"];
       proof: components["schemas"]["ApprovalEventInclusion"];
     };
-    ApprovalOutcome: "approved" | "rejected" | "cancelled";
+    ApprovalOutcome: "approved" | "rejected" | "cancelled" | "expired" | "undetermined";
+    ApprovalPermissions: {
+      assign: boolean;
+      attach: boolean;
+      cancel: boolean;
+      comment: boolean;
+      edit: boolean;
+      reassign: boolean;
+      resubmit: boolean;
+    };
     ApprovalProof: {
       anchors?: components["schemas"]["AnchoredCommitment"][];
       approval_id: string;
@@ -863,6 +925,11 @@ export interface components {
       status?: string | null;
       steps?: components["schemas"]["ProvenApprovalAction"][] | null;
     };
+    ApprovalReassignment: {
+      reason: string;
+      userIds: string[];
+      version?: number | null;
+    };
     ApprovalRegistration: {
       blockHash?: string | null;
       chain: string;
@@ -875,6 +942,11 @@ export interface components {
     ApprovalState: {
       id: number;
       name: string;
+    };
+    ApprovalSummaryLine: {
+      label: string;
+      name: string;
+      value: string;
     };
     ApprovalVote: {
       by: string;
@@ -947,14 +1019,20 @@ export interface components {
       workflowId: string;
     };
     Delegate: {
+      from?: string | null;
       id: string;
       until: string;
     };
     Delegation: {
+      from?: string | null;
       until: string;
       userId: string;
     };
     DocumentContent: string;
+    DocumentForm: {
+      file: components["schemas"]["DocumentContent"];
+      name?: string | null;
+    };
     DocumentVerdict: {
       actualHash: string;
       expectedHash?: string | null;
@@ -1054,6 +1132,10 @@ export interface components {
       data: components["schemas"]["PresentDelegate"];
       success: boolean;
     };
+    Done_RebuildProgress: {
+      data: components["schemas"]["RebuildProgress"];
+      success: boolean;
+    };
     Done_RegistrationDiagnosis: {
       data: components["schemas"]["RegistrationDiagnosis"];
       success: boolean;
@@ -1115,9 +1197,16 @@ export interface components {
       message: string;
       path: string;
     };
+    InferredOutcome: {
+      name: string;
+      outcome: components["schemas"]["ApprovalOutcome"];
+      reason: string;
+      state: number;
+    };
     IntendedDecision: {
       comment?: string | null;
       toState: number;
+      version?: number | null;
     };
     KeptSession: {
       csrfToken: string;
@@ -1195,9 +1284,12 @@ export interface components {
     };
     NewApprovalData: {
       data?: unknown;
+      version?: number | null;
     };
     NewPerson: {
+      department?: string | null;
       login: string;
+      managerId?: string | null;
       name: string;
       password?: string | null;
       publicKey?: string | null;
@@ -1217,14 +1309,16 @@ export interface components {
     };
     OpenIdBeginning: {
       invitation?: string | null;
-      organizationId: string;
+      organization?: string | null;
+      organizationId?: string | null;
     };
     OpenIdPage: {
       state: string;
       url: string;
     };
     OpenIdReturn: {
-      code: string;
+      code?: string | null;
+      error?: string | null;
       state: string;
     };
     PasswordChange: {
@@ -1238,24 +1332,29 @@ export interface components {
     };
     Person: components["schemas"]["PersonDetails"] | components["schemas"]["PersonName"];
     PersonChange: {
+      department?: string | null;
       isActive?: boolean | null;
+      managerId?: string | null;
       name?: string | null;
       password?: string | null;
       roles?: string[] | null;
     };
     PersonCredentials: {
       login: string;
-      organizationId: string;
+      organization?: string | null;
+      organizationId?: string | null;
       password: string;
     };
     PersonDetails: {
       createdAt: string;
       delegate?: components["schemas"]["Delegate"] | null;
+      department?: string | null;
       holdsOwnKey: boolean;
       id: string;
       isActive: boolean;
       login: string;
       mailbox?: components["schemas"]["Mailbox"] | null;
+      managerId?: string | null;
       name: string;
       publicKey: string;
       roles: string[];
@@ -1270,6 +1369,7 @@ export interface components {
       name: string;
     };
     PresentDelegate: {
+      from?: string | null;
       until?: string | null;
       userId?: string | null;
     };
@@ -1321,6 +1421,14 @@ export interface components {
       tenant_id: string;
       tree_depth: number;
       ves_version: number;
+    };
+    RebuildProgress: {
+      failures: string[];
+      next?: number | null;
+      rebuilt: number;
+    };
+    RebuildStep: {
+      cursor?: number | null;
     };
     Receipt: {
       attestation: components["schemas"]["Attestation"];
@@ -1386,6 +1494,7 @@ export interface components {
     };
     SignedInSession: {
       expiresAt: string;
+      organizationId: string;
       token: string;
       userId: string;
     };
@@ -1394,16 +1503,18 @@ export interface components {
     };
     SignedWalletChallenge: {
       nonce: string;
-      organizationId: string;
+      organization?: string | null;
+      organizationId?: string | null;
       publicKey: string;
       signature: string;
     };
     SigningWallet: {
-      organizationId: string;
+      organizationId?: string | null;
       publicKey: string;
     };
     StepReason: {
       comment?: string | null;
+      version?: number | null;
     };
     TrailLine: {
       actor: string;
@@ -1424,6 +1535,7 @@ export interface components {
       connectedClients: number;
       lastNumber: number;
     };
+    TransitionIntent: "submit" | "approve" | "reject" | "cancel" | "escalate" | "return" | "other";
     WalletChallenge: {
       expiresAt: string;
       message: string;
@@ -1447,24 +1559,35 @@ export interface components {
     };
     Workflow: {
       description: string;
+      distinctApprovers: boolean;
+      documentRoles: string[];
       escalationDays: number;
+      fields: components["schemas"]["WorkflowField"][];
       hash: string;
       id: string;
+      inferredOutcomes: components["schemas"]["InferredOutcome"][];
       name: string;
       onChain?: boolean;
       publishedAt: string;
       publishedBy: components["schemas"]["NamedPerson"];
+      requireVersion: boolean;
       slaDays: number;
       states: components["schemas"]["WorkflowState"][];
       status: string;
       transitions: components["schemas"]["WorkflowTransition"][];
       version: number;
+      warnings: components["schemas"]["FieldProblem"][];
     };
+    WorkflowApprovers: "manager" | "department";
     WorkflowChange: {
       description?: string | null;
+      distinctApprovers?: boolean | null;
+      documentRoles?: string[] | null;
       escalationDays?: number | null;
+      fields?: components["schemas"]["WorkflowField"][] | null;
       name?: string | null;
       onChain?: boolean | null;
+      requireVersion?: boolean | null;
       slaDays?: number | null;
       states?: components["schemas"]["WorkflowState"][] | null;
       status?: string | null;
@@ -1477,34 +1600,55 @@ export interface components {
     };
     WorkflowDefinition: {
       description?: string;
+      distinctApprovers?: boolean;
+      documentRoles?: string[];
       escalationDays?: number;
+      explicitOutcomes?: boolean;
+      fields?: components["schemas"]["WorkflowField"][];
       name: string;
       onChain?: boolean;
+      requireVersion?: boolean;
       slaDays?: number;
       states: components["schemas"]["WorkflowState"][];
       transitions: components["schemas"]["WorkflowTransition"][];
     };
+    WorkflowField: {
+      label?: string | null;
+      max?: number | null;
+      min?: number | null;
+      name: string;
+      options?: string[];
+      required?: boolean;
+      type: components["schemas"]["WorkflowFieldType"];
+    };
+    WorkflowFieldType: "text" | "number" | "integer" | "boolean" | "date" | "choice";
     WorkflowState: {
       escalateTo?: number | null;
+      escalationHours?: number | null;
       id: number;
       isInitial?: boolean;
       isTerminal?: boolean;
       name: string;
       outcome?: components["schemas"]["ApprovalOutcome"];
+      slaHours?: number | null;
     };
     WorkflowTransition: {
+      approvers?: components["schemas"]["WorkflowApprovers"] | null;
       conditions?: components["schemas"]["WorkflowCondition"][];
       fourEyes?: boolean;
       fromState: number;
       name: string;
       needsWallet?: boolean;
       quorum?: number;
+      requesterOnly?: boolean | null;
       requiredRoles?: string[];
       toState: number;
     };
     WorkflowVerdict: {
+      inferredOutcomes: components["schemas"]["InferredOutcome"][];
       isValid: boolean;
       problems: components["schemas"]["FieldProblem"][];
+      warnings: components["schemas"]["FieldProblem"][];
     };
   };
   responses: never;
@@ -1572,7 +1716,8 @@ export interface operations {
     parameters: {
       query?: {
         cursor?: number;
-        format?: "csv" | "json";
+        format?: "csv" | "json" | "excel";
+        delimiter?: "comma" | "semicolon" | "tab";
       };
       path?: never;
     };
@@ -2322,6 +2467,42 @@ export interface operations {
       };
     };
   };
+  set_delegate_of_person: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["Delegation"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PresentDelegate"];
+        };
+      };
+    };
+  };
+  end_delegation_of_person: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PresentDelegate"];
+        };
+      };
+    };
+  };
   invite_person: {
     parameters: {
       query?: never;
@@ -2352,6 +2533,10 @@ export interface operations {
         workflowId?: string;
         createdBy?: string;
         assignedTo?: string;
+        q?: string;
+        blocked?: boolean;
+        createdFrom?: string;
+        createdBefore?: string;
       };
       path?: never;
     };
@@ -2367,6 +2552,9 @@ export interface operations {
   request_approval: {
     parameters: {
       query?: never;
+      header?: {
+        "Idempotency-Key"?: string;
+      };
       path?: never;
     };
     requestBody: {
@@ -2404,6 +2592,31 @@ export interface operations {
       };
     };
   };
+  export_approvals: {
+    parameters: {
+      query?: {
+        status?: string;
+        workflowId?: string;
+        createdBy?: string;
+        assignedTo?: string;
+        q?: string;
+        blocked?: boolean;
+        createdFrom?: string;
+        createdBefore?: string;
+        delimiter?: "comma" | "semicolon" | "tab";
+        decimal?: "point" | "comma";
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "text/csv": string;
+        };
+      };
+    };
+  };
   list_awaited_approvals: {
     parameters: {
       query?: {
@@ -2414,6 +2627,10 @@ export interface operations {
         workflowId?: string;
         createdBy?: string;
         assignedTo?: string;
+        q?: string;
+        blocked?: boolean;
+        createdFrom?: string;
+        createdBefore?: string;
       };
       path?: never;
     };
@@ -2422,6 +2639,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Listed_Approval"];
+        };
+      };
+    };
+  };
+  rebuild_approvals: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["RebuildStep"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_RebuildProgress"];
         };
       };
     };
@@ -2523,13 +2758,16 @@ export interface operations {
   cancel_approval: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
     };
-    requestBody?: {
+    requestBody: {
       content: {
-        "application/json": components["schemas"]["NoMembers"];
+        "application/json": components["schemas"]["ApprovalCancellation"];
       };
     };
     responses: {
@@ -2563,6 +2801,9 @@ export interface operations {
   confirm_approval: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2583,6 +2824,9 @@ export interface operations {
   reject_approval: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2618,8 +2862,8 @@ export interface operations {
   };
   add_approval_document: {
     parameters: {
-      query: {
-        name: string;
+      query?: {
+        name?: string;
       };
       path: {
         id: string;
@@ -2628,6 +2872,7 @@ export interface operations {
     requestBody: {
       content: {
         "application/octet-stream": components["schemas"]["DocumentContent"];
+        "multipart/form-data": components["schemas"]["DocumentForm"];
       };
     };
     responses: {
@@ -2675,9 +2920,35 @@ export interface operations {
       };
     };
   };
+  reassign_approval: {
+    parameters: {
+      query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
+      path: {
+        id: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ApprovalReassignment"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_Approval"];
+        };
+      };
+    };
+  };
   resubmit_approval: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2698,6 +2969,9 @@ export interface operations {
   submit_approval: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2718,6 +2992,9 @@ export interface operations {
   take_transition: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2758,6 +3035,9 @@ export interface operations {
   write_transition_text: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2799,6 +3079,9 @@ export interface operations {
   replace_approval_data: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2819,6 +3102,9 @@ export interface operations {
   patch_approval_data: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };

@@ -5,6 +5,7 @@ import { parseExact, writeExact } from "../../api/json";
 import type { ApprovalSchema } from "../../api/types";
 import { Graph } from "../../ui/drawings";
 import { Checkbox, Field, Form, LiveForm, Select, TextArea, type Values } from "../../ui/forms";
+import { rolesOf } from "./actor";
 
 export type Definition = ApprovalSchema["WorkflowDefinition"];
 type State = ApprovalSchema["WorkflowState"];
@@ -30,11 +31,24 @@ const KINDS = [
   ["approved", "the end: approved"],
   ["rejected", "the end: rejected"],
   ["cancelled", "the end: given up"],
+  ["expired", "the end: expired"],
+  ["undetermined", "the end: outcome not chosen"],
 ] as const;
+const APPROVERS = [
+  ["", "anyone with these roles"],
+  ["manager", "the requester's manager"],
+  ["department", "the requester's department"],
+] as const;
+const REQUESTER_ONLY = [
+  ["", "automatic: for submitting and cancelling"],
+  ["true", "yes"],
+  ["false", "no"],
+] as const;
+const HOURS = { type: "number", min: 1, placeholder: "as the workflow" } as const;
 /** Ids of states are bytes. */
 const IDS = 256;
 
-const kindOf = (state: State) => (state.isInitial ? "first" : state.isTerminal ? (state.outcome ?? "approved") : "");
+const kindOf = (state: State) => (state.isInitial ? "first" : state.isTerminal ? (state.outcome ?? "undetermined") : "");
 
 export function Designer(props: Props) {
   const { definition, onChange, chosen, onChoose } = props;
@@ -78,9 +92,7 @@ export function Designer(props: Props) {
         />
         <div class="card">
           {state && <StateForm key={state.id} {...props} state={state} />}
-          {transition && (
-            <TransitionForm key={`${transition.fromState} ${transition.toState}`} {...props} transition={transition} />
-          )}
+          {transition && <TransitionForm key={chosen.index} {...props} transition={transition} />}
         </div>
       </div>
     </>
@@ -104,15 +116,17 @@ function StateForm({ state, ...props }: Props & { state: State }) {
   const { definition, onChange, onChoose } = props;
   const others = definition.states.filter((other) => other !== state);
   const options = others.map((other) => [String(other.id), other.name] as const);
-  const change = ({ name = "", kind, late }: Values) => {
+  const change = ({ name = "", kind, late, slaHours, escalationHours }: Values) => {
     const outcome = kind === "first" ? undefined : (kind as State["outcome"]);
     const changed = {
-      id: state.id,
+      ...state,
       name,
       isInitial: kind === "first",
       isTerminal: outcome !== undefined,
       outcome,
       escalateTo: late ? Number(late) : undefined,
+      slaHours: !kind && slaHours ? Number(slaHours) : undefined,
+      escalationHours: !kind && escalationHours ? Number(escalationHours) : undefined,
     };
     onChange({
       ...definition,
@@ -142,6 +156,12 @@ function StateForm({ state, ...props }: Props & { state: State }) {
           options={[["", "no other state"], ...options]}
           value={String(state.escalateTo ?? "")}
         />
+        {kindOf(state) === "" && (
+          <>
+            <Field label="Hours until it is late" name="slaHours" value={state.slaHours} {...HOURS} />
+            <Field label="Hours until it is too late" name="escalationHours" value={state.escalationHours} {...HOURS} />
+          </>
+        )}
       </LiveForm>
       {others.length > 0 && (
         <>
@@ -161,23 +181,26 @@ function StateForm({ state, ...props }: Props & { state: State }) {
 
 function TransitionForm({ transition, definition, onChange, onChoose, chosen }: Props & { transition: Transition }) {
   const nameOf = (id: number) => definition.states.find((state) => state.id === id)?.name ?? id;
-  const change = ({ name = "", roles = "", quorum = "1", conditions = "", eyes, wallet }: Values) => {
+  const change = ({ name = "", roles, quorum = "1", conditions = "", eyes, wallet, approvers, requesterOnly }: Values) => {
     const changed = {
       ...transition,
       name,
       quorum: Number(quorum),
       fourEyes: eyes === "on",
       needsWallet: wallet === "on",
-      requiredRoles: roles
-        .toUpperCase()
-        .split(/[\s,]+/)
-        .filter((role) => role !== ""),
+      approvers: approvers as Transition["approvers"],
+      requesterOnly: requesterOnly ? requesterOnly === "true" : undefined,
+      requiredRoles: rolesOf(roles),
       conditions: conditions
         .split("\n")
         .filter((line) => line.trim() !== "")
         .map(conditionOf),
     };
     onChange({ ...definition, transitions: definition.transitions.with(chosen.index, changed) });
+  };
+  const duplicate = () => {
+    onChange({ ...definition, transitions: [...definition.transitions, { ...transition }] });
+    onChoose({ list: "transitions", index: definition.transitions.length });
   };
   const discard = () => {
     onChange({ ...definition, transitions: definition.transitions.toSpliced(chosen.index, 1) });
@@ -196,6 +219,13 @@ function TransitionForm({ transition, definition, onChange, onChoose, chosen }: 
           value={transition.requiredRoles?.join(", ")}
           placeholder="all who may see it"
         />
+        <Select label="Restricted to" name="approvers" options={APPROVERS} value={transition.approvers} />
+        <Select
+          label="Only the requester"
+          name="requesterOnly"
+          options={REQUESTER_ONLY}
+          value={String(transition.requesterOnly ?? "")}
+        />
         <Field label="People who must take it" name="quorum" value={transition.quorum ?? 1} type="number" min={1} max={20} />
         <Checkbox label="Not by who asked" name="eyes" checked={transition.fourEyes !== false} />
         <Checkbox label="Signed by a wallet" name="wallet" checked={transition.needsWallet} />
@@ -206,7 +236,10 @@ function TransitionForm({ transition, definition, onChange, onChoose, chosen }: 
           value={transition.conditions?.map(lineOf).join("\n")}
         />
       </LiveForm>
-      <p>
+      <p class="actions">
+        <button type="button" onClick={duplicate}>
+          Add an alternative rule
+        </button>
         <button type="button" class="dangerous" onClick={discard}>
           Remove the way
         </button>

@@ -7,9 +7,6 @@ import { Absent, type Page, page, type Visit } from "../../frame/page";
 import { Select } from "../../ui/forms";
 import { type Tenants, tenantsFor } from "../tenant";
 
-/** People that a choice can have. */
-const PEOPLE_MAX = 1_000;
-
 /** It also serves as the options of that actor's requests. */
 export interface Actor extends Options {
   organization: string;
@@ -60,7 +57,7 @@ export async function everyone(who: Actor): Promise<ApprovalSchema["Person"][]> 
     const { data, next } = await get("approvals/users", { limit: 100, cursor }, who);
     found.push(...data);
     cursor = next ?? undefined;
-  } while (cursor !== undefined && found.length < PEOPLE_MAX);
+  } while (cursor !== undefined);
   return found.filter((one) => one.isActive);
 }
 
@@ -70,4 +67,12 @@ export function PersonSelect({ label, people }: { label: string; people: Approva
 
 export function actorName({ actor, onBehalfOf }: ApprovalSchema["TrailLine"]): string {
   return onBehalfOf ? `${actor} for ${onBehalfOf}` : actor;
+}
+
+/** The roles in a text that separates them by commas or spaces. */
+export function rolesOf(text = ""): string[] {
+  return text
+    .toUpperCase()
+    .split(/[\s,]+/)
+    .filter((role) => role !== "");
 }

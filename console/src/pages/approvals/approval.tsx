@@ -8,22 +8,29 @@ import { place } from "../../frame/place";
 import { save } from "../../ui/browser";
 import { CheckHere } from "../../ui/Check";
 import { count, shell } from "../../ui/format";
-import { Action, confirmed, Form, type Outcome, TextArea, type Values } from "../../ui/forms";
-import { Loaded } from "../../ui/Loaded";
+import { Action, Form, type Values } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
-import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, Problem, State, Time } from "../../ui/values";
+import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, Problem, Sentence, State, Time } from "../../ui/values";
 import { checkFiles } from "../../verify/evidence";
 import { trustedWith } from "../../verify/pins";
-import { hasWallet, SignElsewhere, signedByWallet } from "../wallet";
-import { type Actor, actorName, actorPage, everyone, PersonSelect } from "./actor";
+import { type Actor, actorName, actorPage } from "./actor";
+import { ContentChanges, hasChanged } from "./ContentChanges";
+import { Decisions } from "./Decisions";
+import { Intervention } from "./Intervention";
+import { DataInputs, dataOf, Summary } from "./RequestData";
+import { hasEnded, Status } from "./Status";
 
 const QUEUE_MAX = 20;
 
 type Props = { who: Actor; found: ApprovalSchema["Approval"] };
 
-const hasEnded = ({ status }: Props["found"]) => ["APPROVED", "REJECTED", "CANCELLED"].includes(status);
+/** Receives the request after the actor's own change, which needs no further review. */
+type Editing = { onEdited: (response: { data: Props["found"] }) => Promise<void> };
 
-// The page does not poll: a person decides about the data and documents that the page showed.
+const ENDING_EVENTS = ["approval.transition", "approval.escalated", "approval.terminated"];
+
+// The page does not poll, but it reloads after an action or a lost connection. If that brings other content, decisions are withheld
+// until the person has reviewed the differences.
 export const approval = actorPage({
   title: "Approval",
   load: async (who, { parameters: { id } }) => {
@@ -37,7 +44,13 @@ export const approval = actorPage({
     return { found: found.data, trail: trail.data, queue: queue.data };
   },
   View({ data: { who, found, trail, queue } }) {
-    const decision = trail.findLast((line) => line.eventType === "approval.transition");
+    const decision = trail.findLast((line) => ENDING_EVENTS.includes(line.eventType));
+    const [reviewed, setReviewed] = useState(found);
+    const needsReview = hasChanged(reviewed, found);
+    const onEdited: Editing["onEdited"] = ({ data }) => {
+      if (!needsReview) setReviewed(data);
+      return reload();
+    };
     const proof = (
       <>
         <h2>Proof</h2>
@@ -66,11 +79,22 @@ export const approval = actorPage({
         </nav>
         <div>
           <Heading text={found.title}>
-            <State is={found.currentState?.name ?? found.status} />
+            <Status of={found} />
           </Heading>
           {hasEnded(found) && decision && (
             <p class="notice">
               Already decided by {actorName(decision)} at <Time at={decision.at} />.
+            </p>
+          )}
+          {found.status === "UNDETERMINED" && (
+            <p class="problem">
+              The workflow does not say whether this state is an approval. Do not treat the request as approved.
+            </p>
+          )}
+          {found.blockedReason && (
+            <p class="problem">
+              Nobody can approve this request: <Sentence text={found.blockedReason} />. An administrator can reassign or cancel
+              it.
             </p>
           )}
           <Facts
@@ -79,6 +103,7 @@ export const approval = actorPage({
               "Asked by": found.requester.name,
               "Votes so far": found.votes.map((vote) => vote.by).join(", "),
               "Asked to look": [...found.assignees.map(({ name }) => name), ...found.assignedRoles].join(", "),
+              "Reassigned to": found.reassignedTo.map(({ name }) => name).join(", "),
               Due: found.dueAt && (
                 <>
                   <Time at={found.dueAt} /> {found.isLate && <State is="late" />}
@@ -89,11 +114,18 @@ export const approval = actorPage({
           />
           {hasEnded(found) && proof}
           <h2>Data</h2>
-          <Json value={found.data} name="data" />
+          <Summary found={found} />
+          {found.permissions.edit && <DataEditor who={who} found={found} onEdited={onEdited} />}
           <h2>Documents</h2>
-          <Documents who={who} found={found} />
+          <Documents who={who} found={found} onEdited={onEdited} />
           <h2>Decide</h2>
-          <Decisions who={who} found={found} />
+          {needsReview && <ContentChanges reviewed={reviewed} current={found} onReviewed={() => setReviewed(found)} />}
+          <Decisions who={who} found={found} needsReview={needsReview} />
+          {found.permissions.reassign && (
+            <Folded summary="Reassign or cancel as an administrator">
+              <Intervention who={who} found={found} />
+            </Folded>
+          )}
           <h2>What happened</h2>
           <ol class="steps">
             {trail.map((line) => (
@@ -118,86 +150,27 @@ export const approval = actorPage({
   },
 });
 
-/** The steps that are open to the actor; the node says which. */
-function Decisions({ who, found }: Props) {
-  const { id, availableTransitions: transitions } = found;
-  const [toSign, setToSign] = useState<Parameters<typeof SignElsewhere>[0] | undefined>(undefined);
-  const decide =
-    (transition: ApprovalSchema["AllowedTransition"]) =>
-    async ({ comment }: Values, _: unknown, form: HTMLFormElement) => {
-      const { toState, name, stateName, quorum } = transition;
-      const take = async (walletSignature?: string) => {
-        const cost = `It leads to ${stateName}. It is signed in your name and stays on record.${quorum > 1 ? ` ${quorum} people must take this step.` : ""}`;
-        if (!(await confirmed(`${name}: ${found.title}?`, cost, name))) return;
-        // After a refusal the page shows who was faster.
-        await post("approvals/workflow-instances/{id}/transition", { id }, { toState, comment, walletSignature }, who).finally(
-          reload,
-        );
-        form.reset();
-        setToSign(undefined);
-      };
-      if (!transition.needsWallet) return take();
-      const { data } = await post("approvals/workflow-instances/{id}/transition/text", { id }, { toState, comment }, who);
-      if (hasWallet()) return take(await signedByWallet(data.text, data.publicKey));
-      setToSign({ ...data, verb: "Decide with it", onSigned: take });
-    };
-  const say = async ({ comment: text }: Values, _: unknown, form: HTMLFormElement) => {
-    if (text === undefined) return "Write something first.";
-    await post("approvals/workflow-instances/{id}/comments", { id }, { text }, who);
-    form.reset();
-    await reload();
-  };
-  const withdraw = async () => {
-    if (!(await confirmed("Take your decision back?", "The step stays on record, and no longer counts.", "Take it back"))) return;
-    await post("approvals/workflow-instances/{id}/withdraw", { id }, undefined, who).then(reload);
-  };
-  const assign = ({ userId }: Values): Outcome =>
-    post("approvals/workflow-instances/{id}/assign-approver", { id }, { userId }, who).then(reload);
-  const isNameShared = (name: string) => transitions.filter((one) => one.name === name).length > 1;
-  const actions = transitions.map((one) => [
-    isNameShared(one.name) ? `${one.name} (${one.stateName})…` : `${one.name}…`,
-    decide(one),
-  ]);
+function DataEditor({ who, found: { id, fields, data, dataHash, version }, onEdited }: Props & Editing) {
+  const change = (values: Values) =>
+    post("approvals/workflow-instances/{id}/update-data", { id }, { data: dataOf(values, fields, data), version }, who).then(
+      onEdited,
+      (error) => reload().then(() => Promise.reject(error)),
+    );
   return (
-    <>
-      {transitions.length === 0 && <Empty>No decision is open to {who.me ? "you" : "an API key"} now.</Empty>}
-      <Form actions={{ ...Object.fromEntries(actions), "Only comment": say }}>
-        <TextArea label="Comment" name="comment" rows={2} />
+    <Folded summary="Edit the data">
+      <Form stacked actions={{ "Save the data": change }}>
+        <DataInputs key={dataHash} fields={fields} data={data} />
       </Form>
-      {toSign && (
-        <>
-          <p>This step needs your wallet.</p>
-          <SignElsewhere {...toSign} />
-        </>
-      )}
-      <div class="actions">
-        {found.votes.some((vote) => vote.by === who.me?.name) && <Action text="Take your decision back…" run={withdraw} />}
-        {found.status === "REJECTED" && found.requester.id === who.me?.id && (
-          <Action
-            text="Take it up again"
-            run={() => post("approvals/workflow-instances/{id}/resubmit", { id }, {}, who).then(reload)}
-          />
-        )}
-      </div>
-      <Folded summary="Ask a person to look at it">
-        <Loaded load={() => everyone(who)}>
-          {(people) => (
-            <Form actions={{ Ask: assign }}>
-              <PersonSelect label="Person" people={people} />
-            </Form>
-          )}
-        </Loaded>
-      </Folded>
-    </>
+    </Folded>
   );
 }
 
-function Documents({ who, found }: Props) {
+function Documents({ who, found, onEdited }: Props & Editing) {
   const { id } = found;
   const [error, setError] = useState<unknown>(undefined);
   const add = (file?: File) => {
     setError(undefined);
-    if (file) post("approvals/workflow-instances/{id}/documents", { id, name: file.name }, file, who).then(reload, setError);
+    if (file) post("approvals/workflow-instances/{id}/documents", { id, name: file.name }, file, who).then(onEdited, setError);
   };
   return (
     <>
@@ -219,7 +192,7 @@ function Documents({ who, found }: Props) {
           ),
         }}
       />
-      {!hasEnded(found) && (
+      {found.permissions.attach && (
         <form class="fields">
           <label>
             <span>Add a document, or replace the one of its name; votes on the present ones are void then</span>

@@ -1,27 +1,32 @@
 // Approvals: what waits for a person, what is open to an API key, a new request, and who decides while a person is away.
 
-import { address, get, post, put, remove } from "../../api/client";
-import { verbatim } from "../../api/json";
+import { address, get, getBytes } from "../../api/client";
 import type { ApprovalSchema } from "../../api/types";
-import { go } from "../../frame/place";
-import { momentOf } from "../../ui/format";
-import { Action, Field, Filters, Form, Select, TextArea, type Values } from "../../ui/forms";
-import { Loaded } from "../../ui/Loaded";
+import { save } from "../../ui/browser";
+import { Field, Filters, Form, Select } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, State, Time } from "../../ui/values";
+import { CommandLine, Copyable, Folded, Heading, Id, Link, Sentence, State, Time } from "../../ui/values";
 import { TenantChoice } from "../tenant";
-import { type Actor, actorPage, everyone, PersonSelect } from "./actor";
+import { type Actor, actorPage } from "./actor";
+import { Delegation } from "./Delegation";
+import { NewRequest } from "./NewRequest";
+import { Status } from "./Status";
 
 const PAGE = 20;
+/** Excel expects semicolons in locales with a decimal comma. */
+const DELIMITER = (0.5).toLocaleString().includes(",") ? "semicolon" : "comma";
 const SHOWN = [
   ["inbox", "what waits for you"],
   ["all", "all that you may see"],
+  ["blocked", "blocked: nobody can approve"],
   ["DRAFT", "drafts"],
   ["PENDING_APPROVAL", "pending"],
   ["ESCALATED", "late"],
   ["APPROVED", "approved"],
   ["REJECTED", "rejected"],
   ["CANCELLED", "cancelled"],
+  ["EXPIRED", "expired"],
+  ["UNDETERMINED", "outcome undetermined"],
 ] as const;
 
 export const approvals = actorPage({
@@ -30,10 +35,12 @@ export const approvals = actorPage({
   load: async (who, { parameters }) => {
     const shown = parameters.show ?? (who.me ? "inbox" : "all");
     const route = shown === "inbox" ? "approvals/workflow-instances/my-assigned" : "approvals/workflow-instances";
-    const query = { cursor: parameters.cursor, limit: PAGE, status: ["inbox", "all"].includes(shown) ? undefined : shown };
-    return { shown, url: address(route, query), list: await get(route, query, who) };
+    const status = ["inbox", "all", "blocked"].includes(shown) ? undefined : shown;
+    const filter = { q: parameters.q, status, blocked: shown === "blocked" || undefined };
+    const query = { ...filter, cursor: parameters.cursor, limit: PAGE };
+    return { shown, filter, url: address(route, query), list: await get(route, query, who) };
   },
-  View: ({ data: { who, shown, url, list }, parameters }) => (
+  View: ({ data: { who, shown, filter, url, list }, parameters }) => (
     <>
       <Heading text="Approvals" />
       <TenantChoice tenants={who.tenants} />
@@ -50,19 +57,27 @@ export const approvals = actorPage({
       )}
       <Filters to="approvals" kept={who.kept}>
         <Select label="Show" name="show" options={SHOWN} value={shown} />
+        <Field label="Containing" name="q" value={parameters.q} maxLength={200} />
       </Filters>
       <Table
         caption="Approvals, the newest first"
         rows={list.data}
         keyOf={(one) => one.id}
-        empty={shown === "inbox" ? "Nothing waits for you." : "No approval matches."}
+        empty={
+          list.next != null
+            ? "No match so far. The next page searches older requests."
+            : shown === "inbox" && !filter.q
+              ? "Nothing waits for you."
+              : "No approval matches."
+        }
         columns={{
           Approval: (one) => (
             <Link to="approval" with={{ ...who.kept, id: one.id }}>
               {one.title}
             </Link>
           ),
-          State: (one) => <State is={one.currentState?.name ?? one.status} />,
+          State: (one) => <Status of={one} />,
+          ...(filter.blocked && { Reason: (one: ApprovalSchema["Approval"]) => <Sentence text={one.blockedReason ?? ""} /> }),
           "You may": (one) => one.availableTransitions.map(({ name }) => name).join(", ") || "no step",
           "Asked by": (one) => one.requester.name,
           "Asked to look": (one) => [...one.assignees.map(({ name }) => name), ...one.assignedRoles].join(", ") || "no person",
@@ -72,7 +87,21 @@ export const approvals = actorPage({
       />
       <Pages to="approvals" parameters={{ ...parameters, ...who.kept }} next={list.next} />
       <Folded summary="Ask for something">
-        <Request who={who} />
+        <NewRequest who={who} />
+      </Folded>
+      <Folded summary="Export as CSV">
+        <p>
+          The file has every request that {shown === "inbox" ? "you may see and that matches the search" : "matches the filters"},
+          with its fields.
+        </p>
+        <Form
+          actions={{
+            Export: async ({ delimiter }) =>
+              save(await getBytes("approvals/workflow-instances/export", { ...filter, delimiter }, who), "requests.csv"),
+          }}
+        >
+          <Select label="Delimiter" name="delimiter" options={["comma", "semicolon", "tab"]} value={DELIMITER} />
+        </Form>
       </Folded>
       <CommandLine
         command={shown === "inbox" ? "bowline approvals inbox" : "bowline approvals instances"}
@@ -85,12 +114,6 @@ export const approvals = actorPage({
 
 /** The person, and those for whom the person decides or who decide for the person. */
 function Identity({ who, me }: { who: Actor; me: ApprovalSchema["SignedInCaller"] }) {
-  const load = async () => {
-    const [own, people] = await Promise.all([get("approvals/users/me", {}, who), everyone(who)]);
-    return { delegate: own.data.delegate, others: people.filter((one) => one.id !== me.id) };
-  };
-  const leave = ({ userId = "", until = "" }: Values) =>
-    put("approvals/users/me/delegate", {}, { userId, until: momentOf(until).toISOString() }, who);
   return (
     <>
       <Facts
@@ -102,53 +125,9 @@ function Identity({ who, me }: { who: Actor; me: ApprovalSchema["SignedInCaller"
         }}
       />
       <Folded summary="While you are away">
-        <Loaded load={load}>
-          {({ delegate, others }, again) => {
-            if (delegate && Date.parse(delegate.until) > Date.now()) {
-              return (
-                <div class="actions">
-                  <span>
-                    {others.find((one) => one.id === delegate.id)?.name ?? "Another person"} decides for you until{" "}
-                    <Time at={delegate.until} />.
-                  </span>
-                  <Action text="You are back" run={() => remove("approvals/users/me/delegate", {}, who).then(again)} />
-                </div>
-              );
-            }
-            if (others.length === 0) return <Empty>The organization has no other person.</Empty>;
-            return (
-              <Form actions={{ Delegate: (values) => leave(values).then(again) }}>
-                <PersonSelect label="Who decides for you" people={others} />
-                <Field label="Until" name="until" type="datetime-local" required />
-              </Form>
-            );
-          }}
-        </Loaded>
+        <Delegation who={who} person={me} />
         <Copyable text="bowline approvals delegate NAME --until TIME" />
       </Folded>
     </>
-  );
-}
-
-/** The form for something that others are to decide. */
-function Request({ who }: { who: Actor }) {
-  const begin = async ({ workflowId = "", title = "", data = "{}" }: Values) => {
-    const begun = await post("approvals/workflow-instances", {}, { workflowId, title, data: verbatim(data) }, who);
-    go("approval", { ...who.kept, id: begun.data.id });
-  };
-  return (
-    <Loaded load={() => get("approvals/workflows", { status: "PUBLISHED", limit: 100 }, who)}>
-      {({ data }) =>
-        data.length === 0 ? (
-          <Empty>No workflow is published.</Empty>
-        ) : (
-          <Form actions={{ "Begin it as a draft": begin }}>
-            <Select label="Workflow" name="workflowId" options={data.map((one) => [one.id, one.name] as const)} />
-            <Field label="What it is about" name="title" required maxLength={200} />
-            <TextArea label="Data, as JSON" name="data" value="{}" />
-          </Form>
-        )
-      }
-    </Loaded>
   );
 }

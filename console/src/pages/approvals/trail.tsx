@@ -71,7 +71,9 @@ export const trail = actorPage({
         )}
         <Action
           text="Save the next 5,000 as CSV, unfiltered"
-          run={async () => save(await getBytes("approvals/audit/export", { cursor: after }, who), "approvals.csv")}
+          run={async () =>
+            save(await getBytes("approvals/audit/export", { cursor: after, format: "excel" }, who), "approvals.csv")
+          }
         />
       </div>
       <CommandLine command="bowline approvals audit" url={address("approvals/audit", { cursor: after })} headers={who.headers} />

@@ -6,10 +6,11 @@ import type { ApprovalSchema } from "../../api/types";
 import { go } from "../../frame/place";
 import { Action, Checkbox, confirmed, Field, LiveForm, type Values } from "../../ui/forms";
 import { Pages, Table } from "../../ui/lists";
-import { CommandLine, Folded, Heading, Json, Link, Problem, State, Time } from "../../ui/values";
+import { CommandLine, Folded, Heading, Json, Link, Problem, Sentence, State, Time } from "../../ui/values";
 import { TenantChoice } from "../tenant";
-import { type Actor, actorPage } from "./actor";
+import { type Actor, actorPage, rolesOf } from "./actor";
 import { type Definition, Designer, type Part } from "./Designer";
+import { FieldsEditor } from "./FieldsEditor";
 
 const PAGE = 20;
 /** Time without a change after which the node is asked for problems. */
@@ -73,8 +74,36 @@ export const workflows = actorPage({
   ),
 });
 
-function definitionOf({ name, description, states, transitions, slaDays, escalationDays, onChain }: Definition): Definition {
-  return { name, description, states, transitions, slaDays, escalationDays, onChain };
+/** The editable members of a workflow. A stored state that is not terminal has a placeholder outcome, which is dropped. */
+function definitionOf(workflow: Definition): Definition {
+  const { name, description, fields, transitions, slaDays, escalationDays } = workflow;
+  const { onChain, requireVersion, distinctApprovers, documentRoles } = workflow;
+  const states = workflow.states.map((state) => (state.isTerminal ? state : { ...state, outcome: undefined }));
+  return {
+    name,
+    description,
+    fields,
+    states,
+    transitions,
+    slaDays,
+    escalationDays,
+    onChain,
+    requireVersion,
+    distinctApprovers,
+    documentRoles,
+  };
+}
+
+function InferredOutcomes({ of: inferred = [] }: { of?: ApprovalSchema["InferredOutcome"][] }) {
+  return (
+    <>
+      {inferred.map(({ state, name, outcome, reason }) => (
+        <p key={state} class="notice">
+          The outcome of “{name}” is inferred as <State is={outcome} />: <Sentence text={reason} />.
+        </p>
+      ))}
+    </>
+  );
 }
 
 export const workflow = actorPage({
@@ -86,7 +115,7 @@ export const workflow = actorPage({
     const first = stored ?? SIMPLEST;
     const [definition, setDefinition] = useState(definitionOf(first));
     const [chosen, setChosen] = useState<Part>({ list: "states", index: 0 });
-    const setBasics = ({ name = "", description = "", slaDays, escalationDays, onChain }: Values) =>
+    const setBasics = ({ name = "", description = "", slaDays, escalationDays, onChain, ...rules }: Values) =>
       setDefinition({
         ...definition,
         name,
@@ -94,14 +123,18 @@ export const workflow = actorPage({
         slaDays: Number(slaDays),
         escalationDays: Number(escalationDays),
         onChain: onChain === "on",
+        requireVersion: rules.requireVersion === "on",
+        distinctApprovers: rules.distinctApprovers === "on",
+        documentRoles: rolesOf(rules.documentRoles),
       });
+    const verb = stored ? `Publish version ${stored.version + 1}` : "Publish";
     const publish = async () => {
       const question = stored ? `Publish version ${stored.version + 1}?` : `Publish ${definition.name || "this workflow"}?`;
       if (
         !(await confirmed(
           question,
           "It is signed and stays on record. Approvals that have begun keep the version that they began with.",
-          "Publish",
+          verb,
         ))
       )
         return;
@@ -124,19 +157,24 @@ export const workflow = actorPage({
           {stored && statusOf(stored)}
         </Heading>
         {!stored && <TenantChoice tenants={who.tenants} />}
+        <InferredOutcomes of={stored?.inferredOutcomes} />
         <LiveForm onChange={setBasics}>
           <Field label="Name" name="name" value={first.name} required maxLength={200} />
           <Field label="What it is for" name="description" value={first.description} maxLength={4_000} />
           <Field label="Days until it is late" name="slaDays" value={first.slaDays} {...DAYS} />
           <Field label="Days until it is too late" name="escalationDays" value={first.escalationDays} {...DAYS} />
+          <Field label="Other roles that may add documents" name="documentRoles" value={first.documentRoles?.join(", ")} />
+          <Checkbox label="One person cannot approve two tiers" name="distinctApprovers" checked={first.distinctApprovers} />
+          <Checkbox label="API decisions must name the version" name="requireVersion" checked={first.requireVersion} />
           <Checkbox label="Registered on the Casper chain" name="onChain" checked={first.onChain} />
         </LiveForm>
+        <FieldsEditor fields={definition.fields} onChange={(fields) => setDefinition({ ...definition, fields })} />
         <Designer definition={definition} onChange={setDefinition} chosen={chosen} onChoose={setChosen} />
         <div role="status">
-          <Verdict who={who} definition={definition} onChoose={setChosen} />
+          <Verdict who={who} id={stored?.id} definition={definition} onChoose={setChosen} />
         </div>
         <div class="actions">
-          <Action text="Publish…" run={publish} />
+          <Action text={`${verb}…`} run={publish} />
           {stored?.status === "PUBLISHED" && <Action text="Retire…" dangerous run={retire} />}
         </div>
         <Folded summary="As JSON">
@@ -154,8 +192,23 @@ export const workflow = actorPage({
 });
 
 /** What the node finds wrong with the definition; a press opens the part. */
-function Verdict({ who, definition, onChoose }: { who: Actor; definition: Definition; onChoose: (part: Part) => void }) {
-  const [{ problems, error }, setVerdict] = useState<{ problems?: ApprovalSchema["FieldProblem"][]; error?: unknown }>({});
+function Verdict({
+  who,
+  id,
+  definition,
+  onChoose,
+}: {
+  who: Actor;
+  id?: string;
+  definition: Definition;
+  onChoose: (part: Part) => void;
+}) {
+  const [{ problems, warnings, inferredOutcomes, error }, setVerdict] = useState<{
+    problems?: ApprovalSchema["FieldProblem"][];
+    warnings?: ApprovalSchema["FieldProblem"][];
+    inferredOutcomes?: ApprovalSchema["InferredOutcome"][];
+    error?: unknown;
+  }>({});
   useEffect(() => {
     let isLatest = true;
     const check = async () => {
@@ -172,32 +225,43 @@ function Verdict({ who, definition, onChoose }: { who: Actor; definition: Defini
     };
   }, [definition]);
   if (error !== undefined) return <Problem error={error} />;
-  if (problems?.length === 0)
-    return (
-      <p>
-        <State is="valid" /> It can be published.
-      </p>
-    );
-  const item = ({ path, message }: ApprovalSchema["FieldProblem"]) => {
-    const [, list, index] = /^(states|transitions)\[(\d+)\]/.exec(path) ?? [];
-    const open = () => onChoose({ list: list as Part["list"], index: Number(index) });
-    return (
-      <li>
+  const item =
+    (severity: string) =>
+    ({ path, message }: ApprovalSchema["FieldProblem"]) => {
+      const [, list, index] = /^(states|transitions)\[(\d+)\]/.exec(path) ?? [];
+      const open = () => onChoose({ list: list as Part["list"], index: Number(index) });
+      return (
+        <li>
+          <p>
+            <State is={severity} />{" "}
+            {list ? (
+              <>
+                {message}{" "}
+                <button type="button" onClick={open}>
+                  Show it
+                </button>
+              </>
+            ) : (
+              `${path}: ${message}`
+            )}
+          </p>
+        </li>
+      );
+    };
+  // The next version of a workflow is expected to reuse that workflow's name.
+  const relevant = warnings?.filter(({ path, message }) => !(id && path === "name" && message.includes(id)));
+  return (
+    <>
+      {problems?.length === 0 && (
         <p>
-          <State is="wrong" />{" "}
-          {list ? (
-            <>
-              {message}{" "}
-              <button type="button" onClick={open}>
-                Show it
-              </button>
-            </>
-          ) : (
-            `${path}: ${message}`
-          )}
+          <State is="valid" /> It can be published.
         </p>
-      </li>
-    );
-  };
-  return <ul class="findings">{problems?.map(item)}</ul>;
+      )}
+      <InferredOutcomes of={inferredOutcomes} />
+      <ul class="findings">
+        {problems?.map(item("wrong"))}
+        {relevant?.map(item("warning"))}
+      </ul>
+    </>
+  );
 }

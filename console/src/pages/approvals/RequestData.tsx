@@ -1,0 +1,82 @@
+// A request's data: typed inputs for the fields that its workflow declares, and a readable summary. A workflow without fields
+// takes JSON.
+
+import { isObject, verbatim, writeExact } from "../../api/json";
+import type { ApprovalSchema } from "../../api/types";
+import { Field, Select, TextArea, type Values } from "../../ui/forms";
+import { Empty, Folded, Json } from "../../ui/values";
+
+type Declared = ApprovalSchema["WorkflowField"];
+
+const BOOLEANS = [
+  ["true", "yes"],
+  ["false", "no"],
+] as const;
+
+const membersOf = (data: unknown) => new Map(isObject(data) ? Object.entries(data) : []);
+
+export function DataInputs({ fields = [], data = {} }: { fields?: Declared[] | null; data?: unknown }) {
+  if (!fields?.length) return <TextArea label="Data, as JSON" name="data" value={writeExact(data, 2)} />;
+  const members = membersOf(data);
+  return (
+    <>
+      {fields.map((field) => (
+        <Input key={field.name} field={field} value={String(members.get(field.name) ?? "")} />
+      ))}
+    </>
+  );
+}
+
+function Input({ field: { name, label, type, required, min, max, options = [] }, value }: { field: Declared; value: string }) {
+  const shared = { name: `data.${name}`, label: `${label ?? name}${required ? "" : " (optional)"}`, required, value };
+  switch (type) {
+    case "boolean":
+    case "choice":
+      return <Select {...shared} options={[["", "–"], ...(type === "choice" ? options : BOOLEANS)]} />;
+    case "number":
+      return <Field {...shared} type="number" step="any" min={min ?? undefined} max={max ?? undefined} />;
+    case "integer":
+      // The browser counts steps from `min`.
+      return <Field {...shared} type="number" min={min == null ? undefined : Math.ceil(min)} max={max ?? undefined} />;
+    default:
+      // A single-line input would drop the line breaks.
+      return value.includes("\n") ? <TextArea {...shared} /> : <Field {...shared} type={type} />;
+  }
+}
+
+/** The data of a form with `DataInputs`. Members of `previous` that no field declares are kept. */
+export function dataOf(values: Values, fields?: Declared[] | null, previous?: unknown): unknown {
+  if (!fields?.length) return verbatim(values.data ?? "{}");
+  const members = membersOf(previous);
+  for (const field of fields) {
+    const text = values[`data.${field.name}`];
+    members.set(field.name, text === undefined ? undefined : typed(field, text));
+  }
+  return Object.fromEntries(members);
+}
+
+function typed({ type, options }: Declared, text: string): unknown {
+  if (type === "boolean") return text === "true";
+  // Number inputs allow "007" and ".5", which JSON does not. Parsing them as doubles could round them.
+  if (type === "number" || type === "integer") return verbatim(text.replace(/^(-?)\./, "$10.").replace(/^(-?)0+(?=\d)/, "$1"));
+  return options?.find((option) => option.trim() === text) ?? text;
+}
+
+export function Summary({ found: { summary, data } }: { found: ApprovalSchema["Approval"] }) {
+  if (!summary?.length) return <Empty>The request has no data.</Empty>;
+  return (
+    <>
+      <dl>
+        {summary.map(({ name, label, value }) => (
+          <div key={name}>
+            <dt>{label}</dt>
+            <dd>{value || "–"}</dd>
+          </div>
+        ))}
+      </dl>
+      <Folded summary="As JSON">
+        <Json value={data} name="data" />
+      </Folded>
+    </>
+  );
+}
