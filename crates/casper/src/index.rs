@@ -54,6 +54,10 @@ impl Projection for Index {
         Some(self.stream)
     }
 
+    async fn reset(&mut self, store: &dyn bowline_store::LineStore) -> Result<(), ProjectError> {
+        Ok(tables::reset::clear_unread(store, FOLLOWER).await?)
+    }
+
     async fn project(&mut self, stream: StreamId, events: &[StoredEvent]) -> Result<Effects, ProjectError> {
         let marks: Vec<Mark> = events.iter().flat_map(marks).collect();
         Ok(effects(move |tx| Box::pin(async move { tables::add(tx, stream.store_id, &marks).await })))

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use async_trait::async_trait;
-use bowline_store::{StoreError, StoredEvent, Tx, TxWork};
+use bowline_store::{LineStore, StoreError, StoredEvent, Tx, TxWork};
 use bowline_types::StreamId;
 
 /// A projection's writes, which commit together with its cursor.
@@ -23,7 +23,8 @@ where
 #[derive(Clone, Copy)]
 pub enum Kind {
     /// Rebuilt from the line, so no audit needs them. A backup takes them along, which saves the time of a rebuild. The
-    /// function removes every row.
+    /// function runs in the transaction that resets the cursors, so it MUST be short: it clears small tables. Large tables
+    /// are cleared by [`Projection::reset`], or overwritten by the replay.
     Rebuildable(fn() -> Effects),
     /// They hold data that the line does not have, so an audit includes them.
     Original,
@@ -78,6 +79,12 @@ pub trait Projection: Send + 'static {
     /// The writes for events of one stream, ascending and without a gap. It writes nothing itself: the projector
     /// commits the returned effects together with the cursor, or drops them.
     async fn project(&mut self, stream: StreamId, events: &[StoredEvent]) -> Result<Effects, ProjectError>;
+
+    /// Runs before a stream's first page, and again if that page is retried. Removes rows that a rebuild left behind, in
+    /// small transactions of its own. The cursor stays at 0 meanwhile, so an interrupted reset resumes after a restart.
+    async fn reset(&mut self, _store: &dyn LineStore) -> Result<(), ProjectError> {
+        Ok(())
+    }
 
     /// Whether it implements [`Self::project_next`].
     fn works_ahead(&self) -> bool {

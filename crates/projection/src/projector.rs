@@ -107,7 +107,7 @@ impl<P: Projection> Projector<P> {
         Self { aside: Some(aside), ..self }
     }
 
-    /// Removes the projection's rows and cursors in one transaction; the running projector then reads the line from its
+    /// Resets the projection's cursors (see [`Kind::Rebuildable`]); the running projector then reads the line from its
     /// beginning.
     ///
     /// # Errors
@@ -237,6 +237,9 @@ impl<P: Projection> Projector<P> {
         let (to, effects) = match ahead {
             Some(page) => (page.to, page.effects.into_inner().unwrap_or_else(PoisonError::into_inner)),
             None => {
+                if cursor == 0 {
+                    self.projection.reset(self.store.as_ref()).await?;
+                }
                 let events = self.read(stream, cursor, None).await?;
                 let Some(last) = events.last().map(|event| event.receipt.sequence_number) else {
                     let problem = format!("stream {stream} has a head beyond {cursor} and no event after it");

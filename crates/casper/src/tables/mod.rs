@@ -7,6 +7,7 @@
 //! A *run* is blocks of consecutive heights. `casper_run_starts` has the first height of each, so a gap lies below each but the lowest.
 
 mod postgres;
+pub(crate) mod reset;
 mod sqlite;
 #[cfg(test)]
 mod tests;
@@ -181,9 +182,10 @@ pub(crate) async fn add(tx: &mut Tx<'_>, store_id: StoreId, marks: &[Mark]) -> R
     }
 }
 
-/// Removes the rows that can be made again: those of events with their payloads.
+/// Removes the rows that can be made again: those of events with their payloads. A large SQLite index is left to [`reset`].
 pub(crate) async fn clear(tx: &mut Tx<'_>) -> Result<(), Failure> {
     match tx.connection() {
+        TxConnection::Sqlite(connection) if reset::is_large(connection)? => Ok(()),
         TxConnection::Sqlite(connection) => sqlite::clear(connection),
         TxConnection::Postgres(connection) => Ok(postgres::clear(connection).await?),
     }

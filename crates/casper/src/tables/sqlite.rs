@@ -11,7 +11,7 @@ use rusqlite::{Connection, OptionalExtension as _};
 use super::{Extent, GAPS_MAX, Heights, Kind, Mark, block_heights, gap};
 
 /// The rows that `casper_run_starts` should have, by a look at every block. Blocks are of kind 0.
-const RUN_STARTS: &str =
+pub(super) const RUN_STARTS: &str =
     "SELECT DISTINCT store_id, number AS height FROM casper_index i WHERE kind = 0 AND NOT EXISTS (
     SELECT 1 FROM casper_index b WHERE b.store_id = i.store_id AND b.kind = 0 AND b.number = i.number - 1)";
 

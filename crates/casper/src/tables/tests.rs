@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase, run_with};
+use bowline_projection::{Projection as _, Projector};
 use bowline_store::{LineStore, Schema};
-use bowline_types::StoreId;
+use bowline_types::{StoreId, StreamId, public_tenant};
 
 use super::{Gap, Heights, Kind, MIGRATIONS, Mark, add, blocks, clear, find, heights, newest};
 
@@ -98,6 +99,22 @@ async fn gaps_follow_the_blocks(database: Arc<TestDatabase>) {
         engine.transact(|tx| Box::pin(async move { clear(tx).await })).await.unwrap();
         assert_eq!(heights(&engine, store_id).await.unwrap(), Heights::default());
     }
+}
+
+#[test]
+fn a_large_index_is_cleared_outside_the_rebuild_transaction() {
+    run_with(Engine::Sqlite, Schema::with(&[MIGRATIONS]), |database: Arc<TestDatabase>| async move {
+        let (store, store_id) = (database.open().await, StoreId::random());
+        let (engine, top) = (store.engine(), 2 * super::reset::BATCH_ROWS as u64 + 7);
+        let marks: Vec<Mark> =
+            (1..=top).map(|number| Mark { kind: Kind::Block, number, sequence_number: number }).collect();
+        engine.transact(move |tx| Box::pin(async move { add(tx, store_id, &marks).await })).await.unwrap();
+        let mut index = crate::index::Index { stream: StreamId::new(public_tenant(), store_id) };
+        Projector::rebuild(store.as_ref(), &index).await.unwrap();
+        assert_eq!(find(&engine, store_id, Kind::Block, None).await.unwrap(), [top]);
+        index.reset(store.as_ref()).await.unwrap();
+        assert_eq!(heights(&engine, store_id).await.unwrap(), Heights::default());
+    });
 }
 
 /// Indexes a block whose sequence number is its height.

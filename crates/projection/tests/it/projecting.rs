@@ -224,6 +224,7 @@ pub(crate) async fn a_page_ahead_is_written_once_and_dropped_by_a_rebuild(databa
         assert_eq!((projector.pass(&lease).await.unwrap(), pages()), (left, projected));
         assert_eq!(counted(&store, stream).await, 1_200 - left);
     }
+    assert_eq!(*tally.resets.lock().unwrap(), [0, 2]);
 }
 
 pub(crate) async fn a_gap_is_an_error_and_the_cursor_stays(database: Arc<TestDatabase>) {

@@ -39,6 +39,8 @@ pub(crate) fn schema() -> Schema {
 pub(crate) struct Tally {
     pub(crate) is_original: bool,
     pub(crate) works_ahead: bool,
+    /// How many pages had been projected at each reset.
+    pub(crate) resets: Arc<Mutex<Vec<usize>>>,
     /// Streams whose pages fail.
     pub(crate) refused: Arc<Mutex<HashSet<StreamId>>>,
     /// Sequence numbers that it refuses for good.
@@ -59,6 +61,11 @@ impl Projection for Tally {
 
     fn works_ahead(&self) -> bool {
         self.works_ahead
+    }
+
+    async fn reset(&mut self, _: &dyn LineStore) -> Result<(), ProjectError> {
+        self.resets.lock().unwrap().push(self.turns.lock().unwrap().len());
+        Ok(())
     }
 
     async fn project(&mut self, stream: StreamId, events: &[StoredEvent]) -> Result<Effects, ProjectError> {
