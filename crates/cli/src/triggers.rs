@@ -36,7 +36,7 @@ const ORGANIZATION: &str = "x-organization-id";
 /// The organization of a request.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct OrganizationArgs {
-    /// The organization; the key's own if left out, and all of them with an administrator's key
+    /// The organization [default: the key's own; with an administrator's key, lists cover all and `create` uses this machine's]
     #[arg(long, value_name = "UUID", env = "BOWLINE_ORGANIZATION")]
     organization: Option<TenantId>,
 }

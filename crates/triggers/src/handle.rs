@@ -11,6 +11,7 @@ mod compose;
 mod dry_run;
 mod endpoints;
 mod explanation;
+mod pages;
 mod parts;
 mod registry;
 mod room;

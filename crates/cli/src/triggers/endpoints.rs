@@ -74,8 +74,8 @@ pub(crate) struct ListOptions {
     /// Endpoints at most, 1 to 100
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Start after the end of the list before, which is a number of endpoints
-    #[arg(long, alias = "offset", value_name = "COUNT")]
+    /// The cursor that the previous page printed, or a number of items to skip
+    #[arg(long, alias = "offset", value_name = "CURSOR")]
     cursor: Option<u64>,
 }
 

@@ -114,6 +114,19 @@ pub(crate) async fn a_person_has_blocks_compared_again(site: Arc<TestSite>) {
     let other = person.types(&["chains", "rescan", "--chain", "7", "--from", "1"]).await;
     assert!(other.must(2).stderr.contains("nothing of that chain is on the line"), "{other:?}");
     assert_eq!(node.api().get("/api/v1/events").await.json()["data"].as_array().unwrap().len(), 1);
+    new_events_do_not_shift_a_page(&node.api(), &registry).await;
+}
+
+async fn new_events_do_not_shift_a_page(api: &Api, registry: &Registry<'_>) {
+    registry.give(1, 4_000, "quality").await;
+    until_indexed(api, registry).await;
+    let first = api.get("/api/v1/events?limit=1").await.json();
+    for value in [5_000, 6_000, 7_000] {
+        registry.give(1, value, "quality").await;
+    }
+    until_indexed(api, registry).await;
+    let second = api.get(&format!("/api/v1/events?limit=1&cursor={}", first["next"])).await.json();
+    assert_eq!((&second["data"][0]["score"], &second["next"]), (&json!(35), &Value::Null));
 }
 
 async fn the_newest_events_come_first(api: &Api) {
@@ -129,7 +142,7 @@ async fn the_newest_events_come_first(api: &Api) {
     );
     // Three are enough to know that there are more than two.
     assert_eq!(first["pagination"]["looked_at"], 3, "{first}");
-    assert_eq!(first["next"], 2);
+    assert_eq!(scores(&page(&format!("cursor={}&limit=2", first["next"])).await), [json!(35)]);
     let second = page("cursor=2&limit=2").await;
     assert_eq!((scores(&second), &second["pagination"]["has_more"]), (vec![json!(35)], &json!(false)));
     assert_eq!(scores(&page("agentId=1&chainId=31337").await), [json!(80), json!(35)]);

@@ -36,14 +36,18 @@ const VALUES_BYTES: usize = 2 * FOUND_BYTES_MAX;
 /// How deep pages go: a page costs as much as all before it.
 const DEPTH_EVENTS_MAX: usize = 1_000;
 
+/// A cursor is its page's number times this, plus the [`anchor_of`] the event before the page. New events therefore do not
+/// shift the page. A smaller cursor is a plain page number.
+const ANCHORS: u64 = 1 << 42;
+
 /// Which events.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EventsQuery {
-    /// `next` of the page before, which is the number of the page, from 1; pages go 1,000 events deep. Also called `page`.
+    /// `next` of the page before, or the number of the page, from 1; pages go 1,000 events deep. Also called `page`.
     #[serde(alias = "page")]
-    cursor: Option<usize>,
+    cursor: Option<u64>,
     /// So many at most: 20 if absent, 1 to 100.
     limit: Option<usize>,
     /// Only of that chain.
@@ -97,7 +101,7 @@ pub(super) struct ChainEventPage {
     /// The page's place.
     pagination: ChainPagination,
     /// `cursor` of the next page; null on the last one.
-    next: Option<usize>,
+    next: Option<u64>,
 }
 
 /// The place of a page of events.
@@ -128,7 +132,10 @@ pub(super) async fn events(
 ) -> Result<Json<ChainEventPage>, ApiError> {
     principal.require(Permission::Read)?;
     let limit = limit(query.limit)?;
-    let page = query.cursor.unwrap_or(1);
+    let (page, anchor) = match query.cursor.unwrap_or(1) {
+        page @ ..ANCHORS => (page as usize, None),
+        cursor => ((cursor / ANCHORS) as usize, Some(cursor % ANCHORS)),
+    };
     let page_max = DEPTH_EVENTS_MAX / limit;
     if !(1..=page_max).contains(&page) {
         return Err(ApiError::field(
@@ -141,7 +148,7 @@ pub(super) async fn events(
     }
     let filter = query.filter.as_deref().map(str::parse::<FieldFilter>).transpose();
     let filter = filter.map_err(|error| ApiError::field("where", error.to_string()))?;
-    let wanted = page * limit + 1;
+    let mut wanted = page * limit + 1;
     let streams: Vec<StreamId> = match query.chain_id {
         Some(chain_id) => vec![chain_stream(chain_id)],
         None => {
@@ -153,21 +160,42 @@ pub(super) async fn events(
     // Pages are gathered in memory, so a tenant's requests for them take turns.
     let _turn = access.turn(Work::Computes, principal.tenant_id).await?;
     room.reserve(VALUES_BYTES).await?;
-    let mut found = Found::default();
-    for stream in streams {
-        let look = Look { stream, query: &query, filter: filter.as_ref(), wanted, bytes_max };
-        found.look(&state, &look).await?;
-    }
-    // Of several chains: by the time of their blocks, then by their place.
-    found.events.sort_by_key(|(time, number, _)| std::cmp::Reverse((*time, *number)));
-    let is_cut = found.events.len() >= wanted && page == page_max;
-    let has_more = found.events.len() >= wanted && !is_cut;
-    let shown = found.events.into_iter().skip((page - 1) * limit).take(limit).map(|(_, _, event)| event);
+    let (found, start) = loop {
+        let mut found = Found::default();
+        for &stream in &streams {
+            let look = Look { stream, query: &query, filter: filter.as_ref(), wanted, bytes_max };
+            found.look(&state, &look).await?;
+        }
+        // Of several chains: by the time of their blocks, then by their place.
+        found.events.sort_by_key(|(time, number, _)| std::cmp::Reverse((*time, *number)));
+        let Some(anchor) = anchor else { break (found, (page - 1) * limit) };
+        let is_exhausted = found.events.len() < wanted;
+        match found.events.iter().position(|(_, _, event)| anchor_of(event) == anchor) {
+            Some(last) if is_exhausted || last + 1 + limit < wanted => break (found, last + 1),
+            _ if is_exhausted || wanted > 2 * DEPTH_EVENTS_MAX => {
+                return Err(ApiError::field(
+                    "cursor",
+                    "is too far behind the newest event; start from the first page",
+                ));
+            }
+            _ => wanted *= 2,
+        }
+    };
+    let continues = found.events.len() > start + limit;
+    let is_cut = continues && page == page_max;
+    let has_more = continues && !is_cut;
+    let shown = found.events.into_iter().skip(start).take(limit).map(|(_, _, event)| event);
     let mut data: Vec<Value> = shown.collect();
     mark_retracted(&state, &mut data).await?;
     let (looked_at, is_complete) = (found.looked_at, found.is_complete && !is_cut);
     let pagination = ChainPagination { page, limit, has_more, looked_at, is_complete };
-    Ok(Json(ChainEventPage { data, pagination, next: has_more.then_some(page + 1) }))
+    let next = data.last().filter(|_| has_more).map(|last| (page as u64 + 1) * ANCHORS + anchor_of(last));
+    Ok(Json(ChainEventPage { data, pagination, next }))
+}
+
+/// The low bits of an event's id.
+fn anchor_of(event: &Value) -> u64 {
+    Uuid::deserialize(&event["id"]).unwrap_or_default().as_u64_pair().1 % ANCHORS
 }
 
 /// The chains and what indexes them.

@@ -86,12 +86,19 @@ impl Handle {
         let is_endpoint = Some(true);
         let filter = TriggerFilter { tenant_id, enabled, chain_id: None, is_endpoint, offset, limit };
         let (records, total) = self.0.tables.triggers(filter).await?;
-        let (breakers, disabled) = (self.breakers_of(&records).await?, self.disabled_of(&records).await?);
+        Ok((self.endpoint_views(&records).await?, total))
+    }
+
+    pub(super) async fn endpoint_views(
+        &self,
+        records: &[TriggerRecord],
+    ) -> Result<Vec<(TenantId, EndpointView)>, TriggerError> {
+        let (breakers, disabled) = (self.breakers_of(records).await?, self.disabled_of(records).await?);
         let shown = records.iter().map(|record| {
             let (breaker, disabled) = (breakers.get(&breaker_of(record)), disabled.get(&record.trigger_id));
             (record.tenant_id, EndpointView::of(record, breaker, disabled, self.actions()))
         });
-        Ok((shown.collect(), total))
+        Ok(shown.collect())
     }
 
     /// Changes what is named. What waits for an endpoint that is disabled is parked, and goes on once it is enabled.

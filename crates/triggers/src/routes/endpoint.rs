@@ -45,7 +45,7 @@ pub(super) struct ListQuery {
     enabled: Option<bool>,
     /// So many at most: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// `next` of the page before, which is the number of them to leave out. Also called `offset`.
+    /// `next` of the page before, or the number of them to leave out. Also called `offset`.
     #[serde(default, alias = "offset")]
     cursor: u64,
 }
@@ -131,8 +131,9 @@ pub(super) async fn list(
     let organization = member.any(Permission::Read)?;
     room.reserve(limit * ENDPOINT_BYTES).await?;
     let list = TriggerList { enabled: query.enabled, chain_id: None, offset, limit };
-    let (views, total) = state.triggers.endpoints(organization, list).await?;
-    Ok(page.list(views.into_iter().map(|(organization, view)| shown(organization, view)).collect(), total))
+    let Page { data, pagination, next } = state.triggers.endpoint_page(organization, list).await?;
+    let data = data.into_iter().map(|(organization, view)| shown(organization, view)).collect();
+    Ok(Json(Page { data, pagination, next }))
 }
 
 /// One endpoint.

@@ -25,9 +25,9 @@ const LIST_BYTES: usize = 512 << 10;
 pub(super) struct BreakerQuery {
     /// Breakers on the page: 1,000 if absent, which is also the most.
     limit: Option<usize>,
-    /// `next` of the page before, which is the number of breakers to leave out.
+    /// `next` of the page before, or the number of breakers to leave out.
     #[serde(default)]
-    cursor: usize,
+    cursor: u64,
 }
 
 /// Which breakers to close.
@@ -65,7 +65,7 @@ pub(super) struct EndpointBreakers {
     /// The breakers.
     data: Vec<EndpointBreaker>,
     /// `cursor` of the next page; null on the last one.
-    next: Option<usize>,
+    next: Option<u64>,
 }
 
 /// Circuit breakers that were closed.
@@ -92,9 +92,10 @@ pub(super) async fn list(
     let mut found = not_closed(&state, member.any(Permission::Read)?, None).await?;
     found.sort_by(|one, other| one.key.as_endpoint().cmp(&other.key.as_endpoint()));
     let limit = query.limit.unwrap_or(BREAKERS_MAX).clamp(1, BREAKERS_MAX);
-    let end = query.cursor.saturating_add(limit);
-    let data = found.iter().skip(query.cursor).take(limit).map(shown).collect();
-    Ok(Json(EndpointBreakers { data, next: Some(end).filter(|end| *end < found.len()) }))
+    let keys = found.iter().filter_map(|breaker| breaker.key.as_endpoint());
+    let keys = keys.map(|(endpoint, tenant_id)| format!("{tenant_id} {endpoint}"));
+    let (range, next) = super::anchored::page(keys, query.cursor, limit)?;
+    Ok(Json(EndpointBreakers { data: found[range].iter().map(shown).collect(), next }))
 }
 
 /// Close them, and forget their failures. Deliveries that wait for them go on at once.

@@ -3,6 +3,7 @@
 //! These routes say whose a trigger or a delivery is, and render. What a trigger may be is decided by the rules, and the
 //! gateway serves the routes.
 
+mod anchored;
 mod breaker;
 mod deliveries;
 mod endpoint;

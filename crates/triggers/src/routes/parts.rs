@@ -4,7 +4,9 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use bowline_http::{AnswerRoom, ApiError, Data, Member, Page, PageQuery, Params, PathParams, data};
+use bowline_http::{
+    AnswerRoom, ApiError, Data, Member, Page, PageQuery, Pagination, Params, PathParams, data,
+};
 use bowline_store::Permission;
 use uuid::Uuid;
 
@@ -51,7 +53,7 @@ pub(super) async fn conditions(
     room.reserve(TRIGGER_BYTES).await?;
     let organization = state.organization_of(&member, Permission::Read, id).await?;
     let view = state.triggers.get(organization, id).await?;
-    part_of(page, view.conditions)
+    part_of(page, view.conditions, |condition| condition.id)
 }
 
 /// Replace a condition; it keeps its id and its state.
@@ -126,7 +128,7 @@ pub(super) async fn actions(
     room.reserve(TRIGGER_BYTES).await?;
     let organization = state.organization_of(&member, Permission::Read, id).await?;
     let view = state.triggers.get(organization, id).await?;
-    part_of(page, view.actions)
+    part_of(page, view.actions, |action| action.id)
 }
 
 /// Replace an action; it keeps its id, and secrets that are sent back masked.
@@ -167,9 +169,15 @@ pub(super) async fn delete_action(
 }
 
 /// A page of what a trigger has.
-fn part_of<T>(page: PageQuery, things: Vec<T>) -> Result<Json<Page<T>>, ApiError> {
-    let (limit, offset) = page.bounds()?;
-    let total = things.len() as u64;
-    let skip = usize::try_from(offset).unwrap_or(usize::MAX);
-    Ok(page.list(things.into_iter().skip(skip).take(limit).collect(), total))
+fn part_of<T>(
+    page: PageQuery,
+    mut parts: Vec<T>,
+    id: fn(&T) -> Option<Uuid>,
+) -> Result<Json<Page<T>>, ApiError> {
+    let (limit, cursor) = page.bounds()?;
+    let keys = parts.iter().map(|part| id(part).unwrap_or_default().to_string());
+    let (range, next) = super::anchored::page(keys, cursor, limit)?;
+    let (total, offset) = (parts.len() as u64, range.start as u64);
+    let pagination = Pagination { total, limit, offset, has_more: next.is_some() };
+    Ok(Json(Page { data: parts.drain(range).collect(), pagination, next }))
 }

@@ -1,9 +1,8 @@
 //! The list of triggers, made piece by piece: a trigger may be large, and what a client does not read is not in memory.
 //!
-//! It decides nothing about whose triggers they are. One that is made or deleted meanwhile may be missing or doubled, as between two
-//! pages.
+//! It decides nothing about whose triggers they are. Each piece continues at the cursor of the previous one.
 
-use bowline_http::{AnswerSource, ApiError, PageQuery, Piece};
+use bowline_http::{AnswerSource, ApiError, Page, Pagination, Piece};
 use bowline_types::{Code, TenantId};
 use serde::Serialize;
 
@@ -11,15 +10,16 @@ use super::TriggerRoutes;
 use super::triggers::shown;
 use crate::TriggerList;
 
-/// Triggers of one piece.
-const AT_ONCE: usize = 5;
+/// Triggers of one piece. One more is read to find the next cursor.
+const AT_ONCE: usize = 4;
 
 /// One page of triggers.
 pub(super) struct TriggerPages {
     state: TriggerRoutes,
     /// None for the triggers of all organizations.
     organization: Option<TenantId>,
-    page: PageQuery,
+    /// Triggers before the page, once its first piece is read.
+    offset: Option<u64>,
     /// The rest to read.
     left: TriggerList,
     count: usize,
@@ -27,13 +27,8 @@ pub(super) struct TriggerPages {
 
 impl TriggerPages {
     /// The page of an organization's triggers, or of all.
-    pub(super) fn new(
-        state: TriggerRoutes,
-        organization: Option<TenantId>,
-        page: PageQuery,
-        list: TriggerList,
-    ) -> Self {
-        Self { state, organization, page, left: list, count: 0 }
+    pub(super) fn new(state: TriggerRoutes, organization: Option<TenantId>, list: TriggerList) -> Self {
+        Self { state, organization, offset: None, left: list, count: 0 }
     }
 }
 
@@ -43,16 +38,12 @@ impl AnswerSource for TriggerPages {
 
     async fn next(&mut self) -> Result<Piece, ApiError> {
         let list = TriggerList { limit: self.left.limit.min(AT_ONCE), ..self.left };
-        let (views, total) = match self.organization {
-            Some(organization) => {
-                let (views, total) = self.state.triggers.list(organization, list).await?;
-                (views.into_iter().map(|view| (organization, view)).collect(), total)
-            }
-            None => self.state.triggers.list_all(list).await?,
-        };
+        let Page { data: views, pagination, next } =
+            self.state.triggers.trigger_page(self.organization, list).await?;
+        let offset = *self.offset.get_or_insert(pagination.offset);
         self.left.limit -= views.len();
-        self.left.offset += views.len() as u64;
-        let is_last = self.left.limit == 0 || views.len() < list.limit;
+        self.left.offset = next.unwrap_or_default();
+        let is_last = self.left.limit == 0 || next.is_none();
         let mut text = if self.count == 0 { b"{\"data\":[".to_vec() } else { Vec::new() };
         for (organization, view) in views {
             if self.count > 0 {
@@ -63,9 +54,9 @@ impl AnswerSource for TriggerPages {
         }
         if is_last {
             text.extend_from_slice(b"],\"pagination\":");
-            write(&mut text, &self.page.pagination(self.count, total))?;
+            write(&mut text, &Pagination { limit: self.count + self.left.limit, offset, ..pagination })?;
             text.extend_from_slice(b",\"next\":");
-            write(&mut text, &self.page.next(self.count, total))?;
+            write(&mut text, &next)?;
             text.push(b'}');
         }
         Ok(Piece { bytes: text, is_last })

@@ -31,7 +31,7 @@ pub(super) struct ListQuery {
     chain_id: Option<u64>,
     /// So many at most: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// `next` of the page before, which is the number of them to leave out. Also called `offset`.
+    /// `next` of the page before, or the number of them to leave out. Also called `offset`.
     #[serde(default, alias = "offset")]
     cursor: u64,
 }
@@ -68,7 +68,7 @@ pub(super) async fn list(
     let (limit, offset) = page.bounds()?;
     let list = TriggerList { enabled: query.enabled, chain_id: query.chain_id, offset, limit };
     let organization = Member::reading(&reader)?.any(Permission::Read)?;
-    let triggers = reader.answer(TriggerPages::new(state, organization, page, list)).await?;
+    let triggers = reader.answer(TriggerPages::new(state, organization, list)).await?;
     Ok(([(header::CONTENT_TYPE, "application/json")], triggers).into_response())
 }
 

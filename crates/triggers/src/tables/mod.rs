@@ -94,6 +94,19 @@ pub trait TriggerStore: Debug + Send + Sync + 'static {
     /// A page of triggers, ascending by time of making and id, and how many match in all.
     async fn triggers(&self, filter: TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError>;
 
+    /// The same, listing and counting only triggers created at or after `from`. The default reads every matching trigger.
+    async fn triggers_from(
+        &self,
+        filter: TriggerFilter,
+        from: Timestamp,
+    ) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
+        let (mut records, _) =
+            self.triggers(TriggerFilter { offset: 0, limit: u32::MAX as usize, ..filter }).await?;
+        records.retain(|record| record.created_at >= from);
+        let count = records.len() as u64;
+        Ok((records.into_iter().skip(filter.offset as usize).take(filter.limit).collect(), count))
+    }
+
     /// What changed after a revision, ascending: `limit` at most, and fewer if they are large; none only if nothing
     /// did. A reader that starts at 0 gets every trigger that is
     /// there; deletions are remembered for a week, and one that asks from before that starts at 0.

@@ -5,6 +5,7 @@
 pub(crate) mod apart;
 pub(crate) mod audit;
 pub(crate) mod facts;
+mod listing;
 pub(crate) mod matches;
 pub(crate) mod outages;
 pub(crate) mod removal;
@@ -19,9 +20,10 @@ use bowline_store::tables::postgres::{
 use bowline_store::{Changes, Lease, LineStore, PostgresStore, StoreError};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, Postgres, QueryBuilder, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
+use self::listing::list;
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
 use crate::tables::removal::Removal;
 use crate::tables::{
@@ -45,26 +47,6 @@ const PARTS: &str = "CROSS JOIN LATERAL (
              array_agg(p.priority ORDER BY p.ordinal) AS a_priority, array_agg(p.config ORDER BY p.ordinal) AS a_config,
              array_agg(p.sealed ORDER BY p.ordinal) AS a_sealed
          FROM trigger_actions p WHERE p.trigger_id = t.trigger_id) AS a";
-
-/// A query of the triggers that fit a filter: conditions for those of its parts that are given, so that the planner finds an
-/// index.
-fn fitting(select: String, filter: &TriggerFilter) -> QueryBuilder<Postgres> {
-    let mut sql = QueryBuilder::new(select);
-    sql.push(" WHERE t.deleted_at IS NULL");
-    if let Some(tenant_id) = filter.tenant_id {
-        sql.push(" AND t.tenant_id = ").push_bind(tenant_id.uuid());
-    }
-    if let Some(enabled) = filter.enabled {
-        sql.push(" AND t.enabled = ").push_bind(enabled);
-    }
-    if let Some(chain_id) = filter.chain_id {
-        sql.push(" AND t.chain_id = ").push_bind(signed(chain_id));
-    }
-    if let Some(is_endpoint) = filter.is_endpoint {
-        sql.push(" AND t.is_endpoint = ").push_bind(is_endpoint);
-    }
-    sql
-}
 
 async fn put(
     pool: &Pool,
@@ -285,17 +267,6 @@ async fn one(pool: &Pool, trigger_id: Uuid) -> Result<Option<TriggerRecord>, Sto
     row.map_err(|e| refuse(&e))?.as_ref().map(record).transpose().map_err(|e| refuse(&e))
 }
 
-async fn list(pool: &Pool, filter: &TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-    let mut count = fitting("SELECT count(*) FROM triggers t".to_owned(), filter);
-    let count: i64 = count.build_query_scalar().fetch_one(pool).await.map_err(|e| refuse(&e))?;
-    let mut sql = fitting(format!("SELECT {COLUMNS} FROM triggers t {PARTS}"), filter);
-    sql.push(" ORDER BY t.created_at, t.trigger_id LIMIT ").push_bind(signed(filter.limit as u64));
-    sql.push(" OFFSET ").push_bind(signed(filter.offset));
-    let rows = sql.build().fetch_all(pool).await.map_err(|e| refuse(&e))?;
-    let records = rows.iter().map(record).collect::<sqlx::Result<_>>().map_err(|e| refuse(&e))?;
-    Ok((records, count.unsigned_abs()))
-}
-
 async fn changes_after(pool: &Pool, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
     let sql = format!(
         "SELECT {COLUMNS} FROM (
@@ -403,7 +374,15 @@ impl TriggerStore for PostgresTriggers {
     }
 
     async fn triggers(&self, filter: TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-        self.0.counted(list(self.0.connections()?, &filter).await)
+        self.0.counted(list(self.0.connections()?, &filter, None).await)
+    }
+
+    async fn triggers_from(
+        &self,
+        filter: TriggerFilter,
+        from: Timestamp,
+    ) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
+        self.0.counted(list(self.0.connections()?, &filter, Some(from)).await)
     }
 
     async fn trigger_changes(&self, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {

@@ -230,9 +230,17 @@ fn one(connection: &mut Connection, trigger_id: Uuid) -> Result<Option<TriggerRe
     Ok(Some(record))
 }
 
-fn list(connection: &mut Connection, filter: &TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), Failure> {
+fn list(
+    connection: &mut Connection,
+    filter: &TriggerFilter,
+    from: Option<Timestamp>,
+) -> Result<(Vec<TriggerRecord>, u64), Failure> {
     let transaction = connection.transaction()?;
-    let (condition, mut values) = fits(filter);
+    let (mut condition, mut values) = fits(filter);
+    if let Some(from) = from {
+        values.push(Value::Integer(from.micros()));
+        condition.push_str(&format!(" AND created_at >= ?{}", values.len()));
+    }
     let count = transaction
         .prepare_cached(&format!("SELECT count(*) FROM triggers WHERE {condition}"))?
         .query_row(params_from_iter(&values), |row| unsigned(row, 0))?;
@@ -364,7 +372,15 @@ impl TriggerStore for SqliteTriggers {
     }
 
     async fn triggers(&self, filter: TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-        self.0.with_reader(move |connection| list(connection, &filter)).await
+        self.0.with_reader(move |connection| list(connection, &filter, None)).await
+    }
+
+    async fn triggers_from(
+        &self,
+        filter: TriggerFilter,
+        from: Timestamp,
+    ) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
+        self.0.with_reader(move |connection| list(connection, &filter, Some(from))).await
     }
 
     async fn trigger_changes(&self, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
