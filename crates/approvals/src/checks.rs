@@ -4,6 +4,8 @@
 //! The first one reads the projection's rows; the line's check `followers` judges whether those are behind. The others read what
 //! the node tells of its calls.
 
+pub(crate) mod requests;
+
 use std::collections::HashMap;
 
 use bowline_runtime::{Check, Fact, Finding};
@@ -20,11 +22,12 @@ use crate::wallet::wallet_key;
 /// Seconds after which time should have acted.
 pub(crate) const GRACE_SECS: i64 = 90;
 
-/// Every check.
-pub(crate) const CHECKS: &[Check<Fact<Timers>>] = &[
-    Check { name: "approvals", about: "approvals that are late are marked and escalated", judge: approvals },
-    Check { name: "approvals_stuck", about: "people can decide the approvals that wait", judge: stuck },
-];
+/// The check of deadlines.
+pub(crate) const CHECKS: &[Check<Fact<Timers>>] = &[Check {
+    name: "approvals",
+    about: "approvals that are late are marked and escalated",
+    judge: approvals,
+}];
 
 /// The checks of published workflows, by the steps that too few people may take.
 pub(crate) const STAFF_CHECKS: &[Check<Fact<Option<Vec<String>>>>] = &[Check {
@@ -140,24 +143,8 @@ fn staff(facts: &Fact<Option<Vec<String>>>) -> Finding {
     finding.held_against("steps", steps.len(), 0)
 }
 
-fn stuck(facts: &Fact<Timers>) -> Finding {
-    let Timers { waiting, stuck, .. } = match facts {
-        Ok(timers) => timers,
-        Err(reason) => return Finding::skipped(reason),
-    };
-    let finding = match (*stuck, *waiting) {
-        (0, 0) => return Finding::nothing("no approval waits for a decision"),
-        (0, _) => Finding::ok("each approval waits for people who can act"),
-        _ => Finding::warn(
-            "approvals wait for roles that no active person has",
-            "give a person the role: `PATCH /api/v1/users/ID` at `approvals.address`; `bowline explain APPROVAL` names it",
-        ),
-    };
-    finding.held_against("stuck", stuck, 0)
-}
-
 fn approvals(facts: &Fact<Timers>) -> Finding {
-    let Timers { waiting, missed, .. } = match facts {
+    let Timers { waiting, missed } = match facts {
         Ok(timers) => timers,
         Err(reason) => return Finding::skipped(reason),
     };
@@ -185,11 +172,9 @@ mod tests {
 
     #[test]
     fn a_deadline_that_nothing_kept_is_found_and_missing_facts_are_skipped() {
-        let status = |waiting, missed| approvals(&Ok(Timers { waiting, missed, stuck: 0 })).status;
+        let status = |waiting, missed| approvals(&Ok(Timers { waiting, missed })).status;
         assert_eq!((status(3, 0), status(3, 1), status(0, 0)), (Status::Ok, Status::Fail, Status::Skipped));
         assert_eq!(approvals(&Err("no store".to_owned())).status, Status::Skipped);
-        let status = |waiting, count| stuck(&Ok(Timers { waiting, missed: 0, stuck: count })).status;
-        assert_eq!((status(3, 0), status(0, 1), status(0, 0)), (Status::Ok, Status::Warn, Status::Skipped));
     }
 
     #[test]
@@ -199,18 +184,10 @@ mod tests {
         let (hash, id) = (definition.hash(), uuid::Uuid::nil());
         let published_by = Named { id: AgentId::random(), name: "ann".to_owned() };
         let published_at = Timestamp::from_micros(0);
-        let workflow = Workflow {
-            id,
-            version: 1,
-            is_retired: false,
-            definition,
-            hash,
-            published_by,
-            published_at,
-            events: 1,
-            first_number: 1,
-            number: 1,
-        };
+        let workflow = serde_json::json!({
+            "id": id, "version": 1, "isRetired": false, "definition": definition, "hash": hash,
+            "publishedBy": published_by, "publishedAt": published_at, "events": 1, "firstNumber": 1, "number": 1,
+        });
         let workflows = vec![(tenant_id, serde_json::to_string(&workflow).unwrap())];
         let person = |roles: &str| (tenant_id, "ann".to_owned(), roles.to_owned());
         let steps = |people| lacking_steps(&Staffing { workflows: workflows.clone(), people });

@@ -21,13 +21,14 @@ use uuid::Uuid;
 
 use crate::casper::{Casper, Registrar, Switches};
 use crate::chapters::ApprovalChapters;
+use crate::checks::requests::{self, OUTCOME_CHECKS, STUCK_CHECKS};
 use crate::checks::{CHAIN_CHECKS, CHAIN_KEY, CHECKS, ChainFacts, GRACE_SECS, STAFF_CHECKS, lacking_steps};
-use crate::desk::{Deadlines, Desk, Messages, Registrations};
+use crate::desk::{Deadlines, Desk, Messages, Projecting, Registrations};
 use crate::entity::{STORE_ID, stream_of};
 use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
 use crate::messages::PeopleOwners;
 use crate::openid::OpenId;
-use crate::{Approvals, Config, DocumentArchive, OpenArchive, metrics, tables};
+use crate::{Approvals, Config, DocumentArchive, FOLLOWER, OpenArchive, metrics, tables};
 
 const NAME: &str = "approvals";
 
@@ -151,7 +152,8 @@ impl Part for ApprovalsPart {
 
     fn checks(&self) -> Vec<CheckName> {
         let (of_staff, of_chain) = (bowline_part::names(STAFF_CHECKS), bowline_part::names(CHAIN_CHECKS));
-        [bowline_part::names(CHECKS), of_staff, of_chain].concat()
+        let (stuck, outcomes) = (bowline_part::names(STUCK_CHECKS), bowline_part::names(OUTCOME_CHECKS));
+        [bowline_part::names(CHECKS), stuck, outcomes, of_staff, of_chain].concat()
     }
 
     async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
@@ -171,6 +173,7 @@ impl Part for ApprovalsPart {
             };
             checked.extend(bowline_part::run(STAFF_CHECKS, &steps, look));
         }
+        checked.extend(requests::examine(look).await);
         if !look.wants_any(CHECKS) {
             return checked;
         }
@@ -235,8 +238,8 @@ impl Part for ApprovalsPart {
         let routes = router(desk.clone(), access, dependencies.metrics.clone(), neighbourhood, openid);
         let registrar = Registrar::new(settings);
         let (store, clock) = (Arc::clone(&line.store), Arc::clone(&line.clock));
-        let projector =
-            Projector::new(Approvals::new(store.engine()), Arc::clone(&store), Arc::clone(&clock), SETTINGS);
+        let projection = Approvals::new(store.engine()).announcing(desk.clone());
+        let projector = Projector::new(projection, Arc::clone(&store), Arc::clone(&clock), SETTINGS);
         let leader = move |name: &str| {
             let (store, clock) = (Arc::clone(&store), Arc::clone(&clock));
             Leader::new(store, clock, name, Uuid::new_v4(), SETTINGS.lease_ttl)
@@ -253,7 +256,12 @@ impl Part for ApprovalsPart {
                     streams.begin();
                     Ok::<_, PartError>(())
                 });
-                followers.spawn("approvals projection", ended(projector.run(shutdown.clone())));
+                let (of_rows, stopping) = (leader(&format!("projection/{FOLLOWER}")), shutdown.clone());
+                let mut projecting = Projecting { projector, desk: desk.clone() };
+                followers.spawn("approvals projection", async move {
+                    of_rows.run(&mut projecting, &stopping).await;
+                    Ok::<_, PartError>(())
+                });
                 if let Some(chain) = chain {
                     followers
                         .spawn("events of a Casper chain", ended(chain.clone().follow(shutdown.clone())));

@@ -2,7 +2,8 @@
 //! for.
 //!
 //! Rows and cursor commit together, and everything can be made again from the line. If the organization sends messages,
-//! news for people commit with them, too; a rebuild makes no second news.
+//! news for people commit with them, too; a rebuild makes no second news. Outcome events are appended before their
+//! page commits, so a crash repeats the idempotent append instead of losing it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +11,16 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bowline_projection::{Effects, Kind, ProjectError, Projection, effects};
 use bowline_store::tables::sqlite::Failure;
-use bowline_store::{Engine, StoreError, StoredEvent};
+use bowline_store::{Engine, EntityFilter, LineStore, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
 use rayon::prelude::*;
 use uuid::Uuid;
 
-use crate::entity::{Entity, STORE_ID, Workflow, check_intact};
+use crate::desk::Desk;
+use crate::entity::{Entity, STORE_ID, Workflow, check_intact, stream_of};
 use crate::instance::Instance;
 use crate::messages::News;
+use crate::outcome_event::OutcomeEvent;
 use crate::tables::{self, Entry, messages};
 
 /// The name of the cursors and the lease.
@@ -26,18 +29,37 @@ pub const FOLLOWER: &str = "approvals";
 /// Entities that one core folds in a row: about a millisecond. A page with fewer than twice as many stays on its thread.
 const ENTITIES_PER_TASK_MIN: usize = 32;
 
+/// Events of one read of an entity's history.
+const HISTORY_PAGE_EVENTS: usize = 500;
+
 /// The projection of all organizations' approvals.
 #[derive(Debug, Clone)]
 pub struct Approvals {
     engine: Engine,
     /// The rows of the page that was projected last.
     last_rows: Arc<[Entry]>,
+    /// Appends outcome events.
+    announcer: Option<Desk>,
+}
+
+/// The result of folding events.
+#[derive(Default)]
+struct Folded {
+    entries: Vec<Entry>,
+    news: Vec<News>,
+    outcomes: Vec<OutcomeEvent>,
 }
 
 impl Approvals {
     /// Those in that database.
     pub fn new(engine: Engine) -> Self {
-        Self { engine, last_rows: Arc::default() }
+        Self { engine, last_rows: Arc::default(), announcer: None }
+    }
+
+    /// Appends an outcome event through `desk` for each request that ends.
+    #[must_use]
+    pub fn announcing(self, desk: Desk) -> Self {
+        Self { announcer: Some(desk), ..self }
     }
 
     /// The writes for a page. `unwritten` are the rows of the page before it, if the store may lack them.
@@ -54,9 +76,13 @@ impl Approvals {
         let tenant_id = stream.tenant_id;
         let last = events.last().map_or(0, |event| event.receipt.sequence_number);
         let told = messages::sender(&self.engine, tenant_id).await?.map(|(_, told)| told);
-        let (mut entries, _) = self.fold::<Workflow>(tenant_id, events, None, unwritten).await?;
-        let (approvals, news) = self.fold::<Instance>(tenant_id, events, told, unwritten).await?;
+        let Folded { mut entries, .. } = self.fold::<Workflow>(tenant_id, events, None, unwritten).await?;
+        let Folded { entries: approvals, news, outcomes } =
+            self.fold::<Instance>(tenant_id, events, told, unwritten).await?;
         entries.extend(approvals);
+        if let Some(desk) = self.announcer.as_ref().filter(|_| !outcomes.is_empty()) {
+            desk.announce(tenant_id, outcomes).await?;
+        }
         let entries: Arc<[Entry]> = entries.into();
         self.last_rows = Arc::clone(&entries);
         let text = |news: News| {
@@ -84,7 +110,7 @@ impl Approvals {
         events: &[StoredEvent],
         told: Option<u64>,
         unwritten: &[Entry],
-    ) -> Result<(Vec<Entry>, Vec<News>), StoreError> {
+    ) -> Result<Folded, StoreError> {
         let mut histories: BTreeMap<Uuid, Vec<&StoredEvent>> = BTreeMap::new();
         for event in events.iter().filter(|event| event.envelope.entity_type == E::TYPE) {
             if let Ok(id) = event.envelope.entity_id.parse() {
@@ -92,7 +118,7 @@ impl Approvals {
             }
         }
         if histories.is_empty() {
-            return Ok((Vec::new(), Vec::new()));
+            return Ok(Folded::default());
         }
         // An entity that begins in this page has no row.
         let has_begun =
@@ -103,15 +129,29 @@ impl Approvals {
             known.push(tables::parse(&row.body)?);
         }
         let mut known: BTreeMap<Uuid, E> = known.into_iter().map(|entity| (entity.id(), entity)).collect();
-        let histories: Vec<_> =
-            histories.into_iter().map(|(id, events)| (id, known.remove(&id), events)).collect();
+        let (mut page, mut work) = (Folded::default(), Vec::with_capacity(histories.len()));
+        for (id, events) in histories {
+            let mut before = known.remove(&id).filter(E::is_current);
+            if before.is_none() && has_begun(&events) {
+                let to = events[0].receipt.sequence_number - 1;
+                let (entity, outcomes) = refold(&self.engine, tenant_id, id, to).await?;
+                before = entity;
+                page.outcomes.extend(outcomes);
+            }
+            work.push((id, before, events));
+        }
         // Entities do not depend on one another, so all cores fold them.
-        let (entries, news): (Vec<_>, Vec<_>) = histories
+        let folded: Vec<Folded> = work
             .into_par_iter()
             .with_min_len(ENTITIES_PER_TASK_MIN)
             .map(|(id, before, events)| fold_one(id, before, &events, told))
-            .unzip();
-        Ok((entries.into_iter().flatten().collect(), news.into_iter().flatten().collect()))
+            .collect();
+        for Folded { entries, news, outcomes } in folded {
+            page.entries.extend(entries);
+            page.news.extend(news);
+            page.outcomes.extend(outcomes);
+        }
+        Ok(page)
     }
 }
 
@@ -121,15 +161,46 @@ fn fold_one<E: Entity>(
     mut entity: Option<E>,
     events: &[&StoredEvent],
     told: Option<u64>,
-) -> (Option<Entry>, Vec<News>) {
-    let mut news = Vec::new();
+) -> Folded {
+    let mut folded = Folded::default();
     for event in events {
         entity = E::fold(id, entity, event);
+        let Some(entity) = &entity else { continue };
+        folded.outcomes.extend(entity.outcome_event(event));
         if told.is_some_and(|told| event.receipt.sequence_number > told) {
-            news.extend(entity.as_ref().and_then(|entity| entity.news(event)));
+            folded.news.extend(entity.news(event));
         }
     }
-    (entity.map(|entity| entity.entry()), news)
+    folded.entries.extend(entity.map(|entity| entity.entry()));
+    folded
+}
+
+/// Folds an entity from its events up to the number `to`, ignoring its row. Also returns its outcome events.
+pub(crate) async fn refold<E: Entity>(
+    engine: &Engine,
+    tenant_id: TenantId,
+    id: Uuid,
+    to: u64,
+) -> Result<(Option<E>, Vec<OutcomeEvent>), StoreError> {
+    let store: &dyn LineStore = match engine {
+        Engine::Sqlite(store) => store,
+        Engine::Postgres(store) => store,
+    };
+    let (mut entity, mut outcomes, mut next) = (None, Vec::new(), Some(1));
+    while let Some(from) = next.filter(|from| *from <= to) {
+        let mut query = ReadQuery::from(stream_of(tenant_id), from, HISTORY_PAGE_EVENTS);
+        query.to = Some(to);
+        query.entity =
+            Some(EntityFilter { entity_type: E::TYPE.to_owned(), entity_id: Some(id.to_string()) });
+        let page = store.read(query).await?;
+        check_intact(&page.events)?;
+        for event in &page.events {
+            entity = E::fold(id, entity, event);
+            outcomes.extend(entity.as_ref().and_then(|entity| entity.outcome_event(event)));
+        }
+        next = page.next;
+    }
+    Ok((entity, outcomes))
 }
 
 #[async_trait]
@@ -139,7 +210,8 @@ impl Projection for Approvals {
     }
 
     fn kind(&self) -> Kind {
-        Kind::Rebuildable(|| effects(|tx| Box::pin(tables::clear(tx))))
+        // Nothing is cleared: the replay overwrites each row, starting from its entity's first event.
+        Kind::Rebuildable(|| effects(|_| Box::pin(async { Ok(()) })))
     }
 
     async fn project(&mut self, stream: StreamId, events: &[StoredEvent]) -> Result<Effects, ProjectError> {

@@ -9,8 +9,11 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::definition::Definition;
+use crate::outcome_event::{self, OutcomeEvent};
 use crate::personnel::PersonRecord;
 use crate::record::{Actor, Method, Publication, Record};
+use crate::refusal::Refusal;
+use crate::spreadsheet::{self, Delimiter};
 
 /// One line of the trail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
@@ -66,6 +69,11 @@ impl Line {
             let told = record.told();
             return Some(Self::new(event, record.actor, None, told));
         }
+        if event.envelope.entity_type == outcome_event::ENTITY_TYPE {
+            let outcome: OutcomeEvent = parse_foreign(text.as_bytes()).ok()?;
+            let told = outcome.description();
+            return Some(Self::new(event, outcome.actor, None, told));
+        }
         let Record { actor, on_behalf_of, action, .. } = parse_foreign(text.as_bytes()).ok()?;
         Some(Self::new(event, actor, on_behalf_of.map(|absent| absent.name), action.told(definition)))
     }
@@ -115,6 +123,18 @@ pub fn csv(lines: &[Line]) -> String {
         text.push_str("\r\n");
     }
     text
+}
+
+/// The same columns for a spreadsheet.
+pub(crate) fn excel_csv(lines: &[Line], delimiter: Delimiter) -> Result<Vec<u8>, Refusal> {
+    let rows = lines.iter().map(|line| {
+        let [number, _, texts @ ..] = line.cells();
+        [number, spreadsheet::time(line.at)]
+            .into_iter()
+            .chain(texts.map(|cell| spreadsheet::text(&cell)))
+            .collect()
+    });
+    spreadsheet::write(HEADER.split(',').map(str::to_owned).collect(), rows, delimiter)
 }
 
 /// A cell in quotes. A text that a spreadsheet would take for a formula gets an apostrophe in front.

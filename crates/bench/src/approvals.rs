@@ -232,6 +232,30 @@ impl Office {
         }
         Ok((made, checked))
     }
+
+    /// Rebuilds the rows in place while one person starts requests. Returns its duration and the slowest of those writes.
+    async fn rebuild(&self) -> Result<(Duration, Duration)> {
+        let (desk, operator) = (self.desk.clone(), self.desk.operator(self.tenant_id));
+        let head = self.caught_up().await?;
+        let rebuilding = tokio::spawn(async move {
+            let (began, mut next) = (Instant::now(), Some(0));
+            while let Some(cursor) = next.filter(|cursor| *cursor < head) {
+                let step = desk.rebuild(&operator, cursor).await.map_err(refused)?;
+                anyhow::ensure!(step.failures.is_empty(), "rows were not rebuilt: {:?}", step.failures);
+                next = step.next;
+            }
+            Ok(began.elapsed())
+        });
+        let mut slowest = Duration::ZERO;
+        while !rebuilding.is_finished() {
+            let new =
+                NewInstance { workflow_id: self.workflow_id, title: "Probe".to_owned(), data: json!({}) };
+            let began = Instant::now();
+            self.desk.start(self.person(1), new).await.map_err(refused)?;
+            slowest = slowest.max(began.elapsed());
+        }
+        Ok((rebuilding.await??, slowest))
+    }
 }
 
 pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
@@ -243,7 +267,12 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let office = Office::open(Arc::clone(&store), Arc::clone(&clock)).await?;
     let pace = Pace { poll: POLL, lease_ttl: Duration::from_secs(10) };
     let stopping = Shutdown::new();
-    let projector = Projector::new(Approvals::new(store.engine()), Arc::clone(&store), clock, pace);
+    let projector = Projector::new(
+        Approvals::new(store.engine()).announcing(office.desk.clone()),
+        Arc::clone(&store),
+        clock,
+        pace,
+    );
     let projecting = tokio::spawn(projector.run(stopping.clone()));
 
     let (decisions_per_sec, decided) = office.decide(options.decisions).await?;
@@ -256,6 +285,7 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let began = Instant::now();
     let events = office.caught_up().await?;
     let projected_per_sec = events as f64 / began.elapsed().as_secs_f64();
+    let (rebuild, slowest_write) = office.rebuild().await?;
     shown::talk("groups and deadlines");
     let other = Office::of_new_organization(office.desk.clone(), Arc::clone(&store)).await?;
     let grouped = groups::measure(other, &forward, options.deadlines).await?;
@@ -268,6 +298,8 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         ("decision_p99_ms", percentile(&decided, 99.0)),
         ("inbox_p99_ms", percentile(&looked, 99.0)),
         ("projected_per_sec", projected_per_sec),
+        ("rebuild_secs", rebuild.as_secs_f64()),
+        ("rebuild_write_max_ms", slowest_write.as_secs_f64() * 1_000.0),
         ("groups_inbox_p99_ms", grouped.inbox_p99_ms),
         ("deadline_p99_secs", grouped.deadline_p99_secs),
         ("proof_p50_ms", percentile(&made, 50.0)),

@@ -25,7 +25,8 @@ use crate::desk::Desk;
 use crate::entity::stream_of;
 use crate::proof::Proof;
 use crate::refusal::Refusal;
-use crate::trail::{Line, csv};
+use crate::spreadsheet::Delimiter;
+use crate::trail::{Line, csv, excel_csv};
 
 /// Lines of one export; the header `x-next-cursor` names where the next one begins.
 const EXPORT_LINES_MAX: usize = 5_000;
@@ -135,6 +136,7 @@ enum Format {
     #[default]
     Csv,
     Json,
+    Excel,
 }
 
 /// Which part of the trail, and as what.
@@ -145,10 +147,13 @@ struct Export {
     /// `x-next-cursor` of the export before. Also called `after`.
     #[serde(default, alias = "after")]
     cursor: u64,
-    /// `csv` if absent.
+    /// `csv` if absent. `excel` is CSV with a byte order mark and times that a spreadsheet recognizes.
     #[serde(default)]
     #[param(inline)]
     format: Format,
+    /// Only with the format `excel`; `comma` if absent.
+    #[param(inline)]
+    delimiter: Option<Delimiter>,
 }
 
 /// Up to 5,000 lines of the trail as a file. The header `x-next-cursor` names where the next one begins; it is empty
@@ -164,13 +169,21 @@ async fn export(
 ) -> Result<impl IntoResponse, Refusal> {
     caller.require_all()?;
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    if query.delimiter.is_some() && !matches!(query.format, Format::Excel) {
+        return Err(Refusal::field("delimiter", "requires `format=excel`"));
+    }
     room.reserve(EXPORT_BYTES).await?;
     let (lines, next) = desk.trail(caller.tenant_id, query.cursor, EXPORT_LINES_MAX).await?;
     let next = next.map(|next| next.to_string()).unwrap_or_default();
     let (kind, name, text) = match query.format {
-        Format::Csv => ("text/csv; charset=utf-8", "approvals.csv", csv(&lines)),
+        Format::Csv => ("text/csv; charset=utf-8", "approvals.csv", csv(&lines).into_bytes()),
+        Format::Excel => (
+            "text/csv; charset=utf-8",
+            "approvals.csv",
+            excel_csv(&lines, query.delimiter.unwrap_or_default())?,
+        ),
         Format::Json => {
-            let text = serde_json::to_string(&lines);
+            let text = serde_json::to_vec(&lines);
             let text = text.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
             ("application/json", "approvals.json", text)
         }

@@ -2,9 +2,11 @@
 //!
 //! A document is served as a file to be saved, so that no browser opens it as a page.
 
+mod upload;
+
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use bowline_http::{Access, AnswerRoom, Params, PathParams, RawBody, Work, routes};
@@ -52,6 +54,16 @@ struct NamedDocument {
 #[allow(dead_code, reason = "it describes a body that is no JSON")]
 struct Content(String);
 
+/// A form with exactly one file, in a field of any name.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "it describes a body that is not JSON")]
+struct DocumentForm {
+    /// The document.
+    file: Content,
+    /// Its name in the approval; the file's name if absent.
+    name: Option<String>,
+}
+
 /// The documents by name, with their hashes.
 #[utoipa::path(get, path = "/{id}/documents", operation_id = "list_approval_documents", tag = "approvals",
     params(("id" = Uuid, Path, description = "The approval")), responses(
@@ -74,13 +86,13 @@ async fn list(
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Named {
-    /// Its name in the approval. It replaces a document of the same name.
-    name: String,
+    /// Its name in the approval. It replaces a document of the same name. Required unless a form supplies it.
+    name: Option<String>,
 }
 
-/// Add a document, whose bytes are the body. Open decisions are taken back, since they did not cover it.
+/// Add a document, whose bytes are the body or the one file of a form. Open decisions are taken back, since they did not cover it.
 #[utoipa::path(post, path = "/{id}/documents", operation_id = "add_approval_document", tag = "approvals",
-    request_body(content = Content, content_type = "application/octet-stream"),
+    request_body(content((Content = "application/octet-stream"), (DocumentForm = "multipart/form-data"))),
     params(("id" = Uuid, Path, description = "The approval"), Named), responses(
     (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
 async fn add(
@@ -89,10 +101,12 @@ async fn add(
     access: Access,
     PathParams(id): PathParams<Uuid>,
     Params(Named { name }): Params<Named>,
-    RawBody(content): RawBody,
+    headers: HeaderMap,
+    RawBody(body): RawBody,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    Ok(done(Approval::of(&caller, desk.put_document(&caller, id, name, content.into()).await?)))
+    let (name, content) = upload::read(&headers, name, body).await?;
+    Ok(done(Approval::detailed(&caller, desk.put_document(&caller, id, name, content.into()).await?)))
 }
 
 /// The bytes of a document.

@@ -3,21 +3,24 @@
 //! They are as current as the projection. No filter makes a list show an approval that the caller may not
 //! read.
 
+mod export;
+mod rebuild;
+
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{Access, AnswerRoom, Params, PathParams, Work, routes};
 use bowline_runtime::compute;
-use bowline_types::AgentId;
+use bowline_types::{AgentId, Timestamp};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use uuid::Uuid;
 
 use super::approval::Approval;
-use super::page::{Listed, OffsetPage};
+use super::page::{Listed, PageRequest};
 use super::sought;
 use crate::caller::Caller;
-use crate::desk::Desk;
+use crate::desk::{Desk, Filter, Match, TextQuery};
 use crate::instance::of_person;
 use crate::refusal::Refusal;
 use crate::tables::Listing;
@@ -32,6 +35,8 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(inbox).into())
         .routes(routes!(search).into())
         .routes(routes!(of_user).into())
+        .merge(export::routes())
+        .merge(rebuild::routes())
 }
 
 /// Which approvals.
@@ -39,7 +44,7 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Instances {
-    /// `next` of the page before, which is the number of approvals to leave out.
+    /// `next` of the previous page.
     cursor: Option<u64>,
     /// In place of `cursor`, the number of the page, from 1 on.
     page: Option<u64>,
@@ -56,6 +61,17 @@ pub(super) struct Instances {
     /// Only those that this person is asked to look at: an id, or `me`. Also called `customerId`.
     #[serde(alias = "customerId")]
     assigned_to: Option<String>,
+    /// Only those whose title, requester name or field values contain all of these words, in any case.
+    q: Option<String>,
+    /// If true, only submitted requests that nobody can approve.
+    #[serde(default)]
+    blocked: bool,
+    /// Only those created at or after this time.
+    #[param(value_type = Option<String>, format = "date-time")]
+    created_from: Option<Timestamp>,
+    /// Only those created before this time.
+    #[param(value_type = Option<String>, format = "date-time")]
+    created_before: Option<Timestamp>,
 }
 
 /// The person that a parameter names.
@@ -69,17 +85,19 @@ fn person(field: &str, text: &str, caller: &Caller) -> Result<AgentId, Refusal> 
 /// A page of a list that is narrowed already.
 async fn find(
     (desk, caller): (&Desk, &Caller),
-    place: OffsetPage,
+    place: PageRequest,
     listing: Listing,
-    is_inbox: bool,
+    filter: Filter,
 ) -> Answer {
-    let found = desk.instances(caller, place.of(listing), is_inbox).await?;
+    let (found, before) = place.instances((desk, caller), listing, filter).await?;
     let caller = caller.clone();
     // Every transition of every approval is checked, for the caller and for each person whom the caller stands in for.
-    let shown = move || found.into_iter().map(|instance| Approval::of(&caller, instance)).collect::<Vec<_>>();
+    let show =
+        move |item: Match| Approval::of(&caller, item.instance).with_blocked_reason(item.blocked_reason);
+    let shown = move || found.into_iter().map(show).collect::<Vec<_>>();
     let shown =
         compute(shown).await.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
-    Ok(place.listed(shown.into_iter()))
+    Ok(place.listed(shown, before))
 }
 
 fn narrowed(query: &Instances, caller: &Caller) -> Result<Listing, Refusal> {
@@ -93,7 +111,17 @@ fn narrowed(query: &Instances, caller: &Caller) -> Result<Listing, Refusal> {
     })
 }
 
-/// The approvals that the caller may read, the newest first.
+fn filter(query: &Instances) -> Result<Filter, Refusal> {
+    Ok(Filter {
+        is_inbox: false,
+        is_blocked: query.blocked,
+        text: TextQuery::new(query.q.as_deref().unwrap_or_default())?,
+        created_from: query.created_from,
+        created_before: query.created_before,
+    })
+}
+
+/// The approvals that the caller may read, the newest first. A filtered page may be short or empty and still have `next`.
 #[utoipa::path(get, path = "/", operation_id = "list_approvals", tag = "approvals", params(Instances), responses(
     (status = 200, description = "The page", body = Listed<Approval>)))]
 pub(super) async fn list(
@@ -105,8 +133,8 @@ pub(super) async fn list(
 ) -> Answer {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
-    find((&desk, &caller), place, narrowed(&query, &caller)?, false).await
+    let place = PageRequest::new(query.cursor, query.page, query.limit)?;
+    find((&desk, &caller), place, narrowed(&query, &caller)?, filter(&query)?).await
 }
 
 /// Approvals that wait for the caller, or for absent people whom the caller represents.
@@ -122,8 +150,9 @@ async fn inbox(
 ) -> Answer {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
-    find((&desk, &caller), place, narrowed(&query, &caller)?, true).await
+    let place = PageRequest::new(query.cursor, query.page, query.limit)?;
+    find((&desk, &caller), place, narrowed(&query, &caller)?, Filter { is_inbox: true, ..filter(&query)? })
+        .await
 }
 
 /// What a person has to do with an approval.
@@ -145,7 +174,7 @@ enum Involvement {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct OfUser {
-    /// `next` of the page before, which is the number of approvals to leave out.
+    /// `next` of the previous page.
     cursor: Option<u64>,
     /// In place of `cursor`, the number of the page, from 1 on.
     page: Option<u64>,
@@ -174,14 +203,14 @@ async fn of_user(
 ) -> Answer {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
+    let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     let listing = Listing { status: sought("status", query.status)?, ..Listing::default() };
     let listing = match query.role {
         Involvement::All => Listing { party: Some(of_person(user)), ..listing },
         Involvement::Requester => Listing { requester_id: Some(user), ..listing },
         Involvement::Approver => Listing { assignee: Some(of_person(user)), ..listing },
     };
-    find((&desk, &caller), place, listing, false).await
+    find((&desk, &caller), place, listing, Filter::default()).await
 }
 
 /// The people whose approvals are searched: at least one.
@@ -189,7 +218,7 @@ async fn of_user(
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Search {
-    /// `next` of the page before, which is the number of approvals to leave out.
+    /// `next` of the previous page.
     cursor: Option<u64>,
     /// In place of `cursor`, the number of the page, from 1 on.
     page: Option<u64>,
@@ -222,7 +251,7 @@ async fn search(
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
     let Search { cursor, page, limit, status, requester_id, customer_id, approver_id } = query;
-    let place = OffsetPage::new(cursor, page, limit)?;
+    let place = PageRequest::new(cursor, page, limit)?;
     if requester_id.or(customer_id).or(approver_id).is_none() {
         return Err(Refusal::field("requesterId", "is missing, and so are `customerId` and `approverId`"));
     }
@@ -233,5 +262,5 @@ async fn search(
         assignee: approver_id.map(of_person),
         ..Listing::default()
     };
-    find((&desk, &caller), place, listing, false).await
+    find((&desk, &caller), place, listing, Filter::default()).await
 }

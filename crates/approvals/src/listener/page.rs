@@ -2,14 +2,24 @@
 //!
 //! Clients of the former backend number pages and read `pagination`, which still works. A request may not use both
 //! `page` and `cursor`.
+//!
+//! A cursor holds the key of the last row examined, so rows that are added or removed do not shift later pages.
 
 use axum::Json;
 use bowline_http::limit;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::caller::Caller;
+use crate::desk::{Desk, Filter, Match};
 use crate::refusal::Refusal;
 use crate::tables::Listing;
+
+/// A cursor is its page's number times this, plus the key. A smaller cursor is an offset.
+const KEYS: u64 = 1 << 40;
+
+/// The largest page number in a cursor, which keeps it below 2^53 and so exact as a JSON number. Later pages repeat it.
+const NUMBER_MAX: u64 = (1 << 13) - 1;
 
 /// A page of a list.
 #[derive(Debug, Serialize)]
@@ -35,14 +45,16 @@ pub(super) struct Pagination {
     has_more: bool,
 }
 
-/// A page by the number of items that it leaves out.
+/// The page that a client asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct OffsetPage {
-    skipped: u64,
+pub(super) struct PageRequest {
+    number: u64,
+    offset: u64,
+    before: Option<u64>,
     pub(super) limit: usize,
 }
 
-impl OffsetPage {
+impl PageRequest {
     /// The page after `cursor`, or the one with that number, from 1 on.
     ///
     /// # Errors
@@ -53,27 +65,44 @@ impl OffsetPage {
         items: Option<usize>,
     ) -> Result<Self, Refusal> {
         let limit = limit(items)?;
-        let skipped = match (cursor, number) {
+        let offset = match (cursor, number) {
             (Some(_), Some(_)) => return Err(Refusal::field("page", "can't be combined with `cursor`")),
-            (Some(cursor), None) => cursor,
+            (Some(cursor), None) if (1..=NUMBER_MAX).contains(&(cursor / KEYS)) => {
+                return Ok(Self { number: cursor / KEYS, offset: 0, before: Some(cursor % KEYS), limit });
+            }
+            (Some(offset), None) => offset,
             (None, number) => number.unwrap_or(1).saturating_sub(1).saturating_mul(limit as u64),
         };
-        Ok(Self { skipped, limit })
+        Ok(Self { number: (offset / limit as u64).saturating_add(1), offset, before: None, limit })
     }
 
-    /// The rows of the page, and one more, which tells that another page follows.
+    /// Restricts a listing to this page.
     pub(super) fn of(self, listing: Listing) -> Listing {
-        Listing { limit: self.limit + 1, offset: self.skipped, ..listing }
+        Listing { limit: self.limit, offset: self.offset, before: self.before, ..listing }
     }
 
-    /// The page with those items.
-    pub(super) fn listed<T>(self, items: impl Iterator<Item = T>) -> Json<Listed<T>> {
-        let mut data: Vec<T> = items.collect();
-        let has_more = data.len() > self.limit;
-        data.truncate(self.limit);
-        let limit = self.limit as u64;
-        let pagination = Pagination { page: self.skipped / limit + 1, limit, has_more };
-        let next = has_more.then(|| self.skipped.saturating_add(limit));
+    /// The requests on this page, and the key at which the next one starts.
+    pub(super) async fn instances(
+        self,
+        (desk, caller): (&Desk, &Caller),
+        listing: Listing,
+        filter: Filter,
+    ) -> Result<(Vec<Match>, Option<u64>), Refusal> {
+        let page = desk.instances(caller, self.of(listing), filter).await?;
+        if page.unskipped > 0 {
+            return Err(Refusal::field(
+                "page",
+                "is too deep for this filter; pass each page's `next` as `cursor`",
+            ));
+        }
+        Ok((page.items, page.before))
+    }
+
+    /// The response. `before` is the key at which the next page starts, if there is one.
+    pub(super) fn listed<T>(self, data: Vec<T>, before: Option<u64>) -> Json<Listed<T>> {
+        let pagination =
+            Pagination { page: self.number, limit: self.limit as u64, has_more: before.is_some() };
+        let next = before.map(|before| self.number.saturating_add(1).min(NUMBER_MAX) * KEYS + before);
         Json(Listed { success: true, data, pagination: Some(pagination), next })
     }
 }
@@ -85,25 +114,19 @@ pub(super) fn listed<T>(data: Vec<T>, next: Option<u64>) -> Json<Listed<T>> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
-
     use super::*;
 
     #[test]
     fn a_page_is_named_by_its_cursor_or_its_number() {
-        let place = |cursor, number, items| OffsetPage::new(cursor, number, items).unwrap();
-        assert_eq!(place(None, None, Some(2)), OffsetPage { skipped: 0, limit: 2 });
-        assert_eq!(place(None, Some(3), Some(2)), place(Some(4), None, Some(2)));
-        assert_eq!(OffsetPage::new(Some(4), Some(3), Some(2)).unwrap_err().status(), 400);
-        let page = |skipped, items: u64| {
-            let Json(page) = place(Some(skipped), None, Some(2)).listed(0..items);
-            serde_json::to_value(page).unwrap()
-        };
-        let pagination = json!({ "page": 3, "limit": 2, "hasMore": true });
+        let page = |cursor, number| PageRequest::new(cursor, number, Some(2)).unwrap();
+        assert_eq!(page(None, Some(3)), page(Some(4), None));
+        assert_eq!(PageRequest::new(Some(4), Some(3), Some(2)).unwrap_err().status(), 400);
+        let next = |number, before| page(None, Some(number)).listed(vec![()], before).0.next;
         assert_eq!(
-            page(4, 3),
-            json!({ "success": true, "data": [0, 1], "pagination": pagination, "next": 6 })
+            page(next(3, Some(77)), None),
+            PageRequest { number: 4, offset: 0, before: Some(77), limit: 2 }
         );
-        assert_eq!(page(6, 2)["next"], Value::Null);
+        assert_eq!(next(u64::MAX, Some(KEYS - 1)), Some((1 << 53) - 1));
+        assert_eq!(next(3, None), None);
     }
 }

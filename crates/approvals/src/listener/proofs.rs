@@ -18,10 +18,10 @@ use utoipa_axum::router::OpenApiRouter;
 use uuid::Uuid;
 
 use super::answer::{Answer, Done, done};
-use super::page::{Listed, OffsetPage};
+use super::page::{Listed, PageRequest};
 use super::{WithoutQuery, sought};
 use crate::caller::Caller;
-use crate::desk::{Desk, HISTORY_BYTES_MAX};
+use crate::desk::{Desk, Filter, HISTORY_BYTES_MAX};
 use crate::instance::Instance;
 use crate::objects::objects;
 use crate::proof::{Proof, ProvenAction, Trusted, hash_of_document, verify};
@@ -56,7 +56,7 @@ struct Summary {
     /// The hash of the decision, which a chain has, too.
     #[schema(value_type = String)]
     proof_hash: Hash,
-    /// `APPROVED`, `REJECTED` or `CANCELLED`.
+    /// `APPROVED`, `REJECTED`, `CANCELLED`, `EXPIRED` or `UNDETERMINED`.
     status: &'static str,
     /// When the approval ended.
     #[schema(value_type = String, format = "date-time")]
@@ -108,13 +108,13 @@ impl From<Instance> for Summary {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Ended {
-    /// `next` of the page before, which is the number of proofs to leave out.
+    /// `next` of the previous page.
     cursor: Option<u64>,
     /// In place of `cursor`, the number of the page, from 1 on.
     page: Option<u64>,
     /// Proofs on the page: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// Only those of approvals with this outcome: `APPROVED`, `REJECTED` or `CANCELLED`.
+    /// Only those of approvals with this outcome: `APPROVED`, `REJECTED`, `CANCELLED`, `EXPIRED` or `UNDETERMINED`.
     status: Option<String>,
 }
 
@@ -130,10 +130,10 @@ async fn list(
 ) -> Result<Json<Listed<Summary>>, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
+    let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     let listing = Listing { status: sought("status", query.status)?, is_ended: true, ..Listing::default() };
-    let found = desk.instances(&caller, place.of(listing), false).await?;
-    Ok(place.listed(found.into_iter().map(Summary::from)))
+    let (found, before) = place.instances((&desk, &caller), listing, Filter::default()).await?;
+    Ok(place.listed(found.into_iter().map(|item| item.instance.into()).collect(), before))
 }
 
 /// The approval whose decision has that hash.

@@ -3,8 +3,11 @@
 //! Rows have columns for searched fields and JSON for the rest. Each function runs native SQL on the store's engine; none
 //! decides anything.
 
+pub(crate) mod inspection;
 pub(crate) mod messages;
+pub(crate) mod people;
 mod postgres;
+pub(crate) mod repair;
 mod sqlite;
 
 use bowline_store::tables::postgres::refuse;
@@ -78,16 +81,25 @@ pub(crate) struct Listing {
     pub(crate) is_ended: bool,
     /// Only those that one of these may read, or with `true` waits for; all if absent.
     pub(crate) who: Option<(Vec<String>, bool)>,
+    /// Only those that are submitted and have not ended.
+    pub(crate) is_pending: bool,
+    /// Only those whose first event has a lower number.
+    pub(crate) before: Option<u64>,
     pub(crate) limit: usize,
     pub(crate) offset: u64,
 }
 
 impl Listing {
+    /// The exclusive upper bound of `first_number`.
+    fn upper_bound(&self) -> i64 {
+        self.before.and_then(|before| i64::try_from(before).ok()).unwrap_or(i64::MAX)
+    }
+
     /// The readers, if the list is narrowed by nothing else: their newest approvals are found by an index.
     fn of_readers_alone(&self) -> Option<(&[String], bool)> {
         let Self { status, workflow_id, requester_id, assignee, party, is_ended, who, .. } = self;
         let people = requester_id.is_some() || assignee.is_some() || party.is_some();
-        let is_narrowed = people || status.is_some() || workflow_id.is_some() || *is_ended;
+        let is_narrowed = people || status.is_some() || workflow_id.is_some() || *is_ended || self.is_pending;
         who.as_ref().filter(|_| !is_narrowed).map(|(who, is_awaited)| (who.as_slice(), *is_awaited))
     }
 }
@@ -111,8 +123,6 @@ impl Due {
 pub(crate) struct Timers {
     pub(crate) waiting: u64,
     pub(crate) missed: u64,
-    /// Approvals for which no active person has any of the roles that they wait for.
-    pub(crate) stuck: u64,
 }
 
 /// The JSON of a row.
@@ -161,15 +171,14 @@ pub(crate) async fn counts(
     reading!(engine, counts(tenant_id, readers.as_deref()))
 }
 
-/// Approvals or workflows, the newest first.
-pub(crate) async fn list<E: Entity>(
+/// The JSON of approvals or workflows, the newest first.
+pub(crate) async fn list(
     engine: &Engine,
     tenant_id: TenantId,
+    kind: EntryKind,
     listing: Listing,
-) -> Result<Vec<E>, StoreError> {
-    let kind = E::KIND;
-    let bodies: Vec<String> = reading!(engine, list(tenant_id, kind, &listing))?;
-    bodies.iter().map(|body| parse(body)).collect()
+) -> Result<Vec<String>, StoreError> {
+    reading!(engine, list(tenant_id, kind, &listing))
 }
 
 /// Approvals behind a place on which time acts now, the longest overdue first. With `is_approved` they are those that are approved and
@@ -191,16 +200,6 @@ pub(crate) async fn put(tx: &mut Tx<'_>, tenant_id: TenantId, entries: &[Entry])
         TxConnection::Postgres(connection) => {
             let written = postgres::put(connection, tenant_id, entries).await;
             Ok(written.map_err(|error| refuse(&error))?)
-        }
-    }
-}
-
-/// Removes the projection's rows.
-pub(crate) async fn clear(tx: &mut Tx<'_>) -> Result<(), Failure> {
-    match tx.connection() {
-        TxConnection::Sqlite(connection) => Ok(sqlite::clear(connection)?),
-        TxConnection::Postgres(connection) => {
-            Ok(postgres::clear(connection).await.map_err(|error| refuse(&error))?)
         }
     }
 }
@@ -247,15 +246,6 @@ pub(crate) async fn person(
     reading!(engine, person(tenant_id, id))
 }
 
-/// The JSON of the person who signs in with that name.
-pub(crate) async fn person_of_login(
-    engine: &Engine,
-    tenant_id: TenantId,
-    login: String,
-) -> Result<Option<String>, StoreError> {
-    reading!(engine, person_of_login(tenant_id, &login))
-}
-
 /// The JSON of people behind a name, ascending by the names that they sign in with.
 pub(crate) async fn people(
     engine: &Engine,
@@ -278,51 +268,6 @@ pub(crate) async fn delegators(
     id: AgentId,
 ) -> Result<Vec<String>, StoreError> {
     reading!(engine, delegators(tenant_id, id))
-}
-
-/// Adds a person; `false` if the name to sign in with is taken.
-pub(crate) async fn add_person(
-    engine: &Engine,
-    tenant_id: TenantId,
-    id: AgentId,
-    login: String,
-    person: String,
-) -> Result<bool, StoreError> {
-    writing!(engine, add_person(tenant_id, id, &login, &person))
-}
-
-/// Changes a person whose row still equals `before`; `false` if it does not.
-pub(crate) async fn change_person(
-    engine: &Engine,
-    (tenant_id, id): (TenantId, AgentId),
-    (login, delegate_id): (String, Option<AgentId>),
-    before: String,
-    after: String,
-) -> Result<bool, StoreError> {
-    let change = engine.transact(move |tx| {
-        Box::pin(async move {
-            let is_changed = match tx.connection() {
-                TxConnection::Sqlite(connection) => {
-                    sqlite::change_person(connection, tenant_id, id, &login, delegate_id, &before, &after)?
-                }
-                TxConnection::Postgres(connection) => {
-                    let changed = postgres::change_person(
-                        connection,
-                        tenant_id,
-                        id,
-                        &login,
-                        delegate_id,
-                        &before,
-                        &after,
-                    );
-                    changed.await.map_err(|error| refuse(&error))?
-                }
-            };
-            tx.raise(messages::RECEIVERS);
-            Ok::<_, Failure>(is_changed)
-        })
-    });
-    change.await
 }
 
 /// Signs a person in until a time, and forgets sessions that have ended; `false` if that token is there already.

@@ -20,11 +20,12 @@ const LISTED: &str = "SELECT body FROM approval_entries WHERE tenant_id = $1 AND
          SELECT entry_id FROM approval_places WHERE tenant_id = $1 AND who = $6 AND is_awaited)))
      AND ($7::text IS NULL OR entry_id IN (
          SELECT entry_id FROM approval_places WHERE tenant_id = $1 AND who = $7 AND NOT is_awaited))
-     AND (NOT $8 OR fingerprint IS NOT NULL)";
+     AND (NOT $8 OR fingerprint IS NOT NULL)
+     AND first_number < $11 AND (NOT $12 OR status IN ('PENDING_APPROVAL', 'ESCALATED'))";
 
 /// Only those of certain readers.
 const OF_READERS: &str = "AND entry_id IN (SELECT entry_id FROM approval_places WHERE tenant_id = $1
-     AND is_awaited = $11 AND who = ANY($12))";
+     AND is_awaited = $13 AND who = ANY($14))";
 
 const IN_ORDER: &str = "ORDER BY first_number DESC LIMIT $9 OFFSET $10";
 
@@ -34,28 +35,10 @@ const NEWEST: &str =
          SELECT DISTINCT newest.first_number FROM unnest($3::text[]) AS reader (name) CROSS JOIN LATERAL (
              SELECT place.first_number FROM approval_places AS place
              WHERE place.tenant_id = $1 AND place.who = reader.name AND place.is_awaited = $4
-             ORDER BY place.first_number DESC LIMIT $7
+             AND place.first_number < $8 ORDER BY place.first_number DESC LIMIT $7
          ) AS newest
          ORDER BY newest.first_number DESC LIMIT $5 OFFSET $6))
      ORDER BY first_number DESC";
-
-/// Submitted approvals that wait only for roles and people that can't act. API keys have the role MACHINE.
-const STUCK: &str = "WITH active AS (
-         SELECT tenant_id, person::jsonb AS person FROM approval_people WHERE (person::jsonb->>'is_active')::boolean
-     ), staffed (tenant_id, who) AS (
-         SELECT tenant_id, 'role:' || role.name
-         FROM active CROSS JOIN LATERAL jsonb_array_elements_text(person->'roles') AS role (name)
-         UNION SELECT tenant_id, 'user:' || (person->>'id') FROM active
-     )
-     SELECT count(*) AS stuck FROM (
-         SELECT 1 FROM approval_places AS place
-         JOIN approval_entries AS entry ON entry.tenant_id = place.tenant_id AND entry.kind = 1
-             AND entry.entry_id = place.entry_id
-         LEFT JOIN staffed ON staffed.tenant_id = place.tenant_id AND staffed.who = place.who
-         WHERE place.is_awaited AND entry.status <> 'DRAFT'
-         GROUP BY place.tenant_id, place.entry_id
-         HAVING count(staffed.who) = 0 AND NOT bool_or(place.who = 'role:MACHINE')
-     ) AS waiting";
 
 /// Documents that are read at a time: each may have megabytes.
 const DOCUMENTS_AT_ONCE: i64 = 8;
@@ -121,7 +104,7 @@ pub(super) async fn list(
     if let Some((who, is_awaited)) = listing.of_readers_alone() {
         let select = sqlx::query_scalar(NEWEST).bind(tenant_id.uuid()).bind(kind as i64);
         let select = select.bind(who.to_vec()).bind(is_awaited).bind(limit).bind(offset);
-        return select.bind(limit.saturating_add(offset)).fetch_all(pool).await;
+        return select.bind(limit.saturating_add(offset)).bind(listing.upper_bound()).fetch_all(pool).await;
     }
     let Listing { status, workflow_id, requester_id, assignee, party, is_ended, who, .. } = listing;
     let readers = if who.is_some() { OF_READERS } else { "" };
@@ -129,6 +112,7 @@ pub(super) async fn list(
     let select = select.bind(tenant_id.uuid()).bind(kind as i64).bind(status.clone()).bind(*workflow_id);
     let select = select.bind(requester_id.map(AgentId::uuid)).bind(assignee.clone());
     let select = select.bind(party.clone()).bind(*is_ended).bind(limit).bind(offset);
+    let select = select.bind(listing.upper_bound()).bind(listing.is_pending);
     match who {
         None => select.fetch_all(pool).await,
         Some((who, is_awaited)) => select.bind(*is_awaited).bind(who.clone()).fetch_all(pool).await,
@@ -163,9 +147,8 @@ pub(super) async fn timers(connection: &mut PgConnection, missed_before: Timesta
          FROM approval_entries WHERE due_at IS NOT NULL AND status <> 'APPROVED'",
     );
     let row = select.bind(missed_before.to_chrono()).fetch_one(&mut *connection).await?;
-    let stuck = sqlx::query(STUCK).fetch_one(connection).await?;
     let (waiting, missed) = (unsigned(&row, "waiting")?, unsigned(&row, "missed")?);
-    Ok(Timers { waiting, missed, stuck: unsigned(&stuck, "stuck")? })
+    Ok(Timers { waiting, missed })
 }
 
 pub(super) async fn staffing(connection: &mut PgConnection) -> Result<Staffing> {
@@ -231,20 +214,10 @@ pub(super) async fn put(connection: &mut PgConnection, tenant_id: TenantId, entr
     enter.execute(connection).await.map(drop)
 }
 
-pub(super) async fn clear(connection: &mut PgConnection) -> Result<()> {
-    sqlx::query("DELETE FROM approval_places").execute(&mut *connection).await?;
-    sqlx::query("DELETE FROM approval_entries").execute(connection).await.map(drop)
-}
-
 pub(super) async fn person(pool: &Pool, tenant_id: TenantId, id: AgentId) -> Result<Option<String>> {
     let select =
         sqlx::query_scalar("SELECT person FROM approval_people WHERE tenant_id = $1 AND person_id = $2");
     select.bind(tenant_id.uuid()).bind(id.uuid()).fetch_optional(pool).await
-}
-
-pub(super) async fn person_of_login(pool: &Pool, tenant_id: TenantId, login: &str) -> Result<Option<String>> {
-    let select = sqlx::query_scalar("SELECT person FROM approval_people WHERE tenant_id = $1 AND login = $2");
-    select.bind(tenant_id.uuid()).bind(login).fetch_optional(pool).await
 }
 
 pub(super) async fn people(
@@ -269,38 +242,6 @@ pub(super) async fn delegators(pool: &Pool, tenant_id: TenantId, id: AgentId) ->
         "SELECT person FROM approval_people WHERE tenant_id = $1 AND delegate_id = $2 ORDER BY login",
     );
     select.bind(tenant_id.uuid()).bind(id.uuid()).fetch_all(pool).await
-}
-
-pub(super) async fn add_person(
-    connection: &mut PgConnection,
-    tenant_id: TenantId,
-    id: AgentId,
-    login: &str,
-    person: &str,
-) -> Result<bool> {
-    let insert = sqlx::query(
-        "INSERT INTO approval_people (tenant_id, person_id, login, person) VALUES ($1, $2, $3, $4)
-         ON CONFLICT DO NOTHING",
-    );
-    let insert = insert.bind(tenant_id.uuid()).bind(id.uuid()).bind(login).bind(person);
-    Ok(insert.execute(connection).await?.rows_affected() == 1)
-}
-
-pub(super) async fn change_person(
-    connection: &mut PgConnection,
-    tenant_id: TenantId,
-    id: AgentId,
-    login: &str,
-    delegate_id: Option<AgentId>,
-    before: &str,
-    after: &str,
-) -> Result<bool> {
-    let update = sqlx::query(
-        "UPDATE approval_people SET delegate_id = $3, person = $5, login = $6
-         WHERE tenant_id = $1 AND person_id = $2 AND person = $4",
-    );
-    let update = update.bind(tenant_id.uuid()).bind(id.uuid()).bind(delegate_id.map(AgentId::uuid));
-    Ok(update.bind(before).bind(after).bind(login).execute(connection).await?.rows_affected() == 1)
 }
 
 pub(super) async fn add_session(

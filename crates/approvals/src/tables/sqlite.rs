@@ -22,31 +22,14 @@ const LISTED: &str = "SELECT body FROM approval_entries WHERE tenant_id = ?1 AND
          SELECT entry_id FROM approval_places WHERE tenant_id = ?1 AND who = ?6 AND is_awaited = 1)))
      AND (?7 IS NULL OR entry_id IN (
          SELECT entry_id FROM approval_places WHERE tenant_id = ?1 AND who = ?7 AND is_awaited = 0))
-     AND (?8 = 0 OR fingerprint IS NOT NULL)";
+     AND (?8 = 0 OR fingerprint IS NOT NULL)
+     AND first_number < ?11 AND (?12 = 0 OR status IN ('PENDING_APPROVAL', 'ESCALATED'))";
 
 /// Only those of certain readers.
 const OF_READERS: &str = "AND entry_id IN (SELECT entry_id FROM approval_places WHERE tenant_id = ?1
-     AND is_awaited = ?11 AND who IN (SELECT value FROM json_each(?12)))";
+     AND is_awaited = ?13 AND who IN (SELECT value FROM json_each(?14)))";
 
 const IN_ORDER: &str = "ORDER BY first_number DESC LIMIT ?9 OFFSET ?10";
-
-/// Submitted approvals that wait only for roles and people that can't act. API keys have the role MACHINE.
-const STUCK: &str = "WITH staffed (tenant_id, who) AS (
-         SELECT people.tenant_id, 'role:' || role.value
-         FROM approval_people AS people, json_each(people.person, '$.roles') AS role
-         WHERE json_extract(people.person, '$.is_active')
-         UNION SELECT tenant_id, 'user:' || json_extract(person, '$.id') FROM approval_people
-         WHERE json_extract(person, '$.is_active')
-     )
-     SELECT count(*) FROM (
-         SELECT 1 FROM approval_places AS place
-         JOIN approval_entries AS entry ON entry.tenant_id = place.tenant_id AND entry.kind = 1
-             AND entry.entry_id = place.entry_id
-         LEFT JOIN staffed ON staffed.tenant_id = place.tenant_id AND staffed.who = place.who
-         WHERE place.is_awaited = 1 AND entry.status <> 'DRAFT'
-         GROUP BY place.tenant_id, place.entry_id
-         HAVING count(staffed.who) = 0 AND max(place.who = 'role:MACHINE') = 0
-     )";
 
 fn text(row: &Row<'_>) -> Result<String> {
     row.get(0)
@@ -119,7 +102,7 @@ pub(super) fn list(
     if let Some(readers) = listing.of_readers_alone() {
         return newest(connection, tenant_id, kind, readers, listing);
     }
-    let Listing { status, workflow_id, requester_id, assignee, party, is_ended, who, limit, offset } =
+    let Listing { status, workflow_id, requester_id, assignee, party, is_ended, who, limit, offset, .. } =
         listing;
     let mut values = vec![
         blob(tenant_id.as_bytes()),
@@ -132,6 +115,8 @@ pub(super) fn list(
         Value::Integer(i64::from(*is_ended)),
         Value::Integer(signed(*limit as u64)),
         Value::Integer(signed(*offset)),
+        Value::Integer(listing.upper_bound()),
+        Value::Integer(i64::from(listing.is_pending)),
     ];
     let sql = match who {
         None => format!("{LISTED} {IN_ORDER}"),
@@ -157,11 +142,11 @@ fn newest(
     let count_max = signed(offset.saturating_add(listing.limit) as u64);
     let mut of_one = connection.prepare_cached(
         "SELECT first_number FROM approval_places WHERE tenant_id = ?1 AND who = ?2 AND is_awaited = ?3
-         ORDER BY first_number DESC LIMIT ?4",
+         AND first_number < ?5 ORDER BY first_number DESC LIMIT ?4",
     )?;
     let mut numbers = BTreeSet::new();
     for reader in who {
-        let found = (tenant_id.as_bytes(), reader, i64::from(is_awaited), count_max);
+        let found = (tenant_id.as_bytes(), reader, i64::from(is_awaited), count_max, listing.upper_bound());
         for number in of_one.query_map(found, |row| row.get::<_, i64>(0))? {
             numbers.insert(number?);
         }
@@ -169,13 +154,9 @@ fn newest(
     let mut body = connection.prepare_cached(
         "SELECT body FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND first_number = ?3",
     )?;
+    // A missing row is an error: a short page would read as the end of the list.
     let page = numbers.into_iter().rev().skip(offset).take(listing.limit);
-    // A row that a rebuild has just removed is left out.
-    let found = page.filter_map(|number| {
-        let row = (tenant_id.as_bytes(), kind as i64, number);
-        body.query_row(row, text).optional().transpose()
-    });
-    found.collect()
+    page.map(|number| body.query_row((tenant_id.as_bytes(), kind as i64, number), text)).collect()
 }
 
 pub(super) fn due(
@@ -202,9 +183,8 @@ pub(super) fn due(
 pub(super) fn timers(connection: &Connection, missed_before: Timestamp) -> Result<Timers> {
     let sql = "SELECT count(*), coalesce(sum(due_at < ?1), 0) FROM approval_entries
          WHERE due_at IS NOT NULL AND status <> 'APPROVED'";
-    let stuck = connection.query_row(STUCK, [], |row| unsigned(row, 0))?;
     connection.query_row(sql, [missed_before.micros()], |row| {
-        Ok(Timers { waiting: unsigned(row, 0)?, missed: unsigned(row, 1)?, stuck })
+        Ok(Timers { waiting: unsigned(row, 0)?, missed: unsigned(row, 1)? })
     })
 }
 
@@ -282,24 +262,10 @@ fn places_in(row: &Row<'_>) -> Result<Vec<(String, bool)>> {
     serde_json::from_str(&text(row)?).map_err(|error| FromSqlConversionFailure(0, Type::Text, error.into()))
 }
 
-pub(super) fn clear(connection: &Connection) -> Result<()> {
-    connection.execute_batch("DELETE FROM approval_places; DELETE FROM approval_entries;")
-}
-
 pub(super) fn person(connection: &Connection, tenant_id: TenantId, id: AgentId) -> Result<Option<String>> {
     let sql = "SELECT person FROM approval_people WHERE tenant_id = ?1 AND person_id = ?2";
     let mut select = connection.prepare_cached(sql)?;
     select.query_row((tenant_id.as_bytes(), id.as_bytes()), text).optional()
-}
-
-pub(super) fn person_of_login(
-    connection: &Connection,
-    tenant_id: TenantId,
-    login: &str,
-) -> Result<Option<String>> {
-    let sql = "SELECT person FROM approval_people WHERE tenant_id = ?1 AND login = ?2";
-    let mut select = connection.prepare_cached(sql)?;
-    select.query_row((tenant_id.as_bytes(), login), text).optional()
 }
 
 pub(super) fn people(
@@ -324,34 +290,6 @@ pub(super) fn delegators(connection: &Connection, tenant_id: TenantId, id: Agent
          WHERE tenant_id = ?1 AND delegate_id = ?2 ORDER BY login";
     let mut select = connection.prepare_cached(sql)?;
     select.query_map((tenant_id.as_bytes(), id.as_bytes()), text)?.collect()
-}
-
-pub(super) fn add_person(
-    connection: &Connection,
-    tenant_id: TenantId,
-    id: AgentId,
-    login: &str,
-    person: &str,
-) -> Result<bool> {
-    let sql = "INSERT INTO approval_people (tenant_id, person_id, login, person) VALUES (?1, ?2, ?3, ?4)
-         ON CONFLICT DO NOTHING";
-    Ok(connection.execute(sql, (tenant_id.as_bytes(), id.as_bytes(), login, person))? == 1)
-}
-
-pub(super) fn change_person(
-    connection: &Connection,
-    tenant_id: TenantId,
-    id: AgentId,
-    login: &str,
-    delegate_id: Option<AgentId>,
-    before: &str,
-    after: &str,
-) -> Result<bool> {
-    let sql = "UPDATE approval_people SET delegate_id = ?3, person = ?5, login = ?6
-         WHERE tenant_id = ?1 AND person_id = ?2 AND person = ?4";
-    let delegate = delegate_id.map(|id| blob(id.as_bytes()));
-    let row = (tenant_id.as_bytes(), id.as_bytes(), delegate, before, after, login);
-    Ok(connection.execute(sql, row)? == 1)
 }
 
 pub(super) fn add_session(

@@ -1,0 +1,157 @@
+//! Checks that name individual requests: those that nobody can approve, and those whose status was corrected.
+//!
+//! They evaluate the rows' bodies, so they give the right result before legacy rows are upgraded and without a running node.
+
+use std::collections::HashMap;
+
+use bowline_part::Look;
+use bowline_runtime::{Check, Checked, Fact, Finding};
+use bowline_store::{Diagnostics, StoreError};
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use crate::entity::Workflow;
+use crate::instance::Instance;
+use crate::people::Person;
+use crate::registration::{Registration, Settled};
+use crate::tables::inspection::{PENDING, PEOPLE, POSSIBLY_CORRECTED, WORKFLOWS, scan};
+
+/// Entries that one finding names. Further ones are counted.
+const LISTED_MAX: usize = 100_000;
+
+pub(crate) const STUCK_CHECKS: &[Check<Fact<Report>>] =
+    &[Check { name: "approvals_stuck", about: "people can decide the approvals that wait", judge: stuck }];
+
+pub(crate) const OUTCOME_CHECKS: &[Check<Fact<Report>>] = &[Check {
+    name: "approvals_outcome",
+    about: "no request was wrongly reported as approved",
+    judge: outcomes,
+}];
+
+/// The requests and workflows that a check found.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    examined: usize,
+    found: usize,
+    entries: Vec<(Uuid, String)>,
+}
+
+impl Report {
+    fn record(&mut self, tenant_id: TenantId, id: Uuid, problem: Option<String>) {
+        self.examined += 1;
+        let Some(problem) = problem else { return };
+        self.found += 1;
+        if self.entries.len() < LISTED_MAX {
+            self.entries.push((id, format!("{problem} (organization {tenant_id})")));
+        }
+    }
+
+    fn attach(&self, finding: Finding, name: &str) -> Finding {
+        let mut finding = finding.held_against(name, self.found, 0);
+        if self.found > self.entries.len() {
+            finding = finding.with("not listed", self.found - self.entries.len());
+        }
+        self.entries.iter().fold(finding, |finding, (id, problem)| finding.with(id.to_string(), problem))
+    }
+}
+
+/// Runs those of the checks that are wanted.
+pub(crate) async fn examine(look: &Look<'_>) -> Vec<Checked> {
+    let mut checked = Vec::new();
+    if look.wants_any(STUCK_CHECKS) {
+        let report = match look.inspector {
+            Ok(inspector) => find_blocked(inspector.as_ref()).await.map_err(|error| error.to_string()),
+            Err(reason) => Err(reason.clone()),
+        };
+        checked.extend(bowline_part::run(STUCK_CHECKS, &report, look));
+    }
+    if look.wants_any(OUTCOME_CHECKS) {
+        let report = match look.inspector {
+            Ok(inspector) => find_corrected(inspector.as_ref()).await.map_err(|error| error.to_string()),
+            Err(reason) => Err(reason.clone()),
+        };
+        checked.extend(bowline_part::run(OUTCOME_CHECKS, &report, look));
+    }
+    checked
+}
+
+async fn find_blocked(inspector: &dyn Diagnostics) -> Result<Report, StoreError> {
+    let people: HashMap<TenantId, Vec<Person>> = HashMap::new();
+    let people = scan(inspector, PEOPLE, people, |people, tenant_id, person: Person| {
+        people.entry(tenant_id).or_default().extend(person.is_active.then_some(person));
+    });
+    let state = (Report::default(), people.await?);
+    let scanned = scan(inspector, PENDING, state, |(report, people), tenant_id, instance: Instance| {
+        let reason = instance.blocked_reason(people.entry(tenant_id).or_default());
+        report.record(tenant_id, instance.id, reason.map(|reason| format!("{:?}: {reason}", instance.title)));
+    });
+    Ok(scanned.await?.0)
+}
+
+async fn find_corrected(inspector: &dyn Diagnostics) -> Result<Report, StoreError> {
+    let report = scan(inspector, WORKFLOWS, Report::default(), |report, tenant_id, workflow: Workflow| {
+        let definition = &workflow.definition;
+        let states: Vec<String> = definition
+            .undetermined_states()
+            .iter()
+            .map(|state| format!("{} {:?}", state.id, state.name))
+            .collect();
+        let problem =
+            format!("workflow {:?} has no outcome for state {}", definition.name, states.join(", "));
+        report.record(tenant_id, workflow.id, (!states.is_empty()).then_some(problem));
+    });
+    let scanned =
+        scan(inspector, POSSIBLY_CORRECTED, report.await?, |report, tenant_id, instance: Instance| {
+            report.record(tenant_id, instance.id, correction(&instance));
+        });
+    scanned.await
+}
+
+fn correction(instance: &Instance) -> Option<String> {
+    let change = match instance.status() {
+        "UNDETERMINED" => "is UNDETERMINED".to_owned(),
+        status if instance.is_status_corrected() => format!("was APPROVED, is {status}"),
+        _ => return None,
+    };
+    let chain = match &instance.registration {
+        Some(Registration { sent, settled: Some((Settled::Registered { .. }, _)), .. }) => {
+            format!("; registered as approved on chain {}", sent.chain)
+        }
+        Some(Registration { sent, .. }) => format!("; sent as approved to chain {}, unconfirmed", sent.chain),
+        None => String::new(),
+    };
+    let state = instance.here().map_or("", |state| &state.name);
+    Some(format!("{change}{chain}: {:?} in state {state:?}", instance.title))
+}
+
+fn stuck(facts: &Fact<Report>) -> Finding {
+    let report = match facts {
+        Ok(report) => report,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let finding = match (report.found, report.examined) {
+        (_, 0) => return Finding::nothing("no approval waits for a decision"),
+        (0, _) => Finding::ok("each approval waits for people who can act"),
+        _ => Finding::warn(
+            "nobody can approve some submitted requests",
+            "grant the missing role, or run `bowline approvals reassign` or `bowline approvals cancel` as an administrator",
+        ),
+    };
+    report.attach(finding, "stuck")
+}
+
+fn outcomes(facts: &Fact<Report>) -> Finding {
+    let report = match facts {
+        Ok(report) => report,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let finding = match (report.found, report.examined) {
+        (_, 0) => return Finding::nothing("no workflow is published"),
+        (0, _) => Finding::ok("no status was corrected, and every outcome is determined"),
+        _ => Finding::warn(
+            "some outcomes were corrected or cannot be determined",
+            "review what was done on the basis of each request; add `outcome` to each workflow with `bowline approvals templates --publish FILE --update`",
+        ),
+    };
+    report.attach(finding, "affected")
+}

@@ -1,0 +1,189 @@
+//! Lists of workflows and requests, the newest first.
+//!
+//! SQL selects candidates by index. Access, the inbox, text search and blocked requests are then decided here, so both
+//! stores give the same result. A page examines a bounded number of rows: it may be short, or empty, and still continue.
+
+mod text;
+
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+use bowline_store::StoreError;
+use bowline_types::{TenantId, Timestamp};
+
+pub(crate) use self::text::TextQuery;
+use super::Desk;
+use crate::caller::Caller;
+use crate::entity::Workflow;
+use crate::instance::Instance;
+use crate::people::Person;
+use crate::tables::{self, EntryKind, Listing};
+
+/// Rows, and bytes of rows, that one page examines.
+const SCAN_ROWS_MAX: usize = 5_000;
+const SCAN_BYTES_MAX: usize = 32 << 20;
+
+/// Pairs of a request and a person that one page of blocked requests examines.
+const SCAN_PAIRS_MAX: usize = 1_000_000;
+
+/// Rows of each query after the first, which reads only as many as the page needs.
+const BATCH_ROWS: usize = 200;
+
+/// Conditions that are checked on each candidate row.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Filter {
+    /// Only requests that wait for the caller.
+    pub(crate) is_inbox: bool,
+    /// Only submitted requests that nobody can approve.
+    pub(crate) is_blocked: bool,
+    pub(crate) text: Option<TextQuery>,
+    pub(crate) created_from: Option<Timestamp>,
+    pub(crate) created_before: Option<Timestamp>,
+}
+
+/// A listed request.
+pub(crate) struct Match {
+    pub(crate) instance: Instance,
+    /// Set only in a list of blocked requests.
+    pub(crate) blocked_reason: Option<String>,
+}
+
+/// A page of requests.
+#[derive(Default)]
+pub(crate) struct Matches {
+    pub(crate) items: Vec<Match>,
+    /// [`Listing::before`] of the next page; none on the last one.
+    pub(crate) before: Option<u64>,
+    /// Rows that were examined.
+    pub(crate) scanned: usize,
+    /// Matches of the listing's offset that the scan did not reach.
+    pub(crate) unskipped: u64,
+}
+
+struct Matcher {
+    caller: Caller,
+    filter: Filter,
+    status: Option<String>,
+    people: Vec<Person>,
+}
+
+impl Matcher {
+    /// A row's key, and its request if it matches.
+    fn check(&self, body: &str) -> Result<(u64, Option<Match>), StoreError> {
+        let Self { caller, filter, status, people } = self;
+        let instance: Instance = tables::parse(body)?;
+        // The status and the readers are checked again because the columns of a legacy row may be wrong.
+        let fits = status.as_deref().is_none_or(|status| status == instance.status())
+            && filter.created_from.is_none_or(|from| instance.created_at >= from)
+            && filter.created_before.is_none_or(|before| instance.created_at < before)
+            && caller.may_read(&instance)
+            && (!filter.is_inbox || caller.is_awaited_at(&instance))
+            && filter.text.as_ref().is_none_or(|text| text.matches(&instance));
+        let blocked_reason = if fits && filter.is_blocked { instance.blocked_reason(people) } else { None };
+        let fits = fits && filter.is_blocked == blocked_reason.is_some();
+        Ok((instance.first_number, fits.then_some(Match { instance, blocked_reason })))
+    }
+}
+
+impl Desk {
+    /// A page of workflows, and [`Listing::before`] of the next one.
+    pub(crate) async fn workflows(
+        &self,
+        tenant_id: TenantId,
+        listing: Listing,
+    ) -> Result<(Vec<Workflow>, Option<u64>), StoreError> {
+        self.catch_up(tenant_id).await?;
+        let limit = listing.limit;
+        let listing = Listing { limit: limit.saturating_add(1), ..listing };
+        let bodies = tables::list(&self.0.engine, tenant_id, EntryKind::Workflow, listing).await?;
+        let page: Vec<Workflow> =
+            bodies.iter().take(limit).map(|body| tables::parse(body)).collect::<Result<_, _>>()?;
+        let before = page.last().filter(|_| bodies.len() > limit).map(|last| last.first_number);
+        Ok((page, before))
+    }
+
+    /// How many approvals that the caller may read have each status.
+    pub(crate) async fn counts(&self, caller: &Caller) -> Result<Vec<(String, u64)>, StoreError> {
+        self.catch_up(caller.tenant_id).await?;
+        let readers = (!caller.sees_all()).then(|| caller.places());
+        tables::counts(&self.0.engine, caller.tenant_id, readers).await
+    }
+
+    /// Approvals that wait for the caller; the newest first, `limit` at most.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn inbox(&self, caller: &Caller, limit: usize) -> Result<Vec<Instance>, StoreError> {
+        let (mut found, mut before) = (Vec::new(), None);
+        loop {
+            let listing = Listing { limit: limit - found.len(), before, ..Listing::default() };
+            let page =
+                self.instances(caller, listing, Filter { is_inbox: true, ..Filter::default() }).await?;
+            found.extend(page.items.into_iter().map(|item| item.instance));
+            before = page.before;
+            if before.is_none() || found.len() == limit {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// A page of the requests that the caller may read.
+    pub(crate) async fn instances(
+        &self,
+        caller: &Caller,
+        mut listing: Listing,
+        filter: Filter,
+    ) -> Result<Matches, StoreError> {
+        let (tenant_id, limit) = (caller.tenant_id, listing.limit);
+        self.catch_up(tenant_id).await?;
+        listing.who = (filter.is_inbox || !caller.sees_all()).then(|| (caller.places(), filter.is_inbox));
+        listing.is_pending = filter.is_blocked;
+        listing.limit = limit.min(SCAN_ROWS_MAX) + 1;
+        let is_search = filter.is_blocked
+            || filter.text.is_some()
+            || filter.created_from.or(filter.created_before).is_some();
+        let mut page = Matches::default();
+        if is_search || filter.is_inbox {
+            // An offset counts matches, which SQL cannot tell from other candidates.
+            page.unskipped = std::mem::take(&mut listing.offset);
+        }
+        let people = if filter.is_blocked { self.active_people(tenant_id).await? } else { Vec::new() };
+        let rows_max = SCAN_ROWS_MAX.min(SCAN_PAIRS_MAX / people.len().max(1));
+        let matcher =
+            Arc::new(Matcher { caller: caller.clone(), filter, status: listing.status.clone(), people });
+        let mut bytes = 0;
+        loop {
+            let bodies =
+                tables::list(&self.0.engine, tenant_id, EntryKind::Approval, listing.clone()).await?;
+            let (is_last, matcher) = (bodies.len() < listing.limit, Arc::clone(&matcher));
+            let rows = compute(move || {
+                bodies.iter().map(|body| (body.len(), matcher.check(body))).collect::<Vec<_>>()
+            });
+            for (size, row) in rows.await.map_err(|error| StoreError::Internal(error.to_string()))? {
+                let (number, item) = row?;
+                if item.is_some() && page.items.len() == limit {
+                    return Ok(page);
+                }
+                page.before = Some(number);
+                if item.is_some() && page.unskipped > 0 {
+                    page.unskipped -= 1;
+                    // Numbered pages reach the end of an inbox of any length.
+                    if !is_search {
+                        continue;
+                    }
+                } else {
+                    page.items.extend(item);
+                }
+                page.scanned += 1;
+                bytes += size;
+            }
+            if is_last {
+                return Ok(Matches { before: None, unskipped: 0, ..page });
+            }
+            if page.scanned >= rows_max || bytes >= SCAN_BYTES_MAX {
+                return Ok(page);
+            }
+            listing = Listing { before: page.before, offset: 0, limit: BATCH_ROWS, ..listing };
+        }
+    }
+}

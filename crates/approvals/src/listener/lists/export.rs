@@ -1,0 +1,240 @@
+//! Exports requests as one CSV file for a spreadsheet, with a column for each field.
+//!
+//! The columns depend on every row, so the file is built in memory. An export that exceeds a limit fails as a whole; it
+//! is never truncated.
+
+use std::collections::{BTreeMap, HashMap};
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use bowline_http::{Access, AnswerRoom, Params, Work, routes};
+use bowline_runtime::compute;
+use bowline_types::{AgentId, Timestamp};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use uuid::Uuid;
+
+use super::{Instances, filter, narrowed};
+use crate::caller::Caller;
+use crate::desk::{Desk, Match};
+use crate::fields::FieldType;
+use crate::refusal::Refusal;
+use crate::spreadsheet::{self, DecimalMark, Delimiter, text, time};
+use crate::tables::Listing;
+
+const FILE_BYTES_MAX: usize = 16 << 20;
+const FIELDS_MAX: usize = 1_000;
+const SCAN_ROWS_MAX: usize = 1_000_000;
+const PAGE_ROWS: usize = 200;
+
+/// Quotes and a delimiter.
+const CELL_OVERHEAD_BYTES: usize = 3;
+
+const COLUMNS: [&str; 13] = [
+    "id",
+    "title",
+    "status",
+    "state",
+    "workflow",
+    "workflow_version",
+    "requester",
+    "created_utc",
+    "ended_utc",
+    "due_utc",
+    "approvers",
+    "proof_hash",
+    "documents",
+];
+const BLOCKED_COLUMN: &str = "blocked_reason";
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new().routes(routes!(export).into())
+}
+
+/// Which requests, and in which CSV dialect.
+#[derive(Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ExportQuery {
+    /// Only those with this status, such as `PENDING_APPROVAL`.
+    status: Option<String>,
+    /// Only those of this workflow. Also called `templateId`.
+    #[serde(alias = "templateId")]
+    workflow_id: Option<Uuid>,
+    /// Only those that this person requested.
+    #[param(value_type = Option<String>, format = "uuid")]
+    created_by: Option<AgentId>,
+    /// Only those that this person is asked to look at: an id, or `me`. Also called `customerId`.
+    #[serde(alias = "customerId")]
+    assigned_to: Option<String>,
+    /// Only those whose title, requester name or field values contain all of these words, in any case.
+    q: Option<String>,
+    /// If true, only submitted requests that nobody can approve.
+    #[serde(default)]
+    blocked: bool,
+    /// Only those created at or after this time.
+    #[param(value_type = Option<String>, format = "date-time")]
+    created_from: Option<Timestamp>,
+    /// Only those created before this time.
+    #[param(value_type = Option<String>, format = "date-time")]
+    created_before: Option<Timestamp>,
+    /// `comma` if absent. Excel expects `semicolon` in regions with a decimal comma.
+    #[serde(default)]
+    #[param(inline)]
+    delimiter: Delimiter,
+    /// If absent, `comma` with the delimiter `semicolon`, and otherwise `point`.
+    #[param(inline)]
+    decimal: Option<DecimalMark>,
+}
+
+/// All matching requests that the caller may read as a CSV file, the newest first, with one column per field.
+#[utoipa::path(get, path = "/export", operation_id = "export_approvals", tag = "approvals", params(ExportQuery), responses(
+    (status = 200, description = "The file", content_type = "text/csv", body = String),
+    (status = 422, description = "`EXPORT_TOO_LARGE`: narrow the filters")))]
+async fn export(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<ExportQuery>,
+) -> Result<impl IntoResponse, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(FILE_BYTES_MAX).await?;
+    let ExportQuery { delimiter, decimal, blocked, .. } = query;
+    let query = Instances {
+        cursor: None,
+        page: None,
+        limit: None,
+        status: query.status,
+        workflow_id: query.workflow_id,
+        created_by: query.created_by,
+        assigned_to: query.assigned_to,
+        q: query.q,
+        blocked,
+        created_from: query.created_from,
+        created_before: query.created_before,
+    };
+    let mut listing = Listing { limit: PAGE_ROWS, ..narrowed(&query, &caller)? };
+    let mut table = Table::new(blocked, decimal.unwrap_or(delimiter.decimal_mark()));
+    let mut scanned = 0;
+    loop {
+        let page = desk.instances(&caller, listing.clone(), filter(&query)?).await?;
+        page.items.into_iter().try_for_each(|item| table.add(item))?;
+        scanned += page.scanned;
+        listing.before = page.before;
+        if page.before.is_none() {
+            break;
+        }
+        if scanned >= SCAN_ROWS_MAX {
+            return Err(too_large(
+                "examine more than 1,000,000 requests; filter by workflow, status or requester",
+            ));
+        }
+    }
+    let file = compute(move || table.write(delimiter)).await;
+    let file = file.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))??;
+    let headers = [
+        (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"requests.csv\""),
+    ];
+    Ok((headers, file))
+}
+
+fn too_large(problem: &str) -> Refusal {
+    Refusal::new(422, "EXPORT_TOO_LARGE", format!("the export would {problem}"))
+}
+
+struct Table {
+    header: Vec<String>,
+    /// The column of each field, by name.
+    fields: HashMap<String, usize>,
+    /// Each row's cells with their columns.
+    rows: Vec<Vec<(usize, String)>>,
+    bytes: usize,
+    decimal: DecimalMark,
+}
+
+impl Table {
+    fn new(is_blocked: bool, decimal: DecimalMark) -> Self {
+        let header =
+            COLUMNS.into_iter().chain(is_blocked.then_some(BLOCKED_COLUMN)).map(str::to_owned).collect();
+        Self { header, fields: HashMap::new(), rows: Vec::new(), bytes: 0, decimal }
+    }
+
+    fn add(&mut self, Match { instance, blocked_reason }: Match) -> Result<(), Refusal> {
+        let cells: [String; COLUMNS.len()] = [
+            instance.id.to_string(),
+            text(&instance.title),
+            instance.status().to_owned(),
+            instance.here().map(|state| text(&state.name)).unwrap_or_default(),
+            text(&instance.definition.name),
+            instance.workflow_version.to_string(),
+            text(&instance.requester.name),
+            time(instance.created_at),
+            instance.outcome().map(|_| time(instance.entered_at)).unwrap_or_default(),
+            instance.due_at().map(time).unwrap_or_default(),
+            text(&instance.approver_names().join(", ")),
+            instance.outcome().map(|_| format!("0x{}", instance.fingerprint())).unwrap_or_default(),
+            text(&instance.documents.keys().cloned().collect::<Vec<_>>().join(", ")),
+        ];
+        let mut row: Vec<_> =
+            cells.into_iter().chain(blocked_reason.as_deref().map(text)).enumerate().collect();
+        let mut values: BTreeMap<String, Value> = match instance.data {
+            Value::Object(members) => members.into_iter().collect(),
+            Value::Null => BTreeMap::new(),
+            other => BTreeMap::from([("data".to_owned(), other)]),
+        };
+        for field in &instance.definition.fields {
+            let cell = match values.remove(&field.name).unwrap_or_default() {
+                Value::String(date) if matches!(field.kind, FieldType::Date) => spreadsheet::date(&date),
+                value => spreadsheet::value(&value, self.decimal),
+            };
+            row.push((self.column(&field.name), cell));
+        }
+        for (name, value) in values {
+            row.push((self.column(&name), spreadsheet::value(&value, self.decimal)));
+        }
+        row.retain(|(_, cell)| !cell.is_empty());
+        self.bytes += row.iter().map(|(_, cell)| cell.len()).sum::<usize>();
+        self.rows.push(row);
+        if self.fields.len() > FIELDS_MAX {
+            return Err(too_large("have more than 1,000 fields; filter by workflow or creation time"));
+        }
+        if self.bytes + self.rows.len() * self.header.len() * CELL_OVERHEAD_BYTES > FILE_BYTES_MAX {
+            return Err(too_large("exceed 16 MiB; filter by creation time, workflow or status"));
+        }
+        Ok(())
+    }
+
+    /// A field's column, which is added on first use. A field cannot pose as a built-in column such as `status`.
+    fn column(&mut self, name: &str) -> usize {
+        *self.fields.entry(name.to_owned()).or_insert_with(|| {
+            let is_reserved = COLUMNS
+                .iter()
+                .chain([&BLOCKED_COLUMN])
+                .any(|column| column.eq_ignore_ascii_case(name.trim()));
+            self.header.push(if is_reserved || name.starts_with("data.") {
+                format!("data.{name}")
+            } else {
+                text(name)
+            });
+            self.bytes += name.len();
+            self.header.len() - 1
+        })
+    }
+
+    fn write(self, delimiter: Delimiter) -> Result<Vec<u8>, Refusal> {
+        let width = self.header.len();
+        let rows = self.rows.into_iter().map(|cells| {
+            let mut row = vec![String::new(); width];
+            for (column, cell) in cells {
+                row[column] = cell;
+            }
+            row
+        });
+        spreadsheet::write(self.header, rows, delimiter)
+    }
+}

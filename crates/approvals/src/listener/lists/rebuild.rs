@@ -1,0 +1,41 @@
+//! The route that rebuilds an organization's rows from their events.
+//!
+//! Each call does one bounded step and the client holds the position, so a rebuild can stop and resume at any time.
+
+use axum::Extension;
+use axum::extract::State;
+use bowline_http::{Access, JsonBody, Work, routes};
+use serde::Deserialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+
+use crate::caller::Caller;
+use crate::desk::{Desk, RebuildProgress};
+use crate::listener::WithoutQuery;
+use crate::listener::answer::{Answer, Done, done};
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new().routes(routes!(rebuild).into()).layer(Extension(WithoutQuery))
+}
+
+/// Where a rebuild continues.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RebuildStep {
+    /// `next` of the previous step; absent for the first one.
+    cursor: Option<u64>,
+}
+
+/// Rebuild the next batch of requests and workflows from their events. Repeat until `next` is null. For administrators.
+#[utoipa::path(post, path = "/rebuild", operation_id = "rebuild_approvals", tag = "approvals",
+    request_body = RebuildStep, responses(
+    (status = 200, description = "The result of the step", body = Done<RebuildProgress>)))]
+async fn rebuild(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    JsonBody(step): JsonBody<RebuildStep>,
+) -> Answer<RebuildProgress> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    Ok(done(desk.rebuild(&caller, step.cursor.unwrap_or_default()).await?))
+}

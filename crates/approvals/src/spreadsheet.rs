@@ -1,0 +1,157 @@
+//! CSV for spreadsheets: UTF-8 with a byte order mark, CRLF, and cells that keep their type when the file is opened.
+//!
+//! Quoting does not stop a spreadsheet from evaluating `=1+1` or reading `00123` as 123, so such text gets a leading
+//! apostrophe. So does text that already starts with one: removing one apostrophe always restores the value.
+
+use bowline_types::Timestamp;
+use csv::{QuoteStyle, Terminator, WriterBuilder};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use crate::refusal::Refusal;
+
+/// Excel rounds numbers with more significant digits.
+const DIGITS_MAX: usize = 15;
+
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+
+/// The character between cells.
+#[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Delimiter {
+    #[default]
+    #[serde(alias = ",")]
+    Comma,
+    #[serde(alias = ";")]
+    Semicolon,
+    Tab,
+}
+
+/// The character before a number's fraction.
+#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum DecimalMark {
+    Point,
+    Comma,
+}
+
+impl Delimiter {
+    /// The decimal mark of most regions that use this delimiter.
+    pub(crate) fn decimal_mark(self) -> DecimalMark {
+        match self {
+            Self::Semicolon => DecimalMark::Comma,
+            Self::Comma | Self::Tab => DecimalMark::Point,
+        }
+    }
+}
+
+/// A file of cells that were made by this module's functions.
+pub(crate) fn write(
+    header: Vec<String>,
+    rows: impl Iterator<Item = Vec<String>>,
+    delimiter: Delimiter,
+) -> Result<Vec<u8>, Refusal> {
+    let failed = |problem: String| Refusal::new(500, "INTERNAL_ERROR", problem);
+    let mut writer = WriterBuilder::new()
+        .delimiter(match delimiter {
+            Delimiter::Comma => b',',
+            Delimiter::Semicolon => b';',
+            Delimiter::Tab => b'\t',
+        })
+        .terminator(Terminator::CRLF)
+        .quote_style(QuoteStyle::NonNumeric)
+        .from_writer(Vec::from("\u{feff}"));
+    for row in std::iter::once(header).chain(rows) {
+        writer.write_record(row).map_err(|error| failed(error.to_string()))?;
+    }
+    writer.into_inner().map_err(|error| failed(error.to_string()))
+}
+
+/// A cell that stays text.
+pub(crate) fn text(text: &str) -> String {
+    let is_formula = text.starts_with(char::is_control)
+        || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    if is_formula || text.starts_with('\'') || is_convertible(text) {
+        format!("'{text}")
+    } else {
+        text.to_owned()
+    }
+}
+
+/// A cell with a date written as `YYYY-MM-DD`.
+pub(crate) fn date(date: &str) -> String {
+    if format!("{date}T00:00:00Z").parse::<Timestamp>().is_ok() { date.to_owned() } else { text(date) }
+}
+
+/// A cell with a time in UTC. Excel does not recognize RFC 3339.
+pub(crate) fn time(at: Timestamp) -> String {
+    at.to_string().replace('T', " ").chars().take("YYYY-MM-DD hh:mm:ss".len()).collect()
+}
+
+/// A cell with a JSON value. Arrays and objects are written as JSON.
+pub(crate) fn value(value: &Value, decimal: DecimalMark) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::Bool(flag) => flag.to_string().to_uppercase(),
+        Value::String(string) => text(string),
+        Value::Array(_) | Value::Object(_) => value.to_string(),
+        Value::Number(number) => {
+            let written = number.to_string();
+            match decimal {
+                _ if !number.is_f64() && written.trim_start_matches('-').len() > DIGITS_MAX => text(&written),
+                DecimalMark::Point => written,
+                DecimalMark::Comma => written.replace('.', ","),
+            }
+        }
+    }
+}
+
+/// Whether a spreadsheet might read the text as a number, date, time, boolean or error value.
+fn is_convertible(text: &str) -> bool {
+    let text = text.trim().to_lowercase();
+    let is_notation = |word: &str| {
+        matches!(word, "" | "e" | "t" | "a" | "p" | "am" | "pm")
+            || (word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(word)))
+    };
+    matches!(text.as_str(), "true" | "false" | "#n/a")
+        || (text.starts_with('#') && text.ends_with(['!', '?']))
+        || (text.contains(char::is_numeric)
+            && text.split(|letter: char| !letter.is_alphabetic()).all(is_notation))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn cells_keep_their_type() {
+        for risky in
+            ["=1+1", " =A1", "\tx", "-x", "@x", "00123", "1E5", "3-4", "MAR1", "5%", "$5", "True", "'x"]
+        {
+            assert_eq!(text(risky), format!("'{risky}"));
+        }
+        for plain in ["", "3 chairs", "PO-123", "May", "Büro"] {
+            assert_eq!(text(plain), plain);
+        }
+        assert_eq!(value(&json!(-1.5), DecimalMark::Comma), "-1,5");
+        assert_eq!(value(&json!(1_234_567_890_123_456_u64), DecimalMark::Point), "'1234567890123456");
+        assert_eq!([date("2026-02-03"), date("=1")], ["2026-02-03", "'=1"]);
+        assert_eq!(time(Timestamp::from_micros(1_500_000)), "1970-01-01 00:00:01");
+    }
+}

@@ -1,0 +1,106 @@
+//! Finds rows in a legacy format, and replaces rows while the projector runs.
+//!
+//! A replacement locks the projection's cursor and applies only if the row is unchanged since it was read, so it never
+//! overwrites a newer row. Bodies are compared as bytes, because a damaged one may not be text.
+
+mod postgres;
+mod sqlite;
+
+use std::collections::HashMap;
+
+use bowline_store::tables::postgres::refuse;
+use bowline_store::tables::sqlite::Failure;
+use bowline_store::{CursorStep, Engine, StoreError, Tx, TxConnection, reading};
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use super::{Entry, EntryKind};
+use crate::entity::stream_of;
+use crate::projection::FOLLOWER;
+
+/// Attempts to lock a cursor that the projector keeps moving.
+const LOCK_ATTEMPTS_MAX: usize = 64;
+
+/// Row bodies by id.
+pub(crate) type Bodies = HashMap<Uuid, Vec<u8>>;
+
+/// A row's position in a scan of the whole table, and whether its format is outdated.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RowFormat {
+    pub(crate) tenant: Uuid,
+    kind: i64,
+    first_number: i64,
+    pub(crate) id: Uuid,
+    pub(crate) is_stale: bool,
+}
+
+/// Rows that were folded again from their events.
+pub(crate) struct Replacement {
+    pub(crate) tenant_id: TenantId,
+    pub(crate) kind: EntryKind,
+    /// The stored bodies, read before `cursor` was.
+    pub(crate) expected: Bodies,
+    /// The projection's cursor, up to which the events were folded.
+    pub(crate) cursor: u64,
+    pub(crate) entries: Vec<Entry>,
+}
+
+/// The formats of up to `limit` rows after a position.
+pub(crate) async fn formats(
+    engine: &Engine,
+    after: RowFormat,
+    limit: i64,
+) -> Result<Vec<RowFormat>, StoreError> {
+    reading!(engine, formats(after, limit))
+}
+
+/// The stored bodies of those rows that exist.
+pub(crate) async fn bodies(
+    engine: &Engine,
+    tenant_id: TenantId,
+    kind: EntryKind,
+    ids: Vec<Uuid>,
+) -> Result<Bodies, StoreError> {
+    reading!(engine, bodies(tenant_id, kind, &ids))
+}
+
+/// Replaces the rows that are unchanged, and returns the ids of the others.
+pub(crate) async fn replace(tx: &mut Tx<'_>, replacement: Replacement) -> Result<Vec<Uuid>, Failure> {
+    let Replacement { tenant_id, kind, expected, cursor, mut entries } = replacement;
+    lock_cursor(tx, tenant_id, cursor).await?;
+    let mut ids: Vec<Uuid> = entries.iter().map(|entry| entry.id).collect();
+    let stored = match tx.connection() {
+        TxConnection::Sqlite(connection) => sqlite::bodies(connection, tenant_id, kind, &ids)?,
+        TxConnection::Postgres(connection) => {
+            let rows = postgres::select_bodies(tenant_id, kind, &ids).fetch_all(connection).await;
+            rows.map_err(|error| refuse(&error))?.into_iter().collect()
+        }
+    };
+    ids.retain(|id| stored.get(id) != expected.get(id));
+    entries.retain(|entry| !ids.contains(&entry.id));
+    match tx.connection() {
+        TxConnection::Sqlite(connection) => sqlite::remove(connection, tenant_id, &entries)?,
+        TxConnection::Postgres(connection) => {
+            postgres::remove(connection, tenant_id, kind, &entries).await.map_err(|error| refuse(&error))?;
+        }
+    }
+    super::put(tx, tenant_id, &entries).await?;
+    Ok(ids)
+}
+
+/// Keeps the projector from committing until the transaction ends. Fails if the cursor was reset.
+async fn lock_cursor(tx: &mut Tx<'_>, tenant_id: TenantId, mut cursor: u64) -> Result<(), Failure> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let step = CursorStep { follower: FOLLOWER, stream: stream_of(tenant_id), from: cursor, to: cursor };
+        match tx.move_cursor(&step).await {
+            Err(Failure::Store(StoreError::CursorMoved { at, .. }))
+                if at > cursor && attempts < LOCK_ATTEMPTS_MAX =>
+            {
+                cursor = at
+            }
+            result => return result,
+        }
+    }
+}

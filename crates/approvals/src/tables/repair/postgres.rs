@@ -1,0 +1,68 @@
+//! Row repair in PostgreSQL.
+//!
+//! Places are not removed here, because writing a row replaces all of its places.
+
+use bowline_store::tables::postgres::{Pool, signed};
+use bowline_types::TenantId;
+use sqlx::postgres::PgArguments;
+use sqlx::query::QueryAs;
+use sqlx::{PgConnection, Postgres, Result};
+use uuid::Uuid;
+
+use super::{Bodies, Entry, EntryKind, RowFormat};
+
+pub(super) async fn formats(pool: &Pool, after: RowFormat, limit: i64) -> Result<Vec<RowFormat>> {
+    let select = sqlx::query_as(
+        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":2,'
+         FROM approval_entries WHERE (tenant_id, kind, first_number) > ($1, $2, $3)
+         ORDER BY tenant_id, kind, first_number LIMIT $4"#,
+    );
+    let select = select.bind(after.tenant).bind(after.kind).bind(after.first_number).bind(limit);
+    let format =
+        |(tenant, kind, first_number, id, is_stale)| RowFormat { tenant, kind, first_number, id, is_stale };
+    Ok(select.fetch_all(pool).await?.into_iter().map(format).collect())
+}
+
+pub(super) fn select_bodies(
+    tenant_id: TenantId,
+    kind: EntryKind,
+    ids: &[Uuid],
+) -> QueryAs<'static, Postgres, (Uuid, Vec<u8>), PgArguments> {
+    let select = sqlx::query_as(
+        "SELECT entry_id, convert_to(body, 'UTF8') FROM approval_entries
+         WHERE tenant_id = $1 AND kind = $2 AND entry_id = ANY($3)",
+    );
+    select.bind(tenant_id.uuid()).bind(kind as i64).bind(ids.to_vec())
+}
+
+pub(super) async fn bodies(
+    pool: &Pool,
+    tenant_id: TenantId,
+    kind: EntryKind,
+    ids: &[Uuid],
+) -> Result<Bodies> {
+    Ok(select_bodies(tenant_id, kind, ids).fetch_all(pool).await?.into_iter().collect())
+}
+
+/// Removes the rows that hold either unique key of an entry.
+pub(super) async fn remove(
+    connection: &mut PgConnection,
+    tenant_id: TenantId,
+    kind: EntryKind,
+    entries: &[Entry],
+) -> Result<()> {
+    let (ids, numbers): (Vec<Uuid>, Vec<i64>) =
+        entries.iter().map(|entry| (entry.id, signed(entry.first_number))).unzip();
+    let delete = sqlx::query(
+        "DELETE FROM approval_entries WHERE tenant_id = $1 AND kind = $2
+         AND (entry_id = ANY($3) OR first_number = ANY($4))",
+    );
+    delete
+        .bind(tenant_id.uuid())
+        .bind(kind as i64)
+        .bind(ids)
+        .bind(numbers)
+        .execute(connection)
+        .await
+        .map(drop)
+}

@@ -1,0 +1,74 @@
+//! Row repair in SQLite.
+//!
+//! `approval_places` has no index by entry here, so a row's `places` column says which places to remove.
+
+use bowline_store::tables::sqlite::{fixed, signed};
+use bowline_types::TenantId;
+use rusqlite::{Connection, OptionalExtension as _, Result};
+use uuid::Uuid;
+
+use super::{Bodies, Entry, EntryKind, RowFormat};
+
+pub(super) fn formats(connection: &Connection, after: RowFormat, limit: i64) -> Result<Vec<RowFormat>> {
+    let mut select = connection.prepare_cached(
+        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":2,'
+         FROM approval_entries WHERE (tenant_id, kind, first_number) > (?1, ?2, ?3)
+         ORDER BY tenant_id, kind, first_number LIMIT ?4"#,
+    )?;
+    let rows = select.query_map((after.tenant.as_bytes(), after.kind, after.first_number, limit), |row| {
+        Ok(RowFormat {
+            tenant: Uuid::from_bytes(fixed(row, 0)?),
+            kind: row.get(1)?,
+            first_number: row.get(2)?,
+            id: Uuid::from_bytes(fixed(row, 3)?),
+            is_stale: row.get(4)?,
+        })
+    })?;
+    rows.collect()
+}
+
+pub(super) fn bodies(
+    connection: &Connection,
+    tenant_id: TenantId,
+    kind: EntryKind,
+    ids: &[Uuid],
+) -> Result<Bodies> {
+    let mut select = connection.prepare_cached(
+        "SELECT CAST(body AS BLOB) FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND entry_id = ?3",
+    )?;
+    let mut bodies = Bodies::new();
+    for id in ids {
+        let key = (tenant_id.as_bytes(), kind as i64, id.as_bytes());
+        if let Some(body) = select.query_row(key, |row| row.get(0)).optional()? {
+            bodies.insert(*id, body);
+        }
+    }
+    Ok(bodies)
+}
+
+/// Removes the rows that hold either unique key of an entry, with their places.
+pub(super) fn remove(connection: &Connection, tenant_id: TenantId, entries: &[Entry]) -> Result<()> {
+    let mut delete = connection.prepare_cached(
+        "DELETE FROM approval_entries WHERE rowid IN (
+             SELECT rowid FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND entry_id = ?3
+             UNION SELECT rowid FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND first_number = ?4)
+         RETURNING CAST(places AS BLOB)",
+    )?;
+    let mut leave = connection.prepare_cached(
+        "DELETE FROM approval_places WHERE tenant_id = ?1 AND who = ?2 AND is_awaited = ?3 AND first_number = ?4",
+    )?;
+    let tenant = tenant_id.as_bytes();
+    for entry in entries {
+        let number = signed(entry.first_number);
+        let removed =
+            delete.query_map((tenant, entry.kind as i64, entry.id.as_bytes(), number), |row| row.get(0))?;
+        for places in removed.collect::<Result<Vec<Vec<u8>>>>()? {
+            // A damaged list may leave a place behind. That grants nothing: lists check each request's own readers.
+            let places: Vec<(String, bool)> = serde_json::from_slice(&places).unwrap_or_default();
+            for (who, is_awaited) in places {
+                leave.execute((tenant, who, is_awaited, number))?;
+            }
+        }
+    }
+    Ok(())
+}
