@@ -5,32 +5,38 @@
 
 mod audit;
 mod decide;
+mod documents;
+mod fields;
+mod lists;
+mod manage;
 mod messages;
 mod people;
+mod rebuild;
 mod request;
+mod review;
 mod show;
 mod sign;
+mod templates;
 pub(crate) mod verify;
 
 use std::fs;
-use std::io::{self, BufRead as _};
 use std::path::{Path, PathBuf};
 
-use bowline_approvals::EXAMPLE;
 use bowline_client::{Call, Url, answers};
-use bowline_types::{TenantId, Timestamp, json_value};
+use bowline_types::TenantId;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use self::decide::Verb;
 use crate::terminal::args::parse_url;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 use crate::terminal::program::{self, BOWLINE, Program};
-use crate::verify::read_document;
 
 /// The path of the API.
 const API: [&str; 2] = ["api", "v1"];
@@ -58,7 +64,7 @@ struct Listener {
     #[arg(value_parser = parse_url)]
     approvals_url: Url,
     /// The organization, for an API key that is good for all of them
-    #[arg(long, global = true, value_name = "UUID")]
+    #[arg(long, global = true, env = "BOWLINE_ORGANIZATION", value_name = "UUID")]
     organization: Option<TenantId>,
     /// The file of your own signing key, if the node does not hold one for you
     #[arg(long, global = true, env = "BOWLINE_APPROVALS_KEY", value_name = "FILE")]
@@ -68,49 +74,42 @@ struct Listener {
 /// Its commands.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Sign in with the password on standard input, and print a token to use as the API key
-    SignIn {
-        /// The name to sign in with
-        login: String,
-    },
+    #[command(flatten)]
+    People(people::Command),
     /// Make a signing key of your own in a file, and print the public key that an administrator adds you with
     Key {
         /// The file for the key; keep it secret
         file: PathBuf,
     },
     /// List workflows, or publish or check one
-    Templates {
-        /// Publish the workflow of this JSON file
-        #[arg(long, value_name = "FILE")]
-        publish: Option<PathBuf>,
-        /// Check the workflow of this JSON file, without publishing it
-        #[arg(long, value_name = "FILE", conflicts_with = "publish")]
-        check: Option<PathBuf>,
-        /// Print a workflow to begin with: a purchase with an approver, an escalation and ways to cancel
-        #[arg(long, conflicts_with_all = ["publish", "check"])]
-        example: bool,
-        #[command(flatten)]
-        page: Page,
-    },
+    Templates(templates::Options),
     /// Ask for something: begin an approval, attach documents and submit it
     Request(request::Options),
-    /// List approvals, or show one
-    Instances {
-        /// The approval to show
-        #[arg(conflicts_with_all = ["status", "limit", "cursor"])]
-        id: Option<Uuid>,
-        /// Only those with this status, such as PENDING_APPROVAL
-        #[arg(long, value_name = "STATUS")]
-        status: Option<String>,
-        #[command(flatten)]
-        page: Page,
-    },
+    /// List, search or export requests, or show one
+    Instances(lists::Options),
     /// List what waits for you, and for those whom you stand in for
-    Inbox(Page),
-    /// Say yes: take the transition that leads on
+    Inbox(lists::InboxOptions),
+    /// Approve a request as you last saw it, or submit a draft
     Approve(decide::Options),
-    /// Say no: take the transition that leads to a rejection
+    /// Reject a request as you last saw it
     Reject(decide::Options),
+    /// Submit a draft
+    Submit(decide::Options),
+    /// Take any transition, such as an escalation
+    #[command(mut_arg("to", |to| to.required(true)))]
+    Transition(decide::Options),
+    /// Cancel your request, or any request as an administrator
+    Cancel(manage::CancelOptions),
+    /// As an administrator, name people who may decide a request in its current state
+    Reassign(manage::ReassignOptions),
+    /// Change the fields of a draft
+    Edit(manage::EditOptions),
+    /// Reopen a rejected request, optionally change its fields, and submit it again
+    Resubmit(manage::ResubmitOptions),
+    /// Add a document to a request, or replace the one with the same name
+    Attach(documents::AttachOptions),
+    /// Save a document of a request
+    Download(documents::DownloadOptions),
     /// Take back your decision, while others are missing
     Withdraw {
         /// The approval
@@ -123,23 +122,12 @@ enum Command {
         /// The comment
         text: String,
     },
-    /// List the people of the organization
-    People(Page),
     /// Ask a person to look at an approval
     Assign {
         /// The approval
         id: Uuid,
         /// The person's name or id
         person: String,
-    },
-    /// Have a person decide for you while you are away; without a person you are back
-    Delegate {
-        /// The person's name or id
-        #[arg(requires = "until")]
-        person: Option<String>,
-        /// The time at which you are back, such as 2026-08-31T08:00:00Z
-        #[arg(long, value_name = "TIME", requires = "person")]
-        until: Option<Timestamp>,
     },
     /// Set your address and topics for messages about approvals; without options, show them
     Messages(messages::Options),
@@ -159,8 +147,20 @@ enum Command {
         /// Print everything as CSV
         #[arg(long, conflicts_with = "limit")]
         csv: bool,
+        /// Write the CSV for Excel: with a byte order mark, and times that it recognizes
+        #[arg(long, requires = "csv")]
+        excel: bool,
+        /// The delimiter for Excel: comma, semicolon or tab [default: comma]
+        #[arg(long, value_name = "NAME", requires = "excel")]
+        delimiter: Option<String>,
         #[command(flatten)]
         page: Page,
+    },
+    /// Rebuild the organization's lists from its events while the node runs, which repairs damaged rows
+    Rebuild {
+        /// Resume an interrupted rebuild
+        #[arg(long, value_name = "CURSOR", default_value_t = 0)]
+        cursor: u64,
     },
 }
 
@@ -183,58 +183,77 @@ impl Page {
 
 /// An answer as the server wrote it.
 #[derive(Deserialize)]
-struct Answer {
-    data: Box<RawValue>,
+struct Answer<T> {
+    data: T,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
+    Box::pin(dispatch(context, options)).await.map_err(with_advice)
+}
+
+/// Replaces the general advice for an HTTP status with advice that fits approvals.
+fn with_advice(failure: Failure) -> Failure {
+    let advice = match failure.code.as_deref() {
+        Some("UNAUTHORIZED") => {
+            "sign in with `bowline approvals sign-in LOGIN`, and pass the token (or an API key) in --api-key or BOWLINE_API_KEY"
+        }
+        Some("VALIDATION_ERROR") if failure.cause.contains("X-Organization-ID") => {
+            "name the organization with --organization or BOWLINE_ORGANIZATION"
+        }
+        Some("VERSION_CONFLICT" | "VERSION_REQUIRED" | "TRANSITION_NOT_ALLOWED") => {
+            "see the request and your options with `bowline approvals instances ID`"
+        }
+        Some("IDEMPOTENCY_KEY_REUSED") => "use a new --idempotency-key for a different request",
+        Some("SIGNATURE_REQUIRED") => "name your key file with --signing-key",
+        Some("EXPORT_TOO_LARGE") => "narrow it with --since, --before, --workflow or --status",
+        Some("BUSY") => "try again",
+        _ => return failure,
+    };
+    failure.next(advice)
+}
+
+async fn dispatch(context: &Context, options: Options) -> Outcome {
     let Options { listener, command } = options;
     program::choose(Program { url: "--approvals-url or BOWLINE_APPROVALS_URL", ..BOWLINE });
     match command {
-        Command::SignIn { login } => sign_in(context, &listener, &login).await,
+        Command::People(command) => people::run(context, &listener, command).await,
         Command::Key { file } => sign::make(&file),
-        Command::Templates { example: true, .. } => {
-            output::raw(EXAMPLE.as_bytes())?;
-            Ok(Exit::Done)
-        }
-        Command::Templates { publish: Some(file), .. } => send(context, &listener, &file, &[]).await,
-        Command::Templates { check: Some(file), .. } => send(context, &listener, &file, &["check"]).await,
-        Command::Templates { page, .. } => {
-            let call = page.of(listener.get(&["workflows"]));
-            listener.told(context, &call, show::workflows).await
-        }
-        Command::Instances { id: Some(id), .. } => {
-            let call = listener.get(&["workflow-instances", &id.to_string()]);
-            listener.told(context, &call, show::instance).await
-        }
-        Command::Instances { id: None, status, page } => {
-            let call = page.of(listener.get(&["workflow-instances"]).query("status", status));
-            listener.told(context, &call, show::instances).await
-        }
-        Command::Inbox(page) => {
-            let call = page.of(listener.get(&["workflow-instances", "my-assigned"]));
-            listener.told(context, &call, show::instances).await
-        }
-        Command::Approve(options) => decide::run(context, &listener, options, decide::Answer::Yes).await,
-        Command::Reject(options) => decide::run(context, &listener, options, decide::Answer::No).await,
+        Command::Templates(options) => templates::run(context, &listener, options).await,
+        Command::Instances(options) => lists::run(context, &listener, options).await,
+        Command::Inbox(options) => lists::inbox(context, &listener, options).await,
+        Command::Approve(options) => decide::run(context, &listener, options, Verb::Approve).await,
+        Command::Reject(options) => decide::run(context, &listener, options, Verb::Reject).await,
+        Command::Submit(options) => decide::run(context, &listener, options, Verb::Submit).await,
+        Command::Transition(options) => decide::run(context, &listener, options, Verb::Transition).await,
+        Command::Cancel(options) => manage::cancel(context, &listener, options).await,
+        Command::Reassign(options) => manage::reassign(context, &listener, options).await,
+        Command::Edit(options) => manage::edit(context, &listener, options).await,
+        Command::Resubmit(options) => manage::resubmit(context, &listener, options).await,
+        Command::Attach(options) => documents::attach(context, &listener, options).await,
+        Command::Download(options) => documents::download(context, &listener, options).await,
         Command::Request(options) => request::run(context, &listener, options).await,
         Command::Withdraw { id } => request::withdraw(context, &listener, id).await,
         Command::Comment { id, text } => request::comment(context, &listener, id, text).await,
-        Command::People(page) => {
-            listener.told(context, &page.of(listener.get(&["users"])), show::people).await
-        }
         Command::Assign { id, person } => people::assign(context, &listener, id, &person).await,
-        Command::Delegate { person, until } => people::delegate(context, &listener, person.zip(until)).await,
         Command::Messages(options) => messages::run(context, &listener, options).await,
         Command::Proof { id, out } => prove(context, &listener, id, &out).await,
         Command::Audit { id: Some(id), .. } => {
             let call = listener.get(&["audit", "instance", &id.to_string()]);
             listener.told(context, &call, show::trail).await
         }
-        Command::Audit { id: None, csv: false, page } => {
+        Command::Audit { id: None, csv: false, page, .. } => {
             listener.told(context, &page.of(listener.get(&["audit"])), show::trail).await
         }
-        Command::Audit { id: None, csv: true, page } => audit::export(context, &listener, page).await,
+        Command::Audit { id: None, csv: true, page, excel, delimiter } => {
+            let export = || {
+                listener
+                    .get(&["audit", "export"])
+                    .query("format", excel.then_some("excel"))
+                    .query("delimiter", delimiter.as_ref())
+            };
+            audit::export(context, &listener, export, page).await
+        }
+        Command::Rebuild { cursor } => rebuild::run(context, &listener, cursor).await,
     }
 }
 
@@ -263,6 +282,15 @@ impl Listener {
         Ok(Some(client.text(call).await?))
     }
 
+    /// The `data` of a call that is made even with `--curl`.
+    async fn fetch<T: DeserializeOwned + 'static>(
+        &self,
+        context: &Context,
+        call: &Call,
+    ) -> Result<T, Failure> {
+        data_of(&context.client_at(&self.approvals_url)?.text(call).await?)
+    }
+
     /// Makes a call and shows what it answers.
     async fn told(
         &self,
@@ -275,6 +303,11 @@ impl Listener {
             None => Ok(Exit::Done),
         }
     }
+}
+
+fn data_of<T: DeserializeOwned + 'static>(response: &str) -> Result<T, Failure> {
+    let Answer { data } = answers::parse(response)?;
+    Ok(data)
 }
 
 /// Shows an answer: as it came, or as a person reads it.
@@ -293,49 +326,11 @@ fn told(context: &Context, text: &str, show: impl FnOnce(&Value) -> Result<(), F
     Ok(Exit::Done)
 }
 
-async fn sign_in(context: &Context, listener: &Listener, login: &str) -> Outcome {
-    let organization = listener
-        .organization
-        .ok_or_else(|| Failure::usage("the organization is missing").next("name it with --organization"))?;
-    let mut password = String::new();
-    let read = io::stdin().lock().read_line(&mut password);
-    read.map_err(|error| Failure::usage(format!("cannot read the password: {error}")))?;
-    let body =
-        |password: &str| json!({ "organizationId": organization, "login": login, "password": password });
-    let given = body(password.trim_end_matches(['\r', '\n']));
-    let call = listener.post(&["auth", "login"], &given)?.shown_as(&body("********"))?;
-    let Some(text) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
-    if context.is_json() {
-        output::line(&text)?;
-        return Ok(Exit::Done);
-    }
-    let signed_in: Value = answers::parse(&text)?;
-    output::line(signed_in["data"]["token"].as_str().unwrap_or_default())?;
-    output::talk("use it as the API key: `export BOWLINE_API_KEY=TOKEN`");
-    Ok(Exit::Done)
-}
-
-/// Publishes a workflow, or has it checked.
-async fn send(context: &Context, listener: &Listener, file: &Path, action: &[&str]) -> Outcome {
-    let workflow = json_value(&read_document(file)?)
-        .map_err(|error| Failure::usage(format!("{} is no JSON: {error}", file.display())))?;
-    let call = listener.post(&[["workflows"].as_slice(), action].concat(), &workflow)?.shown_as_file(file);
-    let Some(text) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
-    let answer: Value = answers::parse(&text)?;
-    let problems = answer["data"]["problems"].as_array().cloned().unwrap_or_default();
-    match context.is_json() {
-        true => output::line(&text)?,
-        false if !action.is_empty() => show::problems(&problems)?,
-        false => show::workflows(&json!([answer["data"]]))?,
-    }
-    Ok(if problems.is_empty() { Exit::Done } else { Exit::No })
-}
-
 async fn prove(context: &Context, listener: &Listener, id: Uuid, out: &Path) -> Outcome {
     // A GET changes nothing, and events that no commitment covers yet need one.
     let call = listener.post(&["compliance-proofs", "instance", &id.to_string()], &json!({}))?;
     let Some(text) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
-    let Answer { data } = answers::parse(&text)?;
+    let Answer::<Box<RawValue>> { data } = answers::parse(&text)?;
     fs::write(out, data.get())
         .map_err(|error| Failure::usage(format!("cannot write {}: {error}", out.display())))?;
     output::talk(&format!("written; check it with `bowline verify approval {}`", out.display()));

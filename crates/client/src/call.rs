@@ -101,6 +101,17 @@ impl Call {
         Ok(self)
     }
 
+    /// Replaces the body with one of another media type.
+    #[must_use]
+    pub fn with_body(mut self, content_type: &str, body: Bytes) -> Self {
+        self.body = Some(body);
+        self.header("Content-Type", content_type)
+    }
+
+    pub(crate) fn has_content_type(&self) -> bool {
+        self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type"))
+    }
+
     /// Whether the `curl` line masks secrets.
     pub fn shows_masks(&self) -> bool {
         matches!(self.shown, Some(ShownBody::Masked(_)))

@@ -149,7 +149,10 @@ impl Client {
             request = request.header(AUTHORIZATION, value);
         }
         if let Some(body) = &call.body {
-            request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
+            if !call.has_content_type() {
+                request = request.header(CONTENT_TYPE, "application/json");
+            }
+            request = request.body(body.clone());
         }
         request.send().await.map_err(|error| ApiError::unreachable(self.base.as_str(), &error))
     }

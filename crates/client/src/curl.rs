@@ -23,7 +23,9 @@ pub(crate) fn render(call: &Call, url: &Url, api_key: Option<&str>) -> String {
         line.push_str(&format!(" -H {}", quoted(&format!("{name}: {value}"))));
     }
     if let Some(body) = &call.body {
-        line.push_str(" -H 'Content-Type: application/json'");
+        if !call.has_content_type() {
+            line.push_str(" -H 'Content-Type: application/json'");
+        }
         match &call.shown {
             Some(ShownBody::File(name)) => {
                 line.push_str(&format!(" --data-binary {}", quoted(&format!("@{name}"))))

@@ -3,6 +3,8 @@
 //! The listener sends the trail in parts, and each part begins with a line of column names. Only the first such line is
 //! printed.
 
+use bowline_client::Call;
+
 use super::{Listener, Page};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
@@ -11,11 +13,16 @@ use crate::terminal::output;
 /// The header that names the next part.
 const NEXT: &str = "x-next-cursor";
 
-pub(super) async fn export(context: &Context, listener: &Listener, page: Page) -> Outcome {
+pub(super) async fn export(
+    context: &Context,
+    listener: &Listener,
+    export: impl Fn() -> Call,
+    page: Page,
+) -> Outcome {
     let client = context.client_at(&listener.approvals_url)?;
     let (mut cursor, mut is_within_names) = (page.cursor, false);
     loop {
-        let call = listener.get(&["audit", "export"]).query("cursor", cursor);
+        let call = export().query("cursor", cursor);
         if context.prints(&client, &call) {
             return Ok(Exit::Done);
         }

@@ -1,71 +1,152 @@
-//! `bowline approvals approve` and `reject`: finds the transition that is meant among those that are allowed, and takes it.
+//! `bowline approvals approve`, `reject`, `submit` and `transition`: selects a transition and takes it.
 //!
-//! It guesses nothing: if several lead on, the person names the state.
+//! The node says what each transition means. `--to` chooses among those that fit the command and never reverses its meaning.
 
-use bowline_approvals::Action;
-use bowline_client::{Call, answers};
+use bowline_approvals::{Action, Record, normalized};
+use bowline_client::Call;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::review::{Reviews, Snapshot, Target, View};
 use super::{API, Listener, show, sign, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
+use crate::terminal::output;
 
-/// `bowline approvals approve` and `reject`.
+/// The options of a decision.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The approval
-    id: Uuid,
-    /// The state that it is to go to, if several are possible
+    #[command(flatten)]
+    target: Target,
+    /// The target state's id or name
     #[arg(long, value_name = "STATE")]
-    to: Option<u8>,
+    to: Option<String>,
     /// Why
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
 }
 
-/// The person's decision.
+/// The command that the person typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
-    Yes,
-    No,
+pub(super) enum Verb {
+    Approve,
+    Reject,
+    Submit,
+    Transition,
 }
 
+/// A transition that the caller may take.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Transition {
-    to_state: u8,
+pub(super) struct Transition {
+    pub(super) to_state: u8,
     name: String,
+    state_name: Option<String>,
     outcome: Option<String>,
+    #[serde(default)]
+    pub(super) intent: String,
 }
 
-#[derive(Deserialize)]
-struct Allowed {
-    data: Vec<Transition>,
-}
+impl Verb {
+    /// Whether the command takes this transition without `--to`.
+    fn selects(self, transition: &Transition) -> bool {
+        match self {
+            // A workflow may approve a small request as soon as it is submitted.
+            Self::Approve | Self::Submit => matches!(transition.intent.as_str(), "approve" | "submit"),
+            Self::Reject => transition.intent == "reject",
+            Self::Transition => false,
+        }
+    }
 
-impl Transition {
-    fn is_meant(&self, answer: Answer) -> bool {
-        match answer {
-            Answer::Yes => self.outcome.as_deref().is_none_or(|outcome| outcome == "approved"),
-            Answer::No => self.outcome.as_deref() == Some("rejected"),
+    /// Whether `--to` may name this transition.
+    fn permits(self, transition: &Transition) -> bool {
+        match self {
+            Self::Approve | Self::Submit => {
+                transition.outcome.as_deref().is_none_or(|outcome| outcome == "approved")
+            }
+            Self::Reject => matches!(transition.intent.as_str(), "reject" | "return" | "cancel"),
+            Self::Transition => true,
         }
     }
 }
 
-pub(super) async fn run(context: &Context, listener: &Listener, options: Options, answer: Answer) -> Outcome {
-    context.refuse_curl()?;
-    let id = options.id.to_string();
-    let to_state = match options.to {
-        Some(to_state) => to_state,
-        None => find(context, listener, &id, answer).await?,
+pub(super) async fn run(context: &Context, listener: &Listener, options: Options, verb: Verb) -> Outcome {
+    let Options { target, to, comment } = options;
+    let (reviews, current) = Reviews::check(context, listener, target).await?;
+    if verb == Verb::Submit && !current.is_draft() {
+        return Err(Failure::no("only a draft can be submitted"));
+    }
+    let to_state = match to.map(|state| state_id(&current, &state)).transpose()? {
+        None => select(&current, verb)?,
+        Some(to) => match current.available_transitions.iter().find(|transition| transition.to_state == to) {
+            Some(transition) if verb.permits(transition) => to,
+            Some(Transition { name, intent, .. }) => {
+                return Err(Failure::usage(format!(
+                    "--to {to} contradicts this command: it takes {name:?} (intent: {intent})"
+                ))
+                .next(format!(
+                    "if you mean that, use `bowline approvals transition {} --to {to}`",
+                    target.id
+                )));
+            }
+            None => return Err(unavailable(context, listener, &current, to).await),
+        },
     };
-    let body: Value = json!({ "toState": to_state, "comment": options.comment });
-    let call = listener.post(&["workflow-instances", &id, "transition"], &body)?;
-    act(context, listener, options.id, &call, &Action::Transition { to_state, comment: options.comment })
-        .await
+    let response = take(context, listener, &current, to_state, comment).await?;
+    if current.is_draft() {
+        warn_if_blocked(context, listener, target.id).await;
+    }
+    reviews.display(context, &response, View::Result)
+}
+
+/// Submits a draft, and returns the response.
+pub(super) async fn submit(
+    context: &Context,
+    listener: &Listener,
+    draft: &Snapshot,
+) -> Result<String, Failure> {
+    take(context, listener, draft, select(draft, Verb::Submit)?, None).await
+}
+
+/// Warns if nobody can approve the request. The action before it has taken effect, so this cannot fail the command.
+pub(super) async fn warn_if_blocked(context: &Context, listener: &Listener, id: Uuid) {
+    match Snapshot::fetch(context, listener, id).await.map(|current| current.blocked_reason) {
+        Ok(None) => {}
+        Ok(Some(reason)) => output::talk(&format!(
+            "warning: nobody can approve this request: {}",
+            output::shown(&reason, usize::MAX)
+        )),
+        Err(_) => output::talk("warning: could not check whether anyone can approve this request"),
+    }
+}
+
+async fn take(
+    context: &Context,
+    listener: &Listener,
+    current: &Snapshot,
+    to_state: u8,
+    comment: Option<String>,
+) -> Result<String, Failure> {
+    let body = json!({ "toState": to_state, "comment": comment });
+    act_on(context, listener, current, ("transition", body), Action::Transition { to_state, comment }).await
+}
+
+/// Posts an action that holds only for this version of the request, and returns the response.
+pub(super) async fn act_on(
+    context: &Context,
+    listener: &Listener,
+    current: &Snapshot,
+    (route, mut body): (&str, Value),
+    action: Action,
+) -> Result<String, Failure> {
+    body["version"] = current.version.into();
+    let call = listener.post(&["workflow-instances", &current.id.to_string(), route], &body)?;
+    let is_typed = |id, record: &Record| {
+        id == current.id && record.action == action && current.is_covered_by(&record.seen)
+    };
+    acted(context, listener, &call, is_typed).await
 }
 
 /// Makes the call of an action on an approval, and signs the action where the person has the key.
@@ -76,7 +157,7 @@ pub(super) async fn act(
     call: &Call,
     action: &Action,
 ) -> Outcome {
-    let text = acted(context, listener, call, |asked, known| asked == id && known == action).await?;
+    let text = acted(context, listener, call, |asked, known| asked == id && known.action == *action).await?;
     told(context, &text, show::instance)
 }
 
@@ -85,7 +166,7 @@ pub(super) async fn acted(
     context: &Context,
     listener: &Listener,
     call: &Call,
-    is_typed: impl Fn(Uuid, &Action) -> bool,
+    is_typed: impl Fn(Uuid, &Record) -> bool,
 ) -> Result<String, Failure> {
     let client = context.client_at(&listener.approvals_url)?;
     let refused = match client.text(call).await {
@@ -100,22 +181,51 @@ pub(super) async fn acted(
     Ok(client.text(&listener.of(Call::post_bytes(&path, event.into()))).await?)
 }
 
-/// The one transition that is allowed and meant.
-pub(super) async fn find(
-    context: &Context,
-    listener: &Listener,
-    id: &str,
-    answer: Answer,
-) -> Result<u8, Failure> {
-    let call = listener.get(&["workflow-instances", id, "available-transitions"]);
-    let text = listener.call(context, &call).await?.unwrap_or_default();
-    let Allowed { data } = answers::parse(&text)?;
-    let meant: Vec<&Transition> = data.iter().filter(|transition| transition.is_meant(answer)).collect();
+/// The node's reason why a transition is unavailable. Its meaning is unknown here, so only a route that changes nothing is asked.
+async fn unavailable(context: &Context, listener: &Listener, current: &Snapshot, to_state: u8) -> Failure {
+    let body = json!({ "toState": to_state, "version": current.version });
+    let reason =
+        match listener.post(&["workflow-instances", &current.id.to_string(), "transition", "text"], &body) {
+            Ok(call) => listener.call(context, &call).await.err(),
+            Err(failure) => Some(failure),
+        };
+    reason.unwrap_or_else(|| Failure::no(format!("no transition to state {to_state} is available to you")))
+}
+
+/// The id of the state that `--to` names.
+fn state_id(current: &Snapshot, state: &str) -> Result<u8, Failure> {
+    if let Ok(id) = state.parse() {
+        return Ok(id);
+    }
+    let is_named = |transition: &&Transition| {
+        transition.state_name.as_deref().map(normalized) == Some(normalized(state))
+    };
+    let mut named = current.available_transitions.iter().filter(is_named);
+    match (named.next(), named.next()) {
+        (Some(only), None) => Ok(only.to_state),
+        _ => {
+            Err(Failure::usage(format!("{state:?} does not name exactly one state that is available to you"))
+                .next(format!("`bowline approvals instances {}` lists their ids", current.id)))
+        }
+    }
+}
+
+/// The one available transition that the command means.
+fn select(current: &Snapshot, verb: Verb) -> Result<u8, Failure> {
+    let meant: Vec<&Transition> =
+        current.available_transitions.iter().filter(|transition| verb.selects(transition)).collect();
     match meant.as_slice() {
         [only] => Ok(only.to_state),
-        [] => Err(Failure::no("you may not do this to the approval as it is now").next(format!(
-            "see it with `bowline approvals instances {id}`; with --to STATE the node tells its reason"
-        ))),
+        [] => {
+            let reason =
+                current.blocked_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            Err(Failure::no(format!("you may not do this to the approval as it is now{reason}")).next(
+                format!(
+                    "see it with `bowline approvals instances {}`; with --to STATE the node gives its reason",
+                    current.id
+                ),
+            ))
+        }
         _ => {
             let names = meant.iter().map(|meant| format!("{} ({})", meant.to_state, meant.name));
             let names = names.collect::<Vec<_>>().join(", ");

@@ -2,25 +2,21 @@
 //!
 //! A person with a key of their own signs each of these steps here. What was begun stays as a draft if a later step fails.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use bowline_approvals::Action;
-use bowline_approvals::proof::hash_of_document;
-use bowline_client::{Call, answers};
-use bowline_types::json_value;
+use bowline_approvals::{Action, Field, Record};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{API, Listener, decide, show, told};
+use super::documents::Upload;
+use super::fields::DataOptions;
+use super::review::{Reviews, Snapshot, View};
+use super::{Listener, data_of, decide, templates};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
 use crate::terminal::output;
-
-/// Workflows that are asked for at a time.
-const PAGE: usize = 100;
 
 /// `bowline approvals request`.
 #[derive(Debug, Args)]
@@ -30,9 +26,11 @@ pub(crate) struct Options {
     /// What you ask for, in a few words
     #[arg(long, value_name = "TEXT")]
     title: String,
-    /// The data of the request, which the workflow's conditions look at, as JSON
-    #[arg(long, value_name = "JSON", default_value = "{}", value_parser = parse_values)]
-    values: Value,
+    #[command(flatten)]
+    content: DataOptions,
+    /// Makes the command safe to repeat: the same key returns the same request
+    #[arg(long, value_name = "KEY", value_parser = parse_key)]
+    idempotency_key: Option<String>,
     /// A document to attach; may be repeated
     #[arg(long, value_name = "FILE")]
     document: Vec<PathBuf>,
@@ -41,77 +39,79 @@ pub(crate) struct Options {
     draft: bool,
 }
 
-fn parse_values(text: &str) -> Result<Value, String> {
-    json_value(text).map_err(|error| format!("it is no JSON: {error}"))
+#[derive(Default, Deserialize)]
+struct Form {
+    #[serde(default)]
+    fields: Vec<Field>,
 }
 
-#[derive(Deserialize)]
-struct Begun {
-    data: Known,
-}
-
-#[derive(Deserialize)]
-struct Known {
-    id: Uuid,
-}
-
-#[derive(Deserialize)]
-struct Workflows {
-    data: Vec<Workflow>,
-    next: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct Workflow {
-    id: Uuid,
-    name: String,
+fn parse_key(key: &str) -> Result<String, &'static str> {
+    if key.contains(char::is_control) {
+        Err("it must not contain control characters")
+    } else {
+        Ok(key.to_owned())
+    }
 }
 
 pub(super) async fn run(context: &Context, listener: &Listener, options: Options) -> Outcome {
     context.refuse_curl()?;
-    let Options { workflow, title, values, document, draft } = options;
-    let documents = document.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
-    let workflow = find(context, listener, &workflow).await?;
-    let call = listener
+    let Options { workflow, title, content, idempotency_key, document, draft } = options;
+    let uploads = document.iter().map(|path| Upload::read(path)).collect::<Result<Vec<_>, _>>()?;
+    let workflow = templates::find(context, listener, &workflow).await?;
+    let form: Form = match content.has_fields() {
+        true => listener.fetch(context, &listener.get(&["workflows", &workflow.to_string()])).await?,
+        false => Form::default(),
+    };
+    let values = content.apply(&Value::Null, &form.fields)?.unwrap_or_else(|| json!({}));
+    let mut call = listener
         .post(&["workflow-instances"], &json!({ "workflowId": workflow, "title": title, "data": values }))?;
-    let is_typed = |_: Uuid, action: &Action| {
-        matches!(action, Action::Start { workflow_id, title: known, data: with, .. }
+    if let Some(key) = idempotency_key {
+        call = call.header("idempotency-key", key);
+    }
+    let is_typed = |_: Uuid, record: &Record| {
+        matches!(&record.action, Action::Start { workflow_id, title: known, data: with, .. }
             if *workflow_id == workflow && *known == title && *with == values)
     };
-    let text = decide::acted(context, listener, &call, is_typed).await?;
-    let Begun { data: Known { id } } = answers::parse(&text)?;
-    let completed = complete(context, listener, id, documents, !draft).await;
-    if completed.is_err() {
-        output::talk(&format!("{id} was begun and stays a draft"));
+    let response = decide::acted(context, listener, &call, is_typed).await?;
+    let Snapshot { id, .. } = data_of(&response)?;
+    let completed = complete(context, listener, response, uploads, !draft).await;
+    decide::warn_if_blocked(context, listener, id).await;
+    let response = completed
+        .inspect_err(|_| output::talk(&format!("{id} was begun, but this command did not submit it")))?;
+    match Reviews::open(context, listener).await {
+        Ok(reviews) => reviews.display(context, &response, View::Result),
+        // The request exists, and an API key that may only write has no views to record.
+        Err(_) => super::told(context, &response, super::show::instance),
     }
-    told(context, &completed?.unwrap_or(text), show::instance)
 }
 
-/// Attaches documents to a draft and submits it; the last answer, if anything was to be done.
+/// Attaches the missing documents and submits the draft, and returns the last response. A repeat finishes an interrupted
+/// run, but leaves the request alone once anything other than these uploads has happened to it.
 async fn complete(
     context: &Context,
     listener: &Listener,
-    id: Uuid,
-    documents: Vec<(String, Vec<u8>)>,
+    mut response: String,
+    uploads: Vec<Upload>,
     submits: bool,
-) -> Result<Option<String>, Failure> {
-    let (approval, mut answer) = (id.to_string(), None);
-    let act = async |call: Call, action: Action| {
-        decide::acted(context, listener, &call, |asked, known| asked == id && *known == action).await
-    };
-    for (name, content) in documents {
-        let (sha256, bytes) = (hash_of_document(&content), content.len() as u64);
-        let path = [API.as_slice(), &["workflow-instances", &approval, "documents"]].concat();
-        let call = listener.of(Call::post_bytes(&path, content.into()).query("name", Some(&name)));
-        answer = Some(act(call, Action::Document { name, sha256, bytes }).await?);
+) -> Result<String, Failure> {
+    let started: Snapshot = data_of(&response)?;
+    let (attached, missing): (Vec<_>, Vec<_>) =
+        uploads.into_iter().partition(|upload| upload.is_attached_to(&started));
+    if !started.is_draft() || started.version != 1 + attached.len() as u64 {
+        output::talk("a request with this idempotency key already exists; nothing was changed");
+        if !missing.is_empty() {
+            output::talk("warning: its documents differ from those given");
+        }
+        return Ok(response);
     }
-    if submits {
-        let to_state = decide::find(context, listener, &approval, decide::Answer::Yes).await?;
-        let body = json!({ "toState": to_state });
-        let call = listener.post(&["workflow-instances", &approval, "transition"], &body)?;
-        answer = Some(act(call, Action::Transition { to_state, comment: None }).await?);
+    for upload in missing {
+        response = upload.send(context, listener, started.id).await?;
     }
-    Ok(answer)
+    let current: Snapshot = data_of(&response)?;
+    if submits && current.is_draft() {
+        response = decide::submit(context, listener, &current).await?;
+    }
+    Ok(response)
 }
 
 /// Says something about an approval.
@@ -127,42 +127,4 @@ pub(super) async fn withdraw(context: &Context, listener: &Listener, id: Uuid) -
     context.refuse_curl()?;
     let call = listener.post(&["workflow-instances", &id.to_string(), "withdraw"], &json!({}))?;
     decide::act(context, listener, id, &call, &Action::Withdraw).await
-}
-
-/// A document's name and its bytes.
-fn read(path: &Path) -> Result<(String, Vec<u8>), Failure> {
-    let unreadable = |problem: String| Failure::usage(format!("cannot read {}: {problem}", path.display()));
-    let name = path.file_name().and_then(|name| name.to_str());
-    let name = name.ok_or_else(|| unreadable("its name is no text".to_owned()))?;
-    Ok((name.to_owned(), fs::read(path).map_err(|error| unreadable(error.to_string()))?))
-}
-
-/// The one workflow with that id or that name; capital letters don't count.
-async fn find(context: &Context, listener: &Listener, workflow: &str) -> Result<Uuid, Failure> {
-    if let Ok(id) = workflow.parse() {
-        return Ok(id);
-    }
-    let (mut found, mut cursor) = (Vec::new(), None);
-    loop {
-        let call = listener.get(&["workflows"]).query("status", Some("PUBLISHED"));
-        let call = call.query("limit", Some(PAGE)).query("cursor", cursor);
-        let text = listener.call(context, &call).await?.unwrap_or_default();
-        let Workflows { data, next } = answers::parse(&text)?;
-        let named = data.into_iter().filter(|known| known.name.to_lowercase() == workflow.to_lowercase());
-        found.extend(named.map(|known| known.id));
-        cursor = next;
-        if cursor.is_none() {
-            break;
-        }
-    }
-    match found.as_slice() {
-        [only] => Ok(*only),
-        [] => Err(Failure::no(format!("no workflow has the name {workflow}"))
-            .next("`bowline approvals templates` lists all workflows")),
-        several => {
-            let ids = several.iter().map(Uuid::to_string).collect::<Vec<_>>().join(", ");
-            Err(Failure::usage(format!("several workflows have the name {workflow}: {ids}"))
-                .next("name the workflow by id"))
-        }
-    }
 }

@@ -33,19 +33,56 @@ pub(super) fn workflows(data: &Value) -> Result<(), Failure> {
     output::table(fields, rows(data).map(|workflow| fields.map(|field| text(&workflow[field]))))
 }
 
-pub(super) fn people(data: &Value) -> Result<(), Failure> {
-    let fields = ["id", "name", "isActive"];
-    output::table(
-        ["id", "name", "may act"],
-        rows(data).map(|person| fields.map(|field| text(&person[field]))),
-    )
+/// Prints a template's inferred outcomes and warnings to standard error.
+pub(super) fn template_notes(data: &Value) {
+    for inferred in rows(&data["inferredOutcomes"]) {
+        let [state, name, outcome, reason] =
+            ["state", "name", "outcome", "reason"].map(|field| whole(&inferred[field]));
+        output::talk(&format!("inferred: state {state} ({name}) has the outcome {outcome}: {reason}"));
+    }
+    for warning in rows(&data["warnings"]) {
+        output::talk(&format!("warning: {}: {}", whole(&warning["path"]), whole(&warning["message"])));
+        if warning["path"] == "name" {
+            output::talk(
+                "to publish the next version of a workflow, use `--publish FILE --update [WORKFLOW]`",
+            );
+        }
+    }
 }
 
-pub(super) fn delegate(name: Option<String>, data: &Value) -> Result<(), Failure> {
-    match name {
-        Some(person) => output::line(&format!("{person} decides for you until {}", text(&data["until"]))),
-        None => output::line("no person decides for you"),
+/// A value that is safe on a terminal and not shortened.
+fn whole(value: &Value) -> String {
+    output::shown(&text(value), usize::MAX)
+}
+
+/// Prints a request's fields and documents. They are what a person approves, so nothing is shortened.
+pub(super) fn content(summary: &Value, documents: &Value) -> Result<(), Failure> {
+    let fields = rows(summary).map(|line| (whole(&line["label"]), whole(&line["value"])));
+    section("fields", fields.collect())?;
+    let documents = documents.as_object().into_iter().flatten().map(|(name, document)| {
+        (
+            output::shown(name, usize::MAX),
+            format!("{} bytes, SHA-256 {}", document["bytes"], whole(&document["sha256"])),
+        )
+    });
+    section("documents", documents.collect())
+}
+
+fn section(title: &str, lines: Vec<(String, String)>) -> Result<(), Failure> {
+    if !lines.is_empty() {
+        output::line(title)?;
     }
+    lines.iter().try_for_each(|(label, value)| output::line(&format!("  {label}: {value}")))
+}
+
+pub(super) fn blocked(data: &Value) -> Result<(), Failure> {
+    if rows(data).next().is_none() {
+        output::talk("no request is blocked");
+    }
+    rows(data).try_for_each(|request| {
+        output::line(&format!("{}  {}", whole(&request["id"]), whole(&request["title"])))?;
+        output::line(&format!("  {}", whole(&request["blockedReason"])))
+    })
 }
 
 pub(super) fn mailbox(data: &Value) -> Result<(), Failure> {
@@ -77,22 +114,25 @@ pub(super) fn instances(data: &Value) -> Result<(), Failure> {
 }
 
 pub(super) fn instance(data: &Value) -> Result<(), Failure> {
-    let documents = data["documents"].as_object().into_iter().flatten();
-    let documents = documents.map(|(name, document)| format!("{name} ({})", text(&document["sha256"])));
-    output::fields([
+    let transitions = rows(&data["availableTransitions"])
+        .map(|rule| format!("{} (--to {})", text(&rule["name"]), rule["toState"]));
+    let lines = [
         ("id", text(&data["id"])),
         ("title", text(&data["title"])),
         ("status", text(&data["status"])),
         ("state", text(&data["currentState"]["name"])),
         ("workflow", format!("{}, version {}", text(&data["workflowName"]), text(&data["workflowVersion"]))),
         ("asked by", text(&data["requester"]["name"])),
-        ("data", text(&data["data"])),
+        ("version", text(&data["version"])),
         ("said so far", joined(&data["votes"], "by")),
-        ("documents", documents.collect::<Vec<_>>().join(", ")),
+        ("reassigned to", joined(&data["reassignedTo"], "name")),
+        ("blocked", text(&data["blockedReason"])),
         ("due", text(&data["dueAt"])),
         ("on the chain", registered(&data["registration"])),
-        ("you may", joined(&data["availableTransitions"], "name")),
-    ])
+        ("you may", transitions.collect::<Vec<_>>().join(", ")),
+    ];
+    output::fields(lines.into_iter().filter(|(_, value)| !value.is_empty()))?;
+    content(&data["summary"], &data["documents"])
 }
 
 /// The registration of an approval on a chain.

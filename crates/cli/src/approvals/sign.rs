@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use bowline_approvals::{Action, Record, stream_of};
+use bowline_approvals::{Record, stream_of};
 use bowline_client::ApiError;
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId, parse_foreign};
 use bowline_ves::{Draft, sign_envelope};
@@ -45,11 +45,14 @@ pub(super) fn make(file: &Path) -> Outcome {
 pub(super) fn signed(
     refused: ApiError,
     file: &Path,
-    is_typed: impl Fn(Uuid, &Action) -> bool,
+    is_typed: impl Fn(Uuid, &Record) -> bool,
 ) -> Result<(Uuid, String), Failure> {
     let ApiError::Refused { status: 428, details: Some(details), .. } = &refused else {
         return Err(refused.into());
     };
+    if details["event"].is_null() {
+        return Err(refused.into());
+    }
     let unusable =
         |problem: String| Failure::no(format!("the node asks for a signature that is not given: {problem}"));
     let asked: Asked =
@@ -58,11 +61,11 @@ pub(super) fn signed(
         parse_foreign(asked.payload.as_bytes()).map_err(|error| unusable(error.to_string()))?;
     let stream = StreamId::new(asked.tenant_id, asked.store_id);
     let id = asked.entity_id.parse::<Uuid>().map_err(|error| unusable(format!("{error}")))?;
-    let is_meant = is_typed(id, &record.action)
+    let is_meant = is_typed(id, &record)
         && asked.event_type == record.action.event_type()
         && stream == stream_of(asked.tenant_id);
     if !is_meant {
-        return Err(unusable("the event says another thing than you typed".to_owned()));
+        return Err(unusable("the event differs from what you typed or saw".to_owned()));
     }
     let agent = Agent::load(file)?.ok_or_else(|| {
         Failure::usage(format!("{} is not there", file.display()))

@@ -80,16 +80,18 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         let answer = json!({
             "valid": true, "approval_id": instance.id, "title": instance.title, "status": instance.status(),
             "workflow_hash": instance.workflow_hash, "documents": instance.documents, "steps": steps,
+            "data": instance.data, "summary": instance.summary(), "status_corrected": instance.is_status_corrected(),
             "anchors": proven.anchors, "sequencer_key_given": key_given, "roots_given": roots_given, "unproven": UNPROVEN,
         });
         output::line(&answer.to_string())?;
         return Ok(Exit::Done);
     }
-    let rows = steps.iter().map(|step| {
+    // A table would shorten names and actions to fit the terminal.
+    for step in steps {
         let away = step.on_behalf_of.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
-        [step.number.to_string(), step.at.to_string(), format!("{}{away}", step.actor), step.told.clone()]
-    });
-    output::table(["number", "at", "who", "what"], rows)?;
+        let line = format!("{}  {}  {}{away}: {}", step.number, step.at, step.actor, step.told);
+        output::line(&output::shown(&line, usize::MAX))?;
+    }
     let source = |is_given: bool| if is_given { "given by you" } else { "from the file" }.to_owned();
     output::fields([
         ("approval", format!("{} ({})", instance.title, instance.id)),
@@ -100,7 +102,15 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         ("anchored", anchored(&proven.anchors)),
         ("not proven", UNPROVEN.to_owned()),
     ])?;
-    output::line("the approval is as the file says")?;
+    super::show::content(&json!(instance.summary()), &json!(instance.documents))?;
+    if instance.is_status_corrected() {
+        output::line(&format!(
+            "status corrected: earlier releases reported APPROVED for this request; it is {}",
+            instance.status()
+        ))?;
+    }
+    let open = if instance.outcome().is_none() { " (not decided)" } else { "" };
+    output::line(&format!("the proof is valid; the request is {}{open}", instance.status()))?;
     if !key_given && !roots_given {
         output::talk(
             "note: keys and roots came with the file; give those that you know with --sequencer-key and --root",

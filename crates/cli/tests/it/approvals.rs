@@ -153,6 +153,7 @@ pub(crate) async fn a_purchase_is_approved_and_proven(site: Arc<TestSite>) {
     let approved = dan.asks(&format!("{approvals} approve {id} --comment fine")).await;
     assert_eq!(approved["data"]["status"], "APPROVED", "{approved}");
 
+    until(async || trail(&office).await.iter().any(|line| line["eventType"] == "approval.approved")).await;
     what_happened_is_proven(&site, &node, &dan, &approvals, &id).await;
     trail_is_safe(&office).await;
     nobody_else_writes_there(&node, &office).await;

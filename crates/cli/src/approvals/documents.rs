@@ -1,0 +1,126 @@
+//! `bowline approvals attach` and `download`.
+//!
+//! A download is checked against the request's hash. Its destination is always named by the person, because a document's
+//! name is chosen by someone else.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bowline_approvals::proof::hash_of_document;
+use bowline_approvals::{Action, Document};
+use bowline_client::Call;
+use clap::Args;
+use uuid::Uuid;
+
+use super::review::{Reviews, Snapshot, View};
+use super::{API, Listener, data_of, decide, show, told};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// `bowline approvals attach`.
+#[derive(Debug, Args)]
+pub(super) struct AttachOptions {
+    /// The request
+    id: Uuid,
+    /// The document
+    file: PathBuf,
+    /// Its name in the request [default: the file's name]
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+}
+
+/// `bowline approvals download`.
+#[derive(Debug, Args)]
+pub(super) struct DownloadOptions {
+    /// The request
+    id: Uuid,
+    /// The document's name in the request
+    name: String,
+    /// Where to write it; `-` is standard output
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+}
+
+/// A local file that is to be attached.
+pub(super) struct Upload {
+    name: String,
+    document: Document,
+    content: Vec<u8>,
+}
+
+impl Upload {
+    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
+        let unreadable =
+            |problem: String| Failure::usage(format!("cannot read {}: {problem}", path.display()));
+        let name = path.file_name().and_then(|name| name.to_str());
+        let name = name.ok_or_else(|| unreadable("its name is not UTF-8".to_owned()))?.to_owned();
+        let content = fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+        let document = Document { sha256: hash_of_document(&content), bytes: content.len() as u64 };
+        Ok(Self { name, document, content })
+    }
+
+    pub(super) fn is_attached_to(&self, request: &Snapshot) -> bool {
+        request.documents.get(&self.name) == Some(&self.document)
+    }
+
+    /// Attaches it, and returns the response.
+    pub(super) async fn send(
+        self,
+        context: &Context,
+        listener: &Listener,
+        id: Uuid,
+    ) -> Result<String, Failure> {
+        let (Self { name, document: Document { sha256, bytes }, content }, request) = (self, id.to_string());
+        let path = [API.as_slice(), &["workflow-instances", &request, "documents"]].concat();
+        let call = listener.of(Call::post_bytes(&path, content.into()).query("name", Some(&name)));
+        let action = Action::Document { name, sha256, bytes };
+        decide::acted(context, listener, &call, |asked, record| asked == id && record.action == action).await
+    }
+}
+
+pub(super) async fn attach(context: &Context, listener: &Listener, options: AttachOptions) -> Outcome {
+    context.refuse_curl()?;
+    let mut upload = Upload::read(&options.file)?;
+    upload.name = options.name.unwrap_or(upload.name);
+    let reviews = Reviews::open(context, listener).await?;
+    let before = Snapshot::fetch(context, listener, options.id).await?;
+    let response = upload.send(context, listener, options.id).await?;
+    // The person's own upload needs no review, but must not hide someone else's change.
+    let after: Snapshot = data_of(&response)?;
+    if after.version == before.version + 1 && matches!(reviews.compare(&before), Ok(None)) {
+        reviews.record(&after, View::Result);
+    }
+    told(context, &response, show::instance)
+}
+
+pub(super) async fn download(context: &Context, listener: &Listener, options: DownloadOptions) -> Outcome {
+    context.refuse_curl()?;
+    let DownloadOptions { id, name, out } = options;
+    let reviews = Reviews::open(context, listener).await?;
+    let current = Snapshot::fetch(context, listener, id).await?;
+    let document = current.documents.get(&name).ok_or_else(|| {
+        Failure::no(format!("the request has no document named {name:?}"))
+            .next(format!("list them with `bowline approvals instances {id}`"))
+    })?;
+    let call =
+        listener.get(&["workflow-instances", &id.to_string(), "documents", &document.sha256.to_string()]);
+    let mut response = context.client_at(&listener.approvals_url)?.open(&call).await?;
+    let mut content = Vec::new();
+    while content.len() as u64 <= document.bytes
+        && let Some(chunk) = response.chunk().await?
+    {
+        content.extend_from_slice(&chunk);
+    }
+    if hash_of_document(&content) != document.sha256 {
+        return Err(Failure::no("the download does not match the document's hash; nothing was written"));
+    }
+    if out == Path::new("-") {
+        output::raw(&content)?;
+    } else {
+        fs::write(&out, content)
+            .map_err(|error| Failure::usage(format!("cannot write {}: {error}", out.display())))?;
+    }
+    reviews.record(&current, View::Partial);
+    Ok(Exit::Done)
+}

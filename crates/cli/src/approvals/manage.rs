@@ -1,0 +1,115 @@
+//! `bowline approvals cancel`, `reassign`, `edit` and `resubmit`.
+//!
+//! Like a decision, each applies only to the request as the person last saw it.
+
+use bowline_approvals::{Action, Named};
+use clap::Args;
+use serde_json::json;
+
+use super::decide::{act_on, submit, warn_if_blocked};
+use super::fields::DataOptions;
+use super::review::{Reviews, Snapshot, Target, View};
+use super::{Listener, data_of, people};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Failure, Outcome};
+use crate::terminal::output;
+
+/// `bowline approvals cancel`.
+#[derive(Debug, Args)]
+pub(super) struct CancelOptions {
+    #[command(flatten)]
+    target: Target,
+    /// Why; required when an administrator overrides the workflow
+    #[arg(long, alias = "comment", value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+/// `bowline approvals reassign`.
+#[derive(Debug, Args)]
+pub(super) struct ReassignOptions {
+    #[command(flatten)]
+    target: Target,
+    /// Each person's name, login or id
+    #[arg(required = true, value_name = "PERSON")]
+    people: Vec<String>,
+    /// Why
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
+}
+
+/// `bowline approvals edit`.
+#[derive(Debug, Args)]
+pub(super) struct EditOptions {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    changes: DataOptions,
+}
+
+/// `bowline approvals resubmit`.
+#[derive(Debug, Args)]
+pub(super) struct ResubmitOptions {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    changes: DataOptions,
+    /// Leave it as a draft, for example to replace a document
+    #[arg(long)]
+    draft: bool,
+}
+
+pub(super) async fn cancel(context: &Context, listener: &Listener, options: CancelOptions) -> Outcome {
+    let (reviews, current) = Reviews::check(context, listener, options.target).await?;
+    let body = json!({ "reason": options.reason });
+    let action = match current.available_transitions.iter().find(|transition| transition.intent == "cancel") {
+        Some(transition) => Action::Transition { to_state: transition.to_state, comment: options.reason },
+        None => Action::Cancel { reason: options.reason.unwrap_or_default() },
+    };
+    let response = act_on(context, listener, &current, ("cancel", body), action).await?;
+    reviews.display(context, &response, View::Result)
+}
+
+pub(super) async fn reassign(context: &Context, listener: &Listener, options: ReassignOptions) -> Outcome {
+    let (reviews, current) = Reviews::check(context, listener, options.target).await?;
+    let mut approvers = Vec::new();
+    for person in &options.people {
+        let people::Known { id, name } = people::find(context, listener, person).await?;
+        approvers.push(Named { id, name });
+    }
+    // The event lists each person once, ordered by id.
+    approvers.sort_by_key(|person| person.id);
+    approvers.dedup();
+    let ids: Vec<_> = approvers.iter().map(|person| person.id).collect();
+    let body = json!({ "userIds": ids, "reason": options.reason });
+    let action = Action::Reassign { approvers, reason: options.reason };
+    let response = act_on(context, listener, &current, ("reassign", body), action).await?;
+    warn_if_blocked(context, listener, current.id).await;
+    reviews.display(context, &response, View::Result)
+}
+
+pub(super) async fn edit(context: &Context, listener: &Listener, options: EditOptions) -> Outcome {
+    let (reviews, current) = Reviews::check(context, listener, options.target).await?;
+    let data = options.changes.apply(&current.data, &current.fields)?;
+    let data = data.ok_or_else(|| Failure::usage("nothing to change").next("pass --field or --values"))?;
+    let body = json!({ "data": data });
+    let response =
+        act_on(context, listener, &current, ("update-data", body), Action::Change { data }).await?;
+    warn_if_blocked(context, listener, current.id).await;
+    reviews.display(context, &response, View::Result)
+}
+
+pub(super) async fn resubmit(context: &Context, listener: &Listener, options: ResubmitOptions) -> Outcome {
+    let (reviews, current) = Reviews::check(context, listener, options.target).await?;
+    let data = options.changes.apply(&current.data, &current.fields)?;
+    let body = json!({ "data": data });
+    let mut response =
+        act_on(context, listener, &current, ("resubmit", body), Action::Resubmit { data }).await?;
+    if !options.draft {
+        let draft: Snapshot = data_of(&response)?;
+        let submitted = submit(context, listener, &draft).await;
+        response = submitted
+            .inspect_err(|_| output::talk(&format!("{} was reopened and stays a draft", draft.id)))?;
+    }
+    warn_if_blocked(context, listener, current.id).await;
+    reviews.display(context, &response, View::Result)
+}

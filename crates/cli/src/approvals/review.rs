@@ -1,0 +1,242 @@
+//! Binds a decision to what the person last saw of a request.
+//!
+//! What was displayed is recorded in a local file per person and request. A decision fails if the data, the documents or
+//! the state differ from that record; other people's comments and votes do not matter. The version that passed this
+//! comparison is sent with the decision, so the node rejects any later change.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::{env, fs};
+
+use bowline_approvals::proof::hash_of_document;
+use bowline_approvals::{Document, Field, ReviewedState};
+use bowline_ves::{Hash, canonicalize};
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::decide::Transition;
+use super::{Listener, data_of, show, told};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Failure, Outcome};
+use crate::terminal::local::make_folder;
+use crate::terminal::output;
+
+/// The request that a command acts on.
+#[derive(Debug, Clone, Copy, Args)]
+pub(super) struct Target {
+    /// The request
+    pub(super) id: Uuid,
+    /// Fail unless the request has this version [default: compare with what you last saw]
+    #[arg(long, value_name = "NUMBER")]
+    if_version: Option<u64>,
+}
+
+/// A request as the node returned it.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Snapshot {
+    pub(super) id: Uuid,
+    pub(super) version: u64,
+    pub(super) data: Value,
+    pub(super) documents: BTreeMap<String, Document>,
+    pub(super) available_transitions: Vec<Transition>,
+    #[serde(default)]
+    pub(super) fields: Vec<Field>,
+    pub(super) blocked_reason: Option<String>,
+    status: String,
+    current_state: Value,
+    workflow_hash: Hash,
+    #[serde(default)]
+    require_version: bool,
+}
+
+/// How a person came to see a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum View {
+    /// In the inbox, or one of its documents. This never replaces a record, and does not satisfy `requireVersion`.
+    Partial,
+    /// As the result of the person's own action. The request is expected to move on from there.
+    Result,
+    /// With `instances ID`.
+    Full,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Review {
+    view: View,
+    version: u64,
+    state: Value,
+    data: Hash,
+    documents: BTreeMap<String, Document>,
+}
+
+/// One person's records.
+pub(super) struct Reviews(PathBuf);
+
+impl Snapshot {
+    pub(super) async fn fetch(context: &Context, listener: &Listener, id: Uuid) -> Result<Self, Failure> {
+        listener.fetch(context, &listener.get(&["workflow-instances", &id.to_string()])).await
+    }
+
+    pub(super) fn is_draft(&self) -> bool {
+        self.status == "DRAFT"
+    }
+
+    /// Whether an event that is to be signed covers exactly this content.
+    pub(super) fn is_covered_by(&self, seen: &ReviewedState) -> bool {
+        (seen.version, seen.workflow) == (self.version, self.workflow_hash)
+            && seen.data == Some(self.data_hash())
+            && seen.documents.iter().eq(self.documents.values().map(|document| &document.sha256))
+    }
+
+    /// Computed here, so that a node cannot display one thing and have another signed.
+    fn data_hash(&self) -> Hash {
+        let text = self.data.to_string();
+        hash_of_document(&canonicalize(&text).unwrap_or_else(|_| text.into_bytes()))
+    }
+}
+
+impl Reviews {
+    /// The caller's records. They are kept by person, so they outlast a session and are not shared on one account.
+    pub(super) async fn open(context: &Context, listener: &Listener) -> Result<Self, Failure> {
+        #[derive(Deserialize)]
+        struct Identity {
+            id: Uuid,
+        }
+        let Identity { id } = listener.fetch(context, &listener.get(&["auth", "me"])).await?;
+        let folder = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let state = folder("XDG_STATE_HOME").or_else(|| Some(folder("HOME")?.join(".local/state")));
+        let base = state.map_or_else(|| context.data().to_owned(), |state| state.join("bowline"));
+        Ok(Self(base.join("reviewed").join(id.to_string())))
+    }
+
+    /// The caller's records and the current request, unless it differs from what the caller saw.
+    pub(super) async fn check(
+        context: &Context,
+        listener: &Listener,
+        target: Target,
+    ) -> Result<(Self, Snapshot), Failure> {
+        context.refuse_curl()?;
+        let reviews = Self::open(context, listener).await?;
+        let current = Snapshot::fetch(context, listener, target.id).await?;
+        let problem = match target.if_version {
+            Some(version) => (version != current.version).then(|| {
+                format!("VERSION_CONFLICT: the request has version {}, not {version}", current.version)
+            }),
+            None => reviews.compare(&current).unwrap_or_else(|error| {
+                Some(format!("cannot read {}: {error}", reviews.path(target.id).display()))
+            }),
+        };
+        match problem {
+            None => Ok((reviews, current)),
+            Some(problem) => Err(Failure::no(problem)
+                .next(format!("review it with `bowline approvals instances {}`, then try again", target.id))),
+        }
+    }
+
+    /// Displays the request in a response and records that.
+    pub(super) fn display(&self, context: &Context, response: &str, view: View) -> Outcome {
+        let exit = told(context, response, show::instance)?;
+        self.record(&data_of(response)?, view);
+        Ok(exit)
+    }
+
+    /// Records a view. A read-only home folder gives a warning, since the command itself has succeeded.
+    pub(super) fn record(&self, snapshot: &Snapshot, view: View) {
+        let path = self.path(snapshot.id);
+        if view == View::Partial && path.exists() {
+            return;
+        }
+        let (version, state) = (snapshot.version, snapshot.current_state["id"].clone());
+        let review = Review {
+            view,
+            version,
+            state,
+            data: snapshot.data_hash(),
+            documents: snapshot.documents.clone(),
+        };
+        let write = || -> io::Result<()> {
+            make_folder(&self.0)?;
+            let file = tempfile::NamedTempFile::new_in(&self.0)?;
+            fs::write(&file, serde_json::to_vec(&review)?)?;
+            file.persist(&path)?;
+            Ok(())
+        };
+        if let Err(error) = write() {
+            output::talk(&format!(
+                "warning: cannot write {}: {error}; decide with --if-version {version}",
+                path.display()
+            ));
+        }
+    }
+
+    /// Why the caller may not act on the request without looking at it again.
+    pub(super) fn compare(&self, current: &Snapshot) -> io::Result<Option<String>> {
+        let review: Option<Review> = match fs::read(self.path(current.id)) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
+            read => Some(serde_json::from_slice(&read?)?),
+        };
+        if current.require_version && review.as_ref().is_none_or(|review| review.view == View::Partial) {
+            return Ok(Some("VERSION_REQUIRED: this workflow requires that you view the request first, or pass --if-version".to_owned()));
+        }
+        let Some(review) = review else { return Ok(None) };
+        let changed = if review.data != current.data_hash() {
+            "data"
+        } else if review.documents != current.documents {
+            "documents"
+        } else if review.view == View::Full && review.state != current.current_state["id"] {
+            "state"
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(format!(
+            "VERSION_CONFLICT: the request's {changed} changed after you saw version {}",
+            review.version
+        )))
+    }
+
+    fn path(&self, id: Uuid) -> PathBuf {
+        self.0.join(format!("{id}.json"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_event_for_other_content_is_not_covered() {
+        let offer = hash_of_document(b"300");
+        let snapshot = Snapshot::deserialize(json!({
+            "id": Uuid::nil(), "version": 3, "data": { "amount": 300 }, "status": "PENDING_APPROVAL",
+            "documents": { "offer": { "sha256": offer, "bytes": 3 } },
+            "availableTransitions": [], "currentState": null, "workflowHash": Hash::ZERO,
+        }))
+        .unwrap();
+        let data = Some(hash_of_document(br#"{"amount":300}"#));
+        let seen = || ReviewedState {
+            version: 3,
+            visit: 2,
+            workflow: Hash::ZERO,
+            documents: vec![offer],
+            head: None,
+            data,
+        };
+        assert!(snapshot.is_covered_by(&seen()));
+        for other in [
+            ReviewedState { version: 4, ..seen() },
+            ReviewedState { workflow: offer, ..seen() },
+            ReviewedState { documents: vec![Hash::ZERO], ..seen() },
+            ReviewedState { data: Some(offer), ..seen() },
+            ReviewedState { data: None, ..seen() },
+        ] {
+            assert!(!snapshot.is_covered_by(&other), "{other:?}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! `bowline approvals templates`: lists, checks and publishes workflows.
+//!
+//! A template is sent as it was written, so the node sees which outcomes are missing. Inferred outcomes and warnings go
+//! to standard error.
+
+use std::path::{Path, PathBuf};
+
+use bowline_approvals::{Definition, EXAMPLE, normalized};
+use bowline_client::{Call, answers};
+use bowline_types::json_value;
+use clap::Args;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::{API, Listener, Page, data_of, show};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+use crate::verify::read_document;
+
+/// Workflows that are asked for at a time.
+const PAGE: usize = 100;
+
+/// `bowline approvals templates`.
+#[derive(Debug, Args)]
+pub(super) struct Options {
+    /// Publish the workflow of this YAML or JSON file
+    #[arg(long, value_name = "FILE")]
+    publish: Option<PathBuf>,
+    /// Publish it as the next version of this workflow (name or id) [default: the name in the file]
+    #[arg(long, value_name = "WORKFLOW", requires = "publish", conflicts_with_all = ["check", "example"])]
+    update: Option<Option<String>>,
+    /// Check the workflow of this YAML or JSON file, without publishing it
+    #[arg(long, value_name = "FILE", conflicts_with = "publish")]
+    check: Option<PathBuf>,
+    /// Print a workflow to begin with: a purchase with an approver, an escalation and ways to cancel
+    #[arg(long, conflicts_with_all = ["publish", "check"])]
+    example: bool,
+    #[command(flatten)]
+    page: Page,
+}
+
+#[derive(Deserialize)]
+struct Workflows {
+    data: Vec<Workflow>,
+    next: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Workflow {
+    id: Uuid,
+    name: String,
+}
+
+pub(super) async fn run(context: &Context, listener: &Listener, options: Options) -> Outcome {
+    let Options { publish, update, check, example, page } = options;
+    if example {
+        output::raw(EXAMPLE.as_bytes())?;
+        return Ok(Exit::Done);
+    }
+    let is_check = check.is_some();
+    let Some(file) = publish.or(check) else {
+        return listener.told(context, &page.of(listener.get(&["workflows"])), show::workflows).await;
+    };
+    let template = read_document(&file)?;
+    let (content_type, name) = identify(&file, &template)?;
+    let call = match update {
+        Some(workflow) => {
+            let id = find(context, listener, &workflow.unwrap_or(name)).await?.to_string();
+            listener.of(Call::put(&[API.as_slice(), &["workflows", &id]].concat(), &Value::Null)?)
+        }
+        None if is_check => listener.post(&["workflows", "check"], &Value::Null)?,
+        None => listener.post(&["workflows"], &Value::Null)?,
+    };
+    let call = call.with_body(content_type, template.into()).shown_as_file(&file);
+    let Some(response) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
+    let data: Value = data_of(&response)?;
+    let problems = data["problems"].as_array().cloned().unwrap_or_default();
+    show::template_notes(&data);
+    match context.is_json() {
+        true => output::line(&response)?,
+        false if is_check && problems.is_empty() && !data["warnings"][0].is_null() => {
+            output::line("it can be published, with warnings")?
+        }
+        false if is_check => show::problems(&problems)?,
+        false => show::workflows(&json!([data]))?,
+    }
+    Ok(if problems.is_empty() { Exit::Done } else { Exit::No })
+}
+
+/// A template's media type and its workflow's name.
+fn identify(file: &Path, template: &str) -> Result<(&'static str, String), Failure> {
+    let invalid =
+        |problem: String| Failure::usage(format!("{} is not a valid template: {problem}", file.display()));
+    match json_value(template) {
+        Ok(json) => Ok(("application/json", json["name"].as_str().unwrap_or_default().to_owned())),
+        Err(error) if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json")) => {
+            Err(invalid(error.to_string()))
+        }
+        Err(_) => Ok(("application/yaml", Definition::parse_yaml(template).map_err(invalid)?.name)),
+    }
+}
+
+/// The one workflow with that id or that name; capital letters don't count.
+pub(super) async fn find(context: &Context, listener: &Listener, workflow: &str) -> Result<Uuid, Failure> {
+    if let Ok(id) = workflow.parse() {
+        return Ok(id);
+    }
+    let (mut found, mut cursor) = (Vec::new(), None);
+    loop {
+        let call = listener.get(&["workflows"]).query("status", Some("PUBLISHED"));
+        let call = call.query("limit", Some(PAGE)).query("cursor", cursor);
+        let text = context.client_at(&listener.approvals_url)?.text(&call).await?;
+        let Workflows { data, next } = answers::parse(&text)?;
+        let named = data.into_iter().filter(|known| normalized(&known.name) == normalized(workflow));
+        found.extend(named.map(|known| known.id));
+        cursor = next;
+        if cursor.is_none() {
+            break;
+        }
+    }
+    match found.as_slice() {
+        [only] => Ok(*only),
+        [] => Err(Failure::no(format!("no workflow has the name {workflow}"))
+            .next("`bowline approvals templates` lists all workflows")),
+        several => {
+            let ids = several.iter().map(Uuid::to_string).collect::<Vec<_>>().join(", ");
+            Err(Failure::usage(format!("several workflows have the name {workflow}: {ids}"))
+                .next("name the workflow by id"))
+        }
+    }
+}

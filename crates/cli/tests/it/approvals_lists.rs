@@ -1,0 +1,268 @@
+//! Lists, search, exports, uploads and rebuilds through a node's HTTP API.
+//!
+//! Lists are paged while their rows change: an item that stays must appear exactly once.
+
+use std::sync::Arc;
+
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+
+use crate::approvals::{Office, SETTINGS, decide, purchase};
+use crate::client::Api;
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Node};
+use crate::site::{TestSite, until};
+
+pub(crate) const REQUESTS: &str = "/api/v1/workflow-instances";
+
+/// An organization whose purchases need both of its approvers.
+struct Company {
+    node: Node,
+    office: Office,
+    workflow: Value,
+    requester: Api,
+    approver: Api,
+}
+
+impl Company {
+    async fn start(site: &TestSite) -> Self {
+        let node = site.node("data").config(SETTINGS).start().await;
+        let office = Office::at(&node, TenantId::random()).await;
+        office.add("requester", "Einkäufer", &["REQUESTER"]).await;
+        office.add("approver", "Approver", &["APPROVER", "REQUESTER"]).await;
+        office.add("manager", "Manager", &["APPROVER"]).await;
+        let published = office.admin().post("/api/v1/workflows", purchase(2).to_string()).await;
+        let (requester, approver) = (office.person("requester").await, office.person("approver").await);
+        Self { node, office, workflow: published.body()["data"]["id"].clone(), requester, approver }
+    }
+
+    async fn submit(&self, who: &Api, title: &str, data: Value) -> String {
+        let body = json!({ "workflowId": self.workflow, "title": title, "data": data });
+        let id = who.post(REQUESTS, body.to_string()).await.body()["data"]["id"].as_str().unwrap().to_owned();
+        assert_eq!(decide(who, &id, 1).await.0, 200);
+        self.wait_for_rows().await;
+        id
+    }
+
+    async fn wait_for_rows(&self) {
+        let admin = self.office.admin();
+        until(async || titles(&admin, "?status=DRAFT&limit=1").await.is_empty()).await;
+    }
+}
+
+/// One member of each item of a page.
+pub(crate) fn column(page: &Value, member: &str) -> Vec<String> {
+    page["data"].as_array().unwrap().iter().map(|item| item[member].as_str().unwrap().to_owned()).collect()
+}
+
+pub(crate) async fn titles(who: &Api, query: &str) -> Vec<String> {
+    column(&who.get(&format!("{REQUESTS}{query}")).await.json(), "title")
+}
+
+async fn page_after(who: &Api, path: &str, page: &Value) -> Value {
+    assert!(page["next"].as_u64().unwrap() < 1 << 53);
+    who.get(&format!("{path}&cursor={}", page["next"])).await.json()
+}
+
+pub(crate) async fn lists_page_while_rows_change(site: Arc<TestSite>) {
+    let company = Company::start(&site).await;
+    let Company { requester, approver, .. } = &company;
+    let mut ids = Vec::new();
+    for title in ["a", "b", "c", "d", "e", "f"] {
+        ids.push(company.submit(requester, title, json!({})).await);
+    }
+    let mut lists = Vec::new();
+    for list in ["?", "?status=PENDING_APPROVAL&", "/my-assigned?"] {
+        let path = format!("{REQUESTS}{list}limit=2");
+        lists.push((approver.get(&path).await.json(), path));
+    }
+    for id in &ids[4..] {
+        assert_eq!(decide(approver, id, 11).await.0, 200);
+    }
+    company.submit(approver, "own", json!({})).await;
+    for (first, path) in &lists {
+        let second = page_after(approver, path, first).await;
+        let third = page_after(approver, path, &second).await;
+        assert_eq!(
+            [first, &second, &third].map(|page| column(page, "title").concat()),
+            ["fe", "dc", "ba"],
+            "{path}"
+        );
+        assert_eq!(third["pagination"], json!({ "page": 3, "limit": 2, "hasMore": false }));
+    }
+
+    // Neither one's own request nor one that has one's vote is waiting, and offsets do not count them.
+    assert_eq!(decide(approver, &ids[2], 10).await.0, 200);
+    until(async || titles(approver, "/my-assigned").await == ["d", "b", "a"]).await;
+    assert_eq!(titles(approver, "/my-assigned?limit=2&page=2").await, ["a"]);
+    assert_eq!(titles(approver, "?limit=2&cursor=3").await, ["d", "c"]);
+
+    let admin = company.office.admin();
+    let publish =
+        async || assert_eq!(admin.post("/api/v1/workflows", purchase(1).to_string()).await.status, 201);
+    publish().await;
+    let (workflows, proofs) = ("/api/v1/workflows?limit=1", "/api/v1/compliance-proofs?limit=1");
+    let (workflow, proof) = (admin.get(workflows).await.json(), admin.get(proofs).await.json());
+    publish().await;
+    assert_eq!(decide(approver, &company.submit(requester, "g", json!({})).await, 11).await.0, 200);
+    assert_eq!(page_after(&admin, workflows, &workflow).await["data"][0]["id"], company.workflow);
+    assert_eq!(page_after(&admin, proofs, &proof).await["data"][0]["instance"]["title"], "e");
+}
+
+pub(crate) async fn trigger_lists_page_while_rows_change(site: Arc<TestSite>) {
+    let node = site.node("data").config("triggers:\n  delivery: { allow: [127.0.0.1] }\n").start().await;
+    let api = node.api().and("x-organization-id", &TenantId::random().to_string());
+    let url = crate::site::closed_url();
+    let action = json!({ "action_type": "rest", "config": { "url": url } });
+    let trigger = json!({ "name": "trigger", "registry": "line", "actions": [action] });
+    let check = async |list: &str, item: &Value| {
+        for _ in 0..8 {
+            let created = api.post(list, item.to_string()).await;
+            assert_eq!(created.status, 201, "{}", created.text);
+        }
+        let ids = column(&api.get(list).await.json(), "id");
+        assert_eq!(column(&api.get(&format!("{list}?offset=2")).await.json(), "id"), ids[2..]);
+        let path = format!("{list}?limit=5");
+        let first = api.get(&path).await.json();
+        for id in column(&first, "id") {
+            assert_eq!(api.ask("DELETE", &format!("{list}/{id}"), "").await.status, 204);
+        }
+        let second = page_after(&api, &path, &first).await;
+        assert_eq!(column(&second, "id"), ids[5..], "{list}");
+        assert_eq!(
+            second["pagination"],
+            json!({ "total": ids.len() - 5, "limit": 5, "offset": 0, "has_more": false })
+        );
+        ids[5].clone()
+    };
+    let id = check("/api/v1/triggers", &trigger).await;
+    check(&format!("/api/v1/triggers/{id}/actions"), &action).await;
+    check("/api/v1/endpoints", &json!({ "name": "endpoint", "config": { "url": url } })).await;
+}
+
+pub(crate) async fn requests_are_searched_and_exported(site: Arc<TestSite>) {
+    let company = Company::start(&site).await;
+    let (requester, admin) = (&company.requester, company.office.admin());
+    let data = json!({ "amount": -12.5, "code": "00123", "status": "Große \"Straße\";\n100%" });
+    let id = company.submit(requester, "=Büro", data).await;
+    let blocked = company.submit(&company.approver, "own", json!({ "urgent": true })).await;
+    for query in ["BÜRO", "einkÄufer", "strasse+00123", "12.5", "-12,50", "%25"] {
+        assert_eq!(titles(&admin, &format!("?q={query}")).await, ["=Büro"], "{query}");
+    }
+    for query in ["q=amount", "q=_", "q=büro+own", "createdBefore=2001-01-01T00:00:00Z"] {
+        assert!(titles(&admin, &format!("?{query}")).await.is_empty(), "{query}");
+    }
+    let list = admin.get(&format!("{REQUESTS}?blocked=true")).await.json();
+    assert_eq!(column(&list, "id"), [blocked.as_str()]);
+    let doctor = Person::with_key(&site, &company.node, ADMIN_KEY)
+        .types(&doctor_command(&site, "approvals_stuck"))
+        .await;
+    let report = &doctor.must(1).stdout;
+    assert!(
+        report.contains(&blocked)
+            && report.contains(&column(&list, "blockedReason")[0])
+            && !report.contains(&id),
+        "{report}"
+    );
+
+    let export = async |query: &str| admin.get(&format!("{REQUESTS}/export?{query}")).await;
+    let file = export("").await.text;
+    let rows: Vec<&str> = file.split_terminator("\r\n").collect();
+    assert_eq!(rows.len(), 3, "{file}");
+    assert!(rows[0].ends_with(r#""documents","urgent","amount","code","data.status""#), "{file}");
+    assert!(rows[2].starts_with(&format!(r#""{id}","'=Büro","PENDING_APPROVAL""#)), "{file}");
+    assert!(rows[2].ends_with(",\"\",-12.5,\"'00123\",\"Große \"\"Straße\"\";\n100%\""), "{file}");
+    assert!(export("delimiter=semicolon&q=büro").await.text.contains(r#";"-12,5";"#));
+    company.office.add("outsider", "Outsider", &[]).await;
+    let outsider = company.office.person("outsider").await;
+    assert_eq!(outsider.get(&format!("{REQUESTS}/export")).await.text.lines().count(), 1);
+
+    company.submit(requester, "wide", (0..1_001).map(|index| (format!("f{index}"), index)).collect()).await;
+    let too_large = export("").await;
+    assert_eq!((too_large.status, too_large.header("x-error-code")), (422, "EXPORT_TOO_LARGE"));
+    a_long_search_continues(&site, &company).await;
+}
+
+/// With more rows than one page examines, the match is on a later page, and an export still has it.
+async fn a_long_search_continues(site: &TestSite, company: &Company) {
+    let id = if site.database_url().is_some() { "md5(n::text)::uuid" } else { "randomblob(16)" };
+    let copy = format!(
+        r#"WITH RECURSIVE copies (n) AS (SELECT 1000 UNION ALL SELECT n + 1 FROM copies WHERE n < 6200)
+         INSERT INTO approval_entries (tenant_id, kind, entry_id, first_number, status, workflow_id, requester_id, body)
+         SELECT tenant_id, kind, {id}, n, status, workflow_id, requester_id,
+             replace(body, '"firstNumber":' || first_number, '"firstNumber":' || n)
+         FROM approval_entries CROSS JOIN copies WHERE body LIKE '%"title":"own"%'"#
+    );
+    site.execute_past("data", &copy).await;
+    let (admin, path) = (company.office.admin(), format!("{REQUESTS}?q=00123"));
+    let first = admin.get(&path).await.json();
+    assert_eq!(first["data"], json!([]));
+    assert_eq!(column(&page_after(&admin, &path, &first).await, "title"), ["=Büro"]);
+    assert!(admin.get(&format!("{REQUESTS}/export?q=00123")).await.text.contains("Büro"));
+}
+
+/// The command that runs one check on the site's store.
+pub(crate) fn doctor_command(site: &TestSite, check: &str) -> String {
+    let database = site.database_url().map(|url| format!("--database-url {url}")).unwrap_or_default();
+    format!("doctor --check {check} {database}")
+}
+
+pub(crate) async fn multipart_uploads_store_the_file(site: Arc<TestSite>) {
+    let company = Company::start(&site).await;
+    let path = format!("{REQUESTS}/{}/documents", company.submit(&company.requester, "a", json!({})).await);
+    let form = company.requester.and("content-type", "multipart/form-data; boundary=X");
+    let part = |names: &str, content: &str| {
+        format!("--X\r\nContent-Disposition: form-data; {names}\r\n\r\n{content}\r\n")
+    };
+    let content = "%PDF\0\r\n--\r\n";
+    let (file, end) = (part(r#"name="upload"; filename="Büro.pdf""#, content), "--X--\r\n");
+    let (name, unused) = (part(r#"name="name""#, "field.pdf"), part(r#"name="other"; filename="""#, ""));
+    for (query, extra, expected) in
+        [("?name=query.pdf", &name, "query.pdf"), ("", &name, "field.pdf"), ("", &unused, "Büro.pdf")]
+    {
+        let stored = form.post(&format!("{path}{query}"), format!("{file}{extra}{end}")).await.json();
+        let hash = stored["data"]["documents"][expected]["sha256"].as_str().unwrap();
+        assert_eq!(company.requester.get(&format!("{path}/{hash}")).await.text, content);
+    }
+    for invalid in [format!("{file}{file}{end}"), format!("{name}{end}"), file, String::new()] {
+        assert_eq!(form.post(&format!("{path}?name=invalid"), invalid).await.status, 400);
+    }
+    assert_eq!(column(&company.requester.get(&path).await.json(), "name").len(), 3);
+}
+
+pub(crate) async fn a_rebuild_repairs_rows_on_a_running_node(site: Arc<TestSite>) {
+    let company = Company::start(&site).await;
+    for title in ["missing", "damaged", "wrong"] {
+        company.submit(&company.requester, title, json!({})).await;
+    }
+    let inbox = async || {
+        company.approver.get(&format!("{REQUESTS}/my-assigned?status=PENDING_APPROVAL")).await.json()
+    };
+    let before = inbox().await;
+    assert_eq!(column(&before, "title").len(), 3);
+    let damage = r#"DELETE FROM approval_entries WHERE body LIKE '%"missing"%'; DELETE FROM approval_places;
+        UPDATE approval_entries SET body = 'x' WHERE body LIKE '%"damaged"%' OR kind = 0;
+        UPDATE approval_entries SET status = 'APPROVED', first_number = 999 WHERE body LIKE '%"wrong"%'"#;
+    site.execute_past("data", damage).await;
+    assert_eq!(company.approver.post(&format!("{REQUESTS}/rebuild"), "{}").await.status, 403);
+    let Office { beside, organization } = &company.office;
+    let command =
+        format!("approvals --approvals-url {} --organization {organization} rebuild", beside.address());
+    let operator = Person::with_key(&site, &company.node, ADMIN_KEY);
+    assert_eq!(operator.asks(&command).await["data"]["rebuilt"], 4);
+    assert_eq!(inbox().await, before);
+
+    // The projection does not build on a row in the legacy format.
+    let legacy = r#"UPDATE approval_entries SET body = replace(replace(body, '"rowFormat":2,', ''), '"wrong"', '"stale"')"#;
+    site.execute_past("data", legacy).await;
+    let comments = format!("{REQUESTS}/{}/comments", column(&before, "id")[0]);
+    company.requester.post(&comments, r#"{"text":"urgent"}"#).await.json();
+    until(async || column(&inbox().await, "title")[0] == "wrong").await;
+
+    site.execute_past("data", "UPDATE ves_events SET payload = replace(payload, 'wrong', 'wronk')").await;
+    let partial = operator.types(&command).await;
+    assert!(
+        partial.must(1).stderr.contains(&column(&before, "id")[0]) && partial.stdout.contains("3 rows"),
+        "{partial:?}"
+    );
+}

@@ -1,0 +1,88 @@
+//! Upgrades a store written by commit 612256ba, which reported every terminal state without `outcome` as APPROVED.
+//!
+//! `tests/fixtures/legacy-outcomes` holds that binary's SQLite file, the same scenario as `pg_dump --inserts` wrote it, and
+//! its proof of the rejected request. Each request's title says what happened to it. The files never change.
+
+use std::io::Read as _;
+use std::sync::Arc;
+
+use flate2::read::GzDecoder;
+use serde_json::json;
+
+use crate::approvals::{Office, SETTINGS, decide};
+use crate::approvals_lists::{REQUESTS, column, doctor_command, titles};
+use crate::node::bowline;
+use crate::site::{TestSite, until};
+
+const ORGANIZATION: &str = "11111111-1111-4111-8111-111111111111";
+const SECRET: &str = "  secrets_key: the-secret-of-the-legacy-outcomes-fixture\n";
+
+fn unpack(packed: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    GzDecoder::new(packed).read_to_end(&mut bytes).unwrap();
+    bytes
+}
+
+pub(crate) async fn legacy_outcomes_are_corrected(site: Arc<TestSite>) {
+    if site.database_url().is_some() {
+        site.start_unmigrated().await;
+        let dump = unpack(include_bytes!("../fixtures/legacy-outcomes/bowline.sql.gz"));
+        site.execute(&String::from_utf8(dump).unwrap()).await;
+        site.leases_run_out().await;
+    } else {
+        std::fs::create_dir_all(site.path("data")).unwrap();
+        site.write("data/bowline.db", unpack(include_bytes!("../fixtures/legacy-outcomes/bowline.db.gz")));
+    }
+    let node = site.node("data").config(&format!("{SETTINGS}{SECRET}")).start().await;
+    let office = Office::at(&node, ORGANIZATION.parse().unwrap()).await;
+    let admin = office.admin();
+    assert_eq!(titles(&admin, "?status=APPROVED").await, ["approved"]);
+    for title in ["rejected", "cancelled", "expired", "undetermined"] {
+        until(async || titles(&admin, &format!("?status={}", title.to_uppercase())).await == [title]).await;
+    }
+    let approver = office.person("approver").await;
+    assert!(titles(&approver, "?status=DRAFT").await.is_empty());
+
+    // The fixture had no chain, so a registration is added to one row.
+    let (hash, at) = (bowline_ves::Hash::ZERO, "2025-01-01T00:00:00Z");
+    let registration = json!({
+        "sent": { "chain": "casper-test", "transaction": hash, "fingerprint": hash, "madeAt": at, "expiresAt": at },
+        "settled": [{ "type": "registered", "block": hash }, at], "tries": 1,
+    });
+    let title = r#""title":"cancelled""#;
+    let body = format!(r#"replace(body, '{title}', '{title},"registration":{registration}')"#);
+    site.execute_past("data", &format!("UPDATE approval_entries SET body = {body}")).await;
+
+    let folder = site.path("");
+    let run = async |line: &str| bowline(&folder, &line.split_whitespace().collect::<Vec<_>>()).await;
+    let doctor =
+        run(&format!("--url {} {}", node.address(), doctor_command(&site, "approvals_outcome"))).await;
+    let report = &doctor.must(1).stdout;
+    let all = admin.get(REQUESTS).await.json();
+    for (id, title) in column(&all, "id").iter().zip(column(&all, "title")) {
+        let is_listed = report.lines().any(|line| line.contains(id) && line.contains(&title.to_uppercase()));
+        assert_eq!(
+            is_listed,
+            !["approved", "pending", "draft"].contains(&title.as_str()),
+            "{title}: {report}"
+        );
+    }
+    assert!(report.contains("is CANCELLED; registered as approved on chain casper-test"), "{report}");
+    assert!(report.contains(r#"workflow "More ends" has no outcome for state 50"#), "{report}");
+
+    // A request that was open continues, and only the new decision is announced.
+    let pending = column(&admin.get(&format!("{REQUESTS}?q=pending")).await.json(), "id").concat();
+    assert_eq!(decide(&approver, &pending, 11).await.1["data"]["status"], "REJECTED");
+    let announced = async || {
+        let trail = admin.get("/api/v1/audit?limit=100").await.json();
+        let lines =
+            trail["data"].as_array().unwrap().iter().filter(|line| line["entityType"] == "approval_outcome");
+        lines.map(|line| json!([line["entityId"], line["eventType"]])).collect::<Vec<_>>()
+    };
+    until(async || announced().await == [json!([pending, "approval.rejected"])]).await;
+
+    site.write("proof.json", unpack(include_bytes!("../fixtures/legacy-outcomes/rejected.json.gz")));
+    let verified = run("verify approval proof.json").await;
+    assert!(verified.must(0).stdout.contains("APPROVED for this request; it is REJECTED"), "{verified:?}");
+    assert!(verified.stdout.contains("amount: 300"), "{verified:?}");
+}
