@@ -85,11 +85,11 @@ impl Condition {
         format!("{field}, which must be {expected} and is {found}")
     }
 
-    fn compares_numbers(&self) -> bool {
+    pub(crate) fn compares_numbers(&self) -> bool {
         matches!(self.op, Comparison::Lt | Comparison::Lte | Comparison::Gt | Comparison::Gte)
     }
 
-    fn accepts(&self, found: Option<&Value>) -> bool {
+    pub(crate) fn accepts(&self, found: Option<&Value>) -> bool {
         let numbers = found.and_then(Value::as_f64).zip(self.value.as_f64());
         let is_equal = match numbers {
             Some((found, wanted)) => found == wanted,

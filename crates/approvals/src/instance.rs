@@ -362,7 +362,7 @@ impl Instance {
             }
             Action::Change { .. } => {
                 require(is_requester, Objection::NotRequester)?;
-                require(self.is_draft(), Objection::WrongState)
+                require(self.is_draft(), Objection::NotDraft)
             }
         }
     }

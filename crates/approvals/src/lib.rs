@@ -48,7 +48,7 @@ pub use archive::{DocumentArchive, DocumentsConfig, OpenArchive};
 pub use caller::Caller;
 pub use casper::CasperConfig;
 pub use condition::{Comparison, Condition};
-pub use config::Config;
+pub use config::{Config, OrganizationName};
 pub use definition::{Approvers, Definition, EXAMPLE, InferredOutcome, Outcome, Problem, State, Transition};
 pub use desk::{Challenge, Desk, NewInstance, RebuildProgress, SignedIn, WalletAnswer};
 pub use entity::{NODE_AGENT, STORE_ID, Workflow, stream_of};

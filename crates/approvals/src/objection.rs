@@ -59,6 +59,9 @@ pub enum Objection {
     /// The transition needs the signature of the person's own wallet.
     #[error("`{0}` needs the signature of the person's wallet over the text of `…/transition/text`")]
     NeedsWallet(String),
+    /// The request has been submitted.
+    #[error("only a draft can be edited; an approver must return or reject the request first")]
+    NotDraft,
     /// The action is restricted to other people.
     #[error("only {0} may do this")]
     RestrictedTo(&'static str),

@@ -19,6 +19,8 @@ pub(crate) struct Analysis {
     outcomes: BTreeMap<u8, Outcome>,
     /// The roles that submit drafts.
     submitters: Roles,
+    /// The submitters that never decide the outcome of a submitted request.
+    non_deciders: Roles,
     /// Whether an API key can take a request out of the initial state.
     pub(crate) machines_submit: bool,
 }
@@ -52,11 +54,16 @@ impl Analysis {
         let reviewers: BTreeSet<&String> = rejections.flat_map(|rule| &rule.required_roles).collect();
         let submissions = first_steps().filter(|rule| outcome(rule).is_none() && rule.approvers.is_none());
         let roles = submissions.flat_map(|rule| &rule.required_roles);
-        let submitters = roles.filter(|role| !reviewers.contains(role)).cloned().collect();
+        let submitters: Roles = roles.filter(|role| !reviewers.contains(role)).cloned().collect();
+        let decisions = definition.transitions.iter().filter(|rule| {
+            Some(rule.from_state) != initial && !matches!(outcome(rule), None | Some(Outcome::Cancelled))
+        });
+        let deciders: BTreeSet<&String> = decisions.flat_map(|rule| &rule.required_roles).collect();
+        let non_deciders = submitters.iter().filter(|role| !deciders.contains(role)).cloned().collect();
         let machines_submit = first_steps()
             .filter(|rule| outcome(rule) != Some(Outcome::Cancelled))
             .any(|rule| rule.required_roles.is_empty() || rule.required_roles.contains(MACHINE));
-        Self { initial, outcomes, submitters, machines_submit }
+        Self { initial, outcomes, submitters, non_deciders, machines_submit }
     }
 
     pub(crate) fn outcome(&self, state: u8) -> Option<Outcome> {
@@ -65,6 +72,11 @@ impl Analysis {
 
     pub(crate) fn is_cancellation(&self, rule: &Transition) -> bool {
         self.outcome(rule.to_state) == Some(Outcome::Cancelled)
+    }
+
+    /// Whether the role exists to make requests rather than to decide them.
+    pub(crate) fn is_requesters_role(&self, role: &str) -> bool {
+        role == REQUESTER || (role != MACHINE && self.non_deciders.contains(role))
     }
 
     /// Whether one of the rule's roles entitles only the requester. `role` is `None` for a rule without roles.
@@ -77,7 +89,7 @@ impl Analysis {
         }
         let is_owners_step = Some(rule.from_state) == self.initial || self.is_cancellation(rule);
         match role {
-            Some(REQUESTER) => is_owners_step || !rule.four_eyes,
+            Some(role) if self.is_requesters_role(role) => is_owners_step || !rule.four_eyes,
             Some(role) => is_owners_step && self.submitters.contains(role),
             None => is_owners_step,
         }

@@ -82,14 +82,15 @@ impl Instance {
                 return Some(format!("{step}: the requester has no department"));
             }
             Some(Approvers::Manager) => "the requester's manager".to_owned(),
-            Some(Approvers::Department) => format!("the requester's department {}", roles.join(" or ")),
+            Some(Approvers::Department) => format!(
+                "{} in the department `{}`",
+                if roles.is_empty() { "people".to_owned() } else { roles.join(" or ") },
+                self.department()?
+            ),
             None if roles.is_empty() => "the participants".to_owned(),
             None => roles.join(" or "),
         };
-        Some(format!(
-            "{step} needs {needed} more from {}, and {eligible} can vote{exclusion}",
-            who.trim_end()
-        ))
+        Some(format!("{step} needs {needed} more from {who}, and {eligible} can vote{exclusion}"))
     }
 
     /// Whether each candidate could vote for the rule. All API keys together are one candidate.

@@ -37,6 +37,7 @@ pub struct Vote {
 pub(super) struct Tier {
     pub(super) state: u8,
     approvers: BTreeSet<AgentId>,
+    names: Vec<String>,
 }
 
 /// A person who votes, in their own name or as a delegate.
@@ -108,6 +109,12 @@ impl Instance {
     /// The vote that counts for a person in this state.
     pub(crate) fn vote_of(&self, person: AgentId) -> Option<&Vote> {
         self.votes.iter().find(|vote| vote.people.contains(&person))
+    }
+
+    /// The people who passed each tier of an approved request; empty for any other request.
+    pub(crate) fn approver_names(&self) -> Vec<&str> {
+        let tiers = self.tiers.iter().filter(|_| self.outcome() == Some(Outcome::Approved));
+        tiers.flat_map(|tier| &tier.names).map(String::as_str).collect()
     }
 
     pub(super) fn votes_for(&self, rule: usize) -> usize {
@@ -215,8 +222,9 @@ impl Instance {
         }
         let is_submission = |vote: &Vote| self.is_draft() && vote.people.contains(&self.requester.id);
         let votes = self.votes.iter().filter(|vote| vote.to_state == to_state && !is_submission(vote));
+        let names = votes.clone().map(|vote| vote.name.clone()).collect();
         let approvers = votes.flat_map(|vote| &vote.people).copied().collect();
-        self.tiers.push(Tier { state: self.state, approvers });
+        self.tiers.push(Tier { state: self.state, approvers, names });
     }
 
     fn check_entitlement(&self, rule: &Transition, voter: Voter<'_>) -> Result<(), Objection> {

@@ -312,6 +312,12 @@ pub(crate) async fn the_documented_template_routes_by_manager_department_and_amo
     assert_eq!(workflow["warnings"], json!([]));
     let overlapping = as_yaml.post(&format!("{WORKFLOWS}/check"), yaml.replace("op: gt,", "op: gte,")).await;
     assert!(overlapping.text.contains("either one is then enough"), "{}", overlapping.text);
+    let with_gap = as_yaml.post(&format!("{WORKFLOWS}/check"), yaml.replace("op: lte,", "op: lt,")).await;
+    assert!(
+        with_gap.text.contains("no rule in `Budget review` applies if /amount is 5000"),
+        "{}",
+        with_gap.text
+    );
 
     let invalid = json!({"amount": "700", "supplier": " ", "category": "Toys", "neededBy": "2027-02-30"});
     let refused = employee.post(REQUESTS, request(&workflow, invalid)).await.body();

@@ -112,6 +112,19 @@ pub(crate) async fn each_role_and_relation_permits_only_its_actions(site: Arc<Te
         }
     }
     assert!(mismatches.is_empty(), "{mismatches:#?}");
+    // Ownership does not depend on the role's name.
+    let [owner, colleague] =
+        [hire(office, "staff-1", &["STAFF"]).await.1, hire(office, "staff-2", &["STAFF"]).await.1];
+    let mut renamed: Value = serde_json::from_str(&EXAMPLE.replace("REQUESTER", "STAFF")).unwrap();
+    let recall = json!({"fromState": 1, "toState": 0, "name": "Recall", "requiredRoles": ["STAFF"], "fourEyes": false});
+    renamed["transitions"].as_array_mut().unwrap().push(recall);
+    let id = draft(&owner, &company.publish(renamed).await, json!({})).await;
+    for (state, denial) in [(1, 404), (0, 403), (1, 404), (30, 403)] {
+        assert_eq!(
+            (decide(&colleague, &id, state).await.0, decide(&owner, &id, state).await.0),
+            (denial, 200)
+        );
+    }
     let auditor = hire(office, "auditor", &["AUDITOR"]).await.1;
     assert_eq!(
         auditor
