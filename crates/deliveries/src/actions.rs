@@ -24,12 +24,12 @@ use uuid::Uuid;
 
 use self::action::Kind;
 pub(crate) use self::action::{ACTION_TYPES, Action, AttemptInput, ReadyAction};
-use self::echo::EchoedSecrets;
+pub(crate) use self::echo::EchoedSecrets;
 pub(crate) use self::endpoint::endpoint_of;
 pub(crate) use self::renderer::Renderer;
 pub use self::rules::{ActionRules, ActionScope, SealedConfig, SecretRotation, TemplateNames};
-pub use self::secrets::mask_secrets;
-use self::secrets::{MASK, masks_left, put_back, take_out};
+pub use self::secrets::{MASK, mask_secrets};
+use self::secrets::{masks_left, put_back, take_out};
 pub(crate) use self::settings::SettingsReader;
 use self::settings::{DEADLINE, expressions_memory_bytes};
 pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template, TemplateError};

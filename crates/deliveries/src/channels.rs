@@ -26,4 +26,4 @@ pub use self::signature::{ArrivedWebhook, new_signing_secret};
 pub(crate) use self::signature::{SECRETS_MAX, SigningSecret};
 pub(crate) use self::telegram::{TelegramAction, TelegramNode, TelegramSettings};
 pub(crate) use self::timing::DeliveryTiming;
-pub(crate) use self::webhook::WebhookAction;
+pub(crate) use self::webhook::{RequestTemplate, WebhookAction};

@@ -8,6 +8,6 @@ mod stream;
 mod transport;
 
 pub(crate) use self::addresses::AllowList;
-pub(crate) use self::client::{ANSWER_BYTES_MAX, GuardedClient, HttpAnswer, HttpRequest, not_sent};
+pub(crate) use self::client::{GuardedClient, HttpAnswer, HttpRequest, not_sent};
 pub(crate) use self::clients::Clients;
 pub use self::transport::{CarriedAnswer, CarriedRequest, ConnectionLost, Transport};

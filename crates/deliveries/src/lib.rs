@@ -32,7 +32,9 @@ mod test_send;
 mod tools;
 mod workers;
 
-pub use actions::{ActionRules, ActionScope, SealedConfig, SecretRotation, TemplateNames, mask_secrets};
+pub use actions::{
+    ActionRules, ActionScope, MASK, SealedConfig, SecretRotation, TemplateNames, mask_secrets,
+};
 pub use channels::{ArrivedWebhook, new_signing_secret};
 pub use chapters::DeliveryChapters;
 pub use config::{Config, OrganizationAllow};
@@ -49,4 +51,4 @@ pub use redis::{
 pub use redis_settings::RedisSettings;
 pub use service::{Deliveries, Dependencies};
 pub use test_send::{TestAttempt, TestSend};
-pub use tools::{ToolClient, ToolError, ToolOutcome, ToolRequest};
+pub use tools::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};

@@ -1,24 +1,26 @@
-//! Calls of tools for other subsystems, such as agents: a POST of JSON, or a tool of an MCP server.
+//! Calls of tools for other subsystems, such as agents: an HTTP request, or a tool of an MCP server.
 //!
-//! A call is made once. An error tells four cases apart: the call was refused here, the tool was not reached, it
+//! A call is made once. An error tells these cases apart: the call was refused here, the tool was not reached, it
 //! reported a failure, or it may have done its work although no result came. Every connection goes through the guard of
 //! addresses.
 
+mod options;
+
 use std::time::Duration;
 
+use bowline_runtime::compute;
 use bowline_types::{check_json, parse_foreign};
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Method, Url};
+use reqwest::Url;
+use reqwest::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use tokio::time::{Instant, timeout_at};
 
+pub use self::options::ToolOptions;
+use crate::TemplateNames;
 use crate::channels::McpAction;
-use crate::guard::{ANSWER_BYTES_MAX, AllowList, GuardedClient, HttpRequest};
+use crate::guard::{AllowList, GuardedClient, HttpRequest};
 use crate::outcome::{Failure, FailureCode, snippet};
-
-/// Bytes of an MCP tool's result.
-const RESULT_BYTES_MAX: usize = 1 << 20;
 
 /// Calls tools on the network; cheap to clone.
 #[derive(Debug, Clone)]
@@ -50,6 +52,8 @@ pub enum ToolOutcome {
     Failed,
     /// The tool may have done its work.
     Unknown,
+    /// The tool did its work, but its response exceeds the limit.
+    TooLarge,
 }
 
 /// A call without a result.
@@ -117,12 +121,56 @@ impl ToolClient {
     /// # Errors
     /// See [`ToolError`].
     pub async fn call(&self, request: ToolRequest) -> Result<Box<RawValue>, ToolError> {
-        let url = self.address(&request.url);
-        let url = url.map_err(|problem| ToolError::new(ToolOutcome::NotCalled, problem))?;
-        match request.mcp_tool.clone() {
-            None => self.post(url, request).await,
-            Some(tool) => Box::pin(self.call_mcp(url, tool, request)).await,
+        self.call_with(request, ToolOptions::default()).await
+    }
+
+    /// Like [`Self::check`], for a URL that may be a template and for the options.
+    ///
+    /// # Errors
+    /// What is invalid. The message contains no secret.
+    pub fn check_with(&self, url: &str, options: &ToolOptions) -> Result<(), String> {
+        options.template(url, TemplateNames::Any, &self.0)?;
+        self.check(url)
+    }
+
+    /// Like [`Self::call`], with a method, credentials and templates.
+    ///
+    /// # Errors
+    /// See [`ToolError`].
+    pub async fn call_with(
+        &self,
+        request: ToolRequest,
+        options: ToolOptions,
+    ) -> Result<Box<RawValue>, ToolError> {
+        let (secrets, credentials) = (options.secrets(), options.credentials());
+        let body = Box::pin(self.fetch(request, options)).await;
+        let body = body
+            .map_err(|error| ToolError { problem: secrets.mask(secrets.mask_end(error.problem)), ..error })?;
+        as_json(credentials.mask(body).as_bytes())
+    }
+
+    async fn fetch(&self, request: ToolRequest, options: ToolOptions) -> Result<String, ToolError> {
+        let ToolRequest { url, mcp_tool, arguments, call_id, time_max } = request;
+        let (client, bytes_max) = (self.clone(), options.response_limit());
+        let prepared = compute(move || {
+            let template = options.template(&url, TemplateNames::Stored, &client.0)?;
+            let mut request = template.render(client.address(&url)?, arguments, time_max)?;
+            options.authenticate(&mut request).map(|()| request)
+        });
+        let request = prepared.await.map_err(|error| error.to_string()).flatten();
+        let request = request.map_err(|problem| ToolError::new(ToolOutcome::NotCalled, problem))?;
+        let body = match mcp_tool {
+            None => self.call_http(request, &call_id, bytes_max).await?,
+            Some(tool) => Box::pin(self.call_mcp(request, tool, &call_id)).await?,
+        };
+        if body.len() > bytes_max {
+            return Err(ToolError::new(
+                ToolOutcome::TooLarge,
+                format!("the response exceeds the limit of {bytes_max} bytes"),
+            ));
         }
+        Ok(String::from_utf8(body)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
     }
 
     fn address(&self, url: &str) -> Result<Url, String> {
@@ -134,15 +182,17 @@ impl ToolClient {
         Ok(url)
     }
 
-    async fn post(&self, url: Url, request: ToolRequest) -> Result<Box<RawValue>, ToolError> {
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if let Ok(id) = HeaderValue::from_str(&request.call_id) {
-            headers.insert("idempotency-key", id);
+    /// The response's body, with one byte more than `bytes_max` if it is larger.
+    async fn call_http(
+        &self,
+        mut request: HttpRequest,
+        call_id: &str,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, ToolError> {
+        if let Ok(id) = HeaderValue::from_str(call_id) {
+            request.headers.insert("idempotency-key", id);
         }
-        let ToolRequest { arguments, time_max, .. } = request;
-        let body = Some(arguments.into_bytes());
-        let answer = self.0.send(HttpRequest { method: Method::POST, url, headers, body, time_max }).await;
+        let answer = self.0.with_body_limits(bytes_max + 1, request.time_max).send(request).await;
         let answer = answer.map_err(ToolError::of)?;
         if !answer.status.is_success() {
             let said = snippet(&answer.body).unwrap_or_default();
@@ -152,34 +202,33 @@ impl ToolClient {
         if !answer.is_whole {
             return Err(ToolError::new(ToolOutcome::Unknown, "the tool's answer broke off"));
         }
-        if answer.body.len() >= ANSWER_BYTES_MAX {
-            let problem = format!("the tool's answer has {ANSWER_BYTES_MAX} bytes or more");
-            return Err(ToolError::new(ToolOutcome::Unknown, problem));
-        }
-        as_json(&answer.body)
+        Ok(answer.body)
     }
 
     async fn call_mcp(
         &self,
-        url: Url,
+        request: HttpRequest,
         tool: String,
-        request: ToolRequest,
-    ) -> Result<Box<RawValue>, ToolError> {
-        let ToolRequest { arguments, call_id, time_max, .. } = request;
-        check_json(arguments.as_bytes())
+        call_id: &str,
+    ) -> Result<Vec<u8>, ToolError> {
+        let HttpRequest { url, mut headers, body, time_max, .. } = request;
+        // The transport sets it.
+        headers.remove(CONTENT_TYPE);
+        let arguments = body.unwrap_or_default();
+        check_json(&arguments)
             .map_err(|unfit| ToolError::new(ToolOutcome::NotCalled, format!("the arguments: {unfit}")))?;
-        let arguments: Map<String, Value> = parse_foreign(arguments.as_bytes()).map_err(|_| {
+        let arguments: Map<String, Value> = parse_foreign(&arguments).map_err(|_| {
             ToolError::new(ToolOutcome::NotCalled, "the arguments of an MCP server's tool are a JSON object")
         })?;
         let until = Instant::now() + time_max;
         let late = |outcome, what: &str| {
             ToolError::new(outcome, format!("no {what} within {} ms", time_max.as_millis()))
         };
-        let action = McpAction::on_network(url, tool, time_max);
+        let action = McpAction::on_network(url, headers, tool, time_max);
         let session = timeout_at(until, action.open(&self.0)).await;
         let session = session.map_err(|_| late(ToolOutcome::Unreachable, "session"))?;
         let session = session.map_err(ToolError::of_session)?;
-        let called = timeout_at(until, action.call_tool(&session, &call_id, arguments)).await;
+        let called = timeout_at(until, action.call_tool(&session, call_id, arguments)).await;
         McpAction::close(session).await;
         let result = called.map_err(|_| late(ToolOutcome::Unknown, "result"))?.map_err(ToolError::of)?;
         let json = to_raw_value(&result).map_err(unreadable)?;
@@ -187,11 +236,7 @@ impl ToolClient {
             let said = snippet(json.get().as_bytes()).unwrap_or_default();
             return Err(ToolError::new(ToolOutcome::Failed, format!("the tool says that it failed: {said}")));
         }
-        if json.get().len() > RESULT_BYTES_MAX {
-            let problem = format!("the tool's result has more than {RESULT_BYTES_MAX} bytes");
-            return Err(ToolError::new(ToolOutcome::Unknown, problem));
-        }
-        Ok(json)
+        Ok(json.get().into())
     }
 }
 

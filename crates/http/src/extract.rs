@@ -118,20 +118,25 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, _: &S) -> Result<Self, ApiError> {
-        Self::read_boxed(request).await
+        Self::read_up_to(request, 0).await
     }
 }
 
 impl RawBody {
+    /// Reads a body of up to `bytes_max` or the configured limit, whichever is larger. Authorize the caller first.
+    ///
     /// Boxed, so that crates with routes do not each compile reading and decompression.
     #[inline(never)]
-    fn read_boxed(request: Request<Body>) -> BoxFuture<'static, Result<Self, ApiError>> {
-        Box::pin(Self::read(request))
+    pub fn read_up_to(
+        request: Request<Body>,
+        bytes_max: usize,
+    ) -> BoxFuture<'static, Result<Self, ApiError>> {
+        Box::pin(Self::read(request, bytes_max))
     }
 
-    async fn read(request: Request<Body>) -> Result<Self, ApiError> {
+    async fn read(request: Request<Body>, bytes_max: usize) -> Result<Self, ApiError> {
         let access = Access::of(request.extensions())?.clone();
-        let max = access.limits().body_bytes_max;
+        let max = access.limits().body_bytes_max.max(bytes_max);
         let too_large = || too_large(max);
         let is_packed = is_packed(request.headers())?;
         if request.body().size_hint().lower() > max as u64 {

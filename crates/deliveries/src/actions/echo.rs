@@ -64,7 +64,7 @@ impl EchoedSecrets {
         }
     }
 
-    fn mask(&self, mut text: String) -> String {
+    pub(crate) fn mask(&self, mut text: String) -> String {
         for secret in &self.0 {
             if text.contains(secret.as_str()) {
                 text = text.replace(secret.as_str(), MASK);
@@ -74,7 +74,7 @@ impl EchoedSecrets {
     }
 
     /// Masks the beginning of a secret at the end of a text: an answer may break off anywhere, and is cut to its beginning.
-    fn mask_end(&self, mut text: String) -> String {
+    pub(crate) fn mask_end(&self, mut text: String) -> String {
         let cut = self.0.iter().filter_map(|secret| {
             let begins = (SECRET_BYTES_MIN..secret.len()).rev().filter_map(|end| secret.get(..end));
             begins.into_iter().find(|begin| text.ends_with(begin)).map(str::len)

@@ -11,7 +11,7 @@ use super::url_secrets;
 use super::vault::Secrets;
 
 /// The mask that is shown in place of a secret.
-pub(crate) const MASK: &str = "********";
+pub const MASK: &str = "********";
 
 /// Keys whose whole value is a secret.
 const FIELDS: [&str; 4] = ["auth_token", "bot_token", "password", "routing_key"];

@@ -14,6 +14,7 @@ use bowline_runtime::{Clock, SystemClock};
 use bowline_types::{Secret, json_tree_bytes, json_value};
 use futures_util::future::BoxFuture;
 use reqwest::Url;
+use reqwest::header::HeaderMap;
 use rmcp::model::{
     CallToolRequestParams, CallToolResult, ClientConfig, JsonObject, ProtocolVersion, RequestMetaObject,
 };
@@ -70,6 +71,7 @@ pub(crate) struct McpAction {
     arguments: Option<Arc<JsonTemplate>>,
     time_max: Duration,
     auth_token: Option<Secret>,
+    headers: HeaderMap,
 }
 
 impl McpAction {
@@ -96,6 +98,7 @@ impl McpAction {
             arguments,
             time_max,
             auth_token,
+            headers: HeaderMap::new(),
         });
         reader.finish(action)
     }
@@ -167,8 +170,8 @@ impl McpAction {
     }
 
     /// A tool of a server on the network, for a caller who brings the arguments.
-    pub(crate) fn on_network(url: Url, tool_name: String, time_max: Duration) -> Self {
-        Self { server: Server::Http(url), tool_name, arguments: None, time_max, auth_token: None }
+    pub(crate) fn on_network(url: Url, headers: HeaderMap, tool_name: String, time_max: Duration) -> Self {
+        Self { server: Server::Http(url), tool_name, arguments: None, time_max, auth_token: None, headers }
     }
 
     /// Begins a session in the newest version of the protocol that both sides speak.
@@ -206,6 +209,8 @@ impl McpAction {
             Server::Http(url) => {
                 let mut config = StreamableHttpClientTransportConfig::with_uri(url.as_str());
                 config.auth_header = self.auth_token.as_ref().map(|token| token.reveal().to_owned());
+                config.custom_headers =
+                    self.headers.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
                 // A server that forgot the session never got to the tool: the call goes on in a new one.
                 config.reinit_on_expired_session = true;
                 let http = CheckingClient::new(http.client(url)?.clone());
@@ -355,6 +360,10 @@ fn of_transport(error: &rmcp::transport::DynamicTransportError) -> Failure {
         Some(StreamableHttpError::UnexpectedServerResponse(said)) if status_of(said).is_some() => {
             of_status(status_of(said).unwrap_or_default(), None)
         }
+        Some(StreamableHttpError::ResponseBodyTooLarge { max_size }) => Failure::passing(
+            FailureCode::McpProtocol,
+            format!("the response exceeds the limit of {max_size} bytes"),
+        ),
         Some(_) => {
             Failure::passing(FailureCode::McpProtocol, "the server's answer is none of streamable HTTP")
         }

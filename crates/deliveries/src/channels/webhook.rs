@@ -1,6 +1,8 @@
 //! Webhooks: an event, or what a template makes of it, to an address of the user's choice, signed.
 //! Of the receiver's answer the status decides and a snippet is kept; its body is never interpreted.
 
+mod request_template;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +12,7 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};
 use serde_json::{Map, Value};
 
+pub(crate) use self::request_template::RequestTemplate;
 use super::body::Body;
 use super::escape;
 use super::signature::{SECRETS_MAX, SigningSecret, signature};

@@ -28,7 +28,7 @@ use crate::retry::retry_after;
 pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Bytes of an answer that are read at most.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// Time in which an answer's body is read at most, once its status is there.
 const BODY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -89,13 +89,13 @@ pub(crate) struct HttpRequest {
     pub(crate) time_max: Duration,
 }
 
-/// An answer, of which [`ANSWER_BYTES_MAX`] were read at most.
+/// An answer, whose body is cut at the client's limit.
 #[derive(Debug)]
 pub(crate) struct HttpAnswer {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Vec<u8>,
-    /// Whether the body came to its end, or to [`ANSWER_BYTES_MAX`].
+    /// Whether the body came to its end, or to that limit.
     pub(crate) is_whole: bool,
 }
 
@@ -149,6 +149,8 @@ pub(crate) struct GuardedClient {
     pub(super) transport: Option<Arc<dyn Transport>>,
     /// The setting that allows further addresses.
     setting: &'static str,
+    body_bytes_max: usize,
+    body_time_max: Duration,
 }
 
 impl GuardedClient {
@@ -162,7 +164,14 @@ impl GuardedClient {
             allowed,
             transport: None,
             setting,
+            body_bytes_max: ANSWER_BYTES_MAX,
+            body_time_max: BODY_TIME_MAX,
         }
+    }
+
+    /// This client with other limits on response bodies, for callers that need all of a body.
+    pub(crate) fn with_body_limits(&self, body_bytes_max: usize, body_time_max: Duration) -> Self {
+        Self { body_bytes_max, body_time_max, ..self.clone() }
     }
 
     /// This client, whose refusals name another setting.
@@ -272,7 +281,10 @@ impl GuardedClient {
         let response = timeout_at(until, builder.send()).await.map_err(late)?;
         let mut response = response.map_err(|error| not_sent(&error))?;
         let mut body = Vec::new();
-        let read = timeout_at(until.min(Instant::now() + BODY_TIME_MAX), read_body(&mut response, &mut body));
+        let read = timeout_at(
+            until.min(Instant::now() + self.body_time_max),
+            read_body(&mut response, &mut body, self.body_bytes_max),
+        );
         let is_whole = read.await.unwrap_or(false);
         let headers = std::mem::take(response.headers_mut());
         Ok(HttpAnswer { status: response.status(), headers, body, is_whole })
@@ -280,11 +292,11 @@ impl GuardedClient {
 }
 
 /// Reads what comes of a body; whether that is all that is wanted.
-async fn read_body(response: &mut Response, body: &mut Vec<u8>) -> bool {
-    while body.len() < ANSWER_BYTES_MAX {
+async fn read_body(response: &mut Response, body: &mut Vec<u8>, bytes_max: usize) -> bool {
+    while body.len() < bytes_max {
         let Ok(chunk) = response.chunk().await else { return false };
         let Some(chunk) = chunk else { return true };
-        let room = ANSWER_BYTES_MAX - body.len();
+        let room = bytes_max - body.len();
         body.extend_from_slice(&chunk[..chunk.len().min(room)]);
     }
     true

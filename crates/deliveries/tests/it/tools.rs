@@ -30,7 +30,7 @@ async fn a_tool_gets_json_and_the_id_of_its_call_once_and_answers_anything() {
     let tool = Receiver::start(|_, received| match received.path.as_str() {
         "/json" => Reply::json(200, json!({"degrees": 21})),
         "/text" => Reply::status(200),
-        "/long" => Reply { body: vec![b'7'; 100_000], ..Reply::status(200) },
+        "/long" => Reply { body: vec![b'7'; (4 << 20) + 1], ..Reply::status(200) },
         "/gone" => Reply::status(504),
         "/hangs" => Reply::never(),
         _ => Reply::status(500),
@@ -49,7 +49,7 @@ async fn a_tool_gets_json_and_the_id_of_its_call_once_and_answers_anything() {
         ("/fails", ToolOutcome::Failed),
         ("/gone", ToolOutcome::Unknown),
         ("/hangs", ToolOutcome::Unknown),
-        ("/long", ToolOutcome::Unknown),
+        ("/long", ToolOutcome::TooLarge),
     ] {
         let error = client.call(request(tool.url(path), None)).await.unwrap_err();
         assert_eq!(error.outcome, outcome, "{path}: {error}");
