@@ -228,7 +228,7 @@ impl Details {
 
 /// The manifest as a reader may see it. Values of the environment may be secrets.
 fn shown(manifest: &Manifest, is_administrator: bool) -> Manifest {
-    let mut manifest = manifest.clone();
+    let mut manifest = manifest.masked();
     if !is_administrator {
         manifest.environment.values_mut().for_each(|value| HIDDEN.clone_into(value));
     }
@@ -344,7 +344,7 @@ pub(super) struct HopAnswer {
     gas_used: u64,
     /// `handled`, `failed`, `dead`, or `answered` if a client got it.
     outcome: &'static str,
-    /// Why it was not handled; null if it was.
+    /// Why it was not handled; null if it was. In a cascade, also the reason that a `failure` reports.
     reason: Option<FailureReason>,
     /// The reason as a text for people.
     problem: Option<String>,
@@ -383,6 +383,12 @@ impl HopAnswer {
             problem: failure.map(|(_, problem)| problem.to_owned()),
             content: message.content.clone(),
         }
+    }
+
+    /// A step of a cascade. A message that reports a failure has that failure's reason.
+    pub(super) fn of_failure(host: &Host, hop: &Hop) -> Self {
+        let (reason, problem) = hop.failure().unzip();
+        Self { reason, problem, ..Self::of(host, hop) }
     }
 
     /// Several of them.

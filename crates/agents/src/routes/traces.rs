@@ -74,8 +74,8 @@ pub(super) struct CascadeAnswer {
 impl CascadeAnswer {
     fn of(host: &Host, cascade: Cascade) -> Self {
         Self {
-            root: HopAnswer::of(host, &cascade.root),
-            failures: HopAnswer::all(host, &cascade.failures),
+            root: HopAnswer::of_failure(host, &cascade.root),
+            failures: cascade.failures.iter().map(|hop| HopAnswer::of_failure(host, hop)).collect(),
             count: cascade.count as u64,
             agents: cascade.agents,
         }

@@ -1,10 +1,11 @@
 //! Counts the messages that match a pattern, by agent, performative, reason and minute.
 //!
 //! The pattern is searched in the receiver's name, the performative, the reason and text of a failure, and the
-//! beginning of the content. Counts have a limited number of rows; the total counts all.
+//! beginning of the content. Every failure also matches `error` and `failed`.
+//! Counts have a limited number of rows; the total counts all.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bowline_types::Timestamp;
 use serde::Serialize;
@@ -12,6 +13,7 @@ use utoipa::ToSchema;
 
 use super::hop::Hop;
 use super::pattern::{Pattern, PatternError};
+use crate::model::Party;
 
 /// Agents that are listed: those with the most messages.
 const AGENTS_MAX: usize = 100;
@@ -46,8 +48,20 @@ impl Analysis {
         let mut search = pattern.search();
         let (mut found, mut text) = (Self::default(), String::new());
         let mut minutes: BTreeMap<i64, u64> = BTreeMap::new();
+        let mut failed = HashSet::new();
         for hop in hops {
             write_text(&hop, &mut text);
+            // The router's notice of a failed call is not another failure.
+            let mut is_notice = hop.message.sender == Party::Router
+                && hop.message.cause.is_some_and(|cause| failed.contains(&cause));
+            if hop.outcome.failure().is_some() {
+                failed.insert(hop.message.id);
+                is_notice = false;
+            }
+            let failure = hop.failure().filter(|_| !is_notice);
+            if failure.is_some() {
+                text.insert_str(0, "error failed\n");
+            }
             if !search.is_in(&text)? {
                 continue;
             }
@@ -56,7 +70,7 @@ impl Analysis {
                 count(&mut found.by_agent, name.as_str());
             }
             count(&mut found.by_performative, hop.message.performative.as_str());
-            if let Some((reason, _)) = hop.outcome.failure() {
+            if let Some((reason, _)) = failure {
                 count(&mut found.by_reason, reason.as_str());
             }
             *minutes.entry(hop.at.micros().div_euclid(MINUTE_MICROS)).or_default() += 1;

@@ -5,7 +5,9 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use super::hop::Hop;
+use bowline_types::AgentId;
+
+use super::hop::{Hop, reports_failure};
 use super::page::KeptHop;
 use crate::model::MessageId;
 
@@ -55,13 +57,25 @@ pub(super) fn chain(hops: Vec<KeptHop<'_>>, message: MessageId) -> Vec<KeptHop<'
 pub(super) fn cascades(hops: &[KeptHop<'_>]) -> Vec<Cascade> {
     let mut groups: HashMap<MessageId, Vec<KeptHop<'_>>> = HashMap::new();
     let roots = roots(hops);
-    for hop in hops.iter().filter(|hop| hop.call.has_failed) {
+    let failed: HashSet<_> = hops.iter().filter(|hop| hop.call.has_failed).map(|hop| hop.id).collect();
+    let by_receiver = hops.iter().filter_map(|hop| Some((hop.receiver?, *hop))).collect();
+    for hop in hops.iter().filter(|hop| is_failure(hop)) {
         let root = roots.get(&hop.id).copied().unwrap_or(hop.id);
-        groups.entry(root).or_default().push(*hop);
+        // The router's notice of a failed call is not another failure.
+        let is_notice = !hop.call.has_failed
+            && hop.sender.is_none()
+            && hop.cause.is_some_and(|cause| failed.contains(&cause));
+        if !is_notice {
+            groups.entry(root).or_default().push(*hop);
+        }
     }
     let mut groups: Vec<_> = groups.into_values().collect();
     groups.sort_by_key(|failures| (std::cmp::Reverse(failures.len()), failures.first().map(|hop| hop.at)));
-    groups.into_iter().take(CASCADES_MAX).filter_map(|failures| cascade(&failures)).collect()
+    groups.into_iter().take(CASCADES_MAX).filter_map(|failures| cascade(&failures, &by_receiver)).collect()
+}
+
+fn is_failure(hop: &KeptHop<'_>) -> bool {
+    hop.call.has_failed || reports_failure(hop.call.performative)
 }
 
 /// For each message that failed or was caused by a failure: the first failed message in its chain of causes.
@@ -72,19 +86,23 @@ fn roots(hops: &[KeptHop<'_>]) -> HashMap<MessageId, MessageId> {
     for hop in by_depth {
         let id = hop.id;
         let inherited = hop.cause.and_then(|cause| roots.get(&cause).copied());
-        if let Some(root) = inherited.or_else(|| hop.call.has_failed.then_some(id)) {
+        if let Some(root) = inherited.or_else(|| is_failure(&hop).then_some(id)) {
             roots.insert(id, root);
         }
     }
     roots
 }
 
-fn cascade(failures: &[KeptHop<'_>]) -> Option<Cascade> {
+fn cascade(failures: &[KeptHop<'_>], by_receiver: &HashMap<AgentId, KeptHop<'_>>) -> Option<Cascade> {
     // Of two hops in one microsecond the cause comes first.
     let (first, root) = failures.iter().enumerate().min_by_key(|(_, hop)| (hop.depth, hop.at))?;
     let mut receivers = HashSet::new();
-    let of_each = std::iter::once(root).chain(failures).filter(|hop| receivers.insert(hop.receiver));
-    let names = of_each.filter_map(|hop| Some(hop.decode()?.agent_name().to_owned()));
+    // An agent that sends a failure has failed, even though its call succeeded.
+    let named = std::iter::once(root).chain(failures).filter_map(|hop| {
+        hop.sender.filter(|_| !hop.call.has_failed).map_or(Some(hop), |sender| by_receiver.get(&sender))
+    });
+    let of_each = named.filter(|hop| receivers.insert(hop.receiver));
+    let names = of_each.filter_map(|hop| Some(hop.decode()?.receiver_name?.to_string()));
     let mut seen = HashSet::new();
     let agents = names.filter(|name| seen.insert(name.clone())).take(FAILURES_MAX).collect();
     let others = failures.iter().enumerate().filter(|(position, _)| *position != first).take(FAILURES_MAX);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bowline_types::Timestamp;
 
-use crate::model::{AgentName, Content, FailureReason, Message};
+use crate::model::{AgentName, Content, FailureReason, Message, Performative};
 
 /// Bytes of a content, and of a problem's text, that a hop keeps.
 const TEXT_BYTES_MAX: usize = 1 << 10;
@@ -56,7 +56,29 @@ pub(crate) struct Hop {
     pub(crate) at: Timestamp,
 }
 
+/// Whether a message with this performative reports a failure.
+pub(super) fn reports_failure(performative: Performative) -> bool {
+    matches!(performative, Performative::Failure | Performative::NotUnderstood)
+}
+
 impl Hop {
+    /// The failure of the call, or else the failure that the message reports.
+    pub(crate) fn failure(&self) -> Option<(FailureReason, String)> {
+        #[derive(serde::Deserialize)]
+        struct Report {
+            reason: FailureReason,
+            problem: String,
+        }
+        if let Some((reason, problem)) = self.outcome.failure() {
+            return Some((reason, problem.to_owned()));
+        }
+        let content = self.message.content.as_str();
+        reports_failure(self.message.performative).then(|| match serde_json::from_str(content) {
+            Ok(Report { reason, problem }) => (reason, problem),
+            Err(_) => (FailureReason::HandlerFailed, content.to_owned()),
+        })
+    }
+
     /// The hop with long texts shortened.
     pub(super) fn shortened(mut self) -> Self {
         if self.message.content.as_str().len() > TEXT_BYTES_MAX {

@@ -138,9 +138,15 @@ pub(super) async fn trace(site: &Site<'_>, options: TraceOptions) -> Outcome {
 /// The first failure of a cascade, and the ones after it.
 fn cascade_lines(cascade: &Value) -> Vec<String> {
     let told = |hop: &Value| {
-        let [at, receiver, reason, problem] =
-            ["at", "receiver", "reason", "problem"].map(|member| text(&hop[member]));
-        format!("{} {receiver}: {reason}: {problem}", short_time(&at))
+        // A failure that was delivered as a message is its sender's.
+        let party = if matches!(hop["outcome"].as_str(), Some("handled" | "answered")) {
+            "sender"
+        } else {
+            "receiver"
+        };
+        let [at, party, reason, problem] =
+            ["at", party, "reason", "problem"].map(|member| text(&hop[member]));
+        format!("{} {party}: {reason}: {problem}", short_time(&at))
     };
     let failures = output::counted(count(&cascade["count"]), "failure", "failures");
     let agents = output::counted(entries(&cascade["agents"]).len() as u64, "agent", "agents");
