@@ -52,6 +52,8 @@ struct Disk {
     stuck: Option<String>,
     #[serde(default)]
     damaged: u64,
+    #[serde(default)]
+    letters_evicted: u64,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -239,7 +241,7 @@ fn memory(facts: &Fact<AgentFacts>) -> Finding {
             Finding::warn(
                 format!("{} has nearly used up its memory", full.agent),
                 format!(
-                    "`bowline agent restart {}` frees it; raise `resources.memory_mib` in its manifest",
+                    "`bowline agent restart {}` frees all but its state; raise `resources.memory_mib` in its manifest",
                     full.agent
                 ),
             )
@@ -253,6 +255,12 @@ fn memory(facts: &Fact<AgentFacts>) -> Finding {
 fn letters(facts: &Fact<AgentFacts>) -> Finding {
     judged(facts, |facts| match facts.letters {
         0 => Finding::ok("no message was given up"),
+        letters if facts.store.letters_evicted > 0 => Finding::fail(
+            "dead letters were evicted at the limit",
+            "replay or delete the rest with `bowline agent letters`, and raise agents.letters_max",
+        )
+        .with("letters", letters)
+        .with("evicted", facts.store.letters_evicted),
         letters => Finding::warn(
             "messages were given up",
             "`bowline agent letters list` says why; send them again with `bowline agent letters retry --all`",

@@ -28,7 +28,8 @@ pub struct Config {
     pub agents_max: u32,
     /// The most agents that one organization may have on this node.
     pub per_tenant_max: u32,
-    /// MiB of messages in all mailboxes; further ones are refused. One organization may hold twice as much as is free.
+    /// MiB of messages in all mailboxes; further ones are refused. One organization may hold twice as much as is free,
+    /// or six times with durable messages between its agents.
     pub mailboxes_mib: u64,
     /// MiB of compiled modules that stay in memory.
     pub modules_mib: u64,
@@ -37,7 +38,7 @@ pub struct Config {
     /// The longest chain of messages in which each causes the next; a longer one is cut as endless. It does not limit
     /// how many messages one message causes.
     pub chain_max: u32,
-    /// Dead letters that are kept; the oldest leave first.
+    /// Dead letters that are kept; beyond that, the organization with the most loses its oldest.
     pub letters_max: u64,
     /// Hops of messages that `bowline message trace` can look back on.
     pub trace_hops_max: usize,

@@ -179,6 +179,7 @@ impl AgentMetrics {
             store_bytes: store.file_bytes,
             stored_messages: store.messages,
             stored_letters: store.letters,
+            letters_evicted: store.letters_evicted,
             stored_notices: store.notices,
             damaged: store.damaged,
             machine: self.machine(),

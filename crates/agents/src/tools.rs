@@ -2,27 +2,30 @@
 //!
 //! A call runs outside of the agents' threads, within a limit for each agent and for the node. The agent always gets
 //! the outcome, even if it is unknown: then the tool may have done its work, and the agent decides what follows. This
-//! file refuses to repeat a call. If a durable message caused the call, all of this holds even if the process is
+//! file refuses to repeat a call. If a durable message or a timer caused the call, all of this holds even if the process is
 //! killed.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+mod queue;
+mod secrets;
+
+use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_deliveries::{ToolClient, ToolError, ToolOutcome, ToolRequest};
-use bowline_types::AgentId;
+use bowline_deliveries::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
+use bowline_types::Secret;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::queue::CallQueue;
+use self::secrets::ToolSecrets;
 use crate::Config;
 use crate::host::{Agent, WeakHost};
 use crate::model::{
-    Content, Draft, FailureReason, Manifest, ManifestError, Message, MessageId, Party, Performative,
-    SendError, ToolAccess, ToolKind,
+    CONTENT_BYTES_MAX, Content, Draft, FailureReason, Manifest, ManifestError, Message, MessageId, Party,
+    Performative, TOOL_TIMEOUT_MS_MAX, ToolAccess, ToolKind,
 };
 use crate::router::Origin;
 use crate::sandbox::ToolCall;
@@ -31,20 +34,9 @@ use crate::store::{Change, ToolCallRecord};
 /// The setting that lets tools have private addresses.
 const SETTING: &str = "agents.tools_allow";
 
-/// Calls of this node at a time.
-const CALLS_MAX: usize = 100;
-
-/// Calls of one agent at a time.
-const AGENT_CALLS_MAX: usize = 10;
-
-/// Milliseconds that a manifest may give a tool.
-const TIMEOUT_MS_MAX: u64 = 300_000;
-
-/// The longest time that an answer waits for a slot in the agent's mailbox.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
-
-/// Time between two attempts to deliver an answer to its agent.
-const ANSWER_PAUSE: Duration = Duration::from_millis(250);
+/// The largest response limits that a manifest may set.
+const HTTP_RESPONSE_KIB_MAX: u32 = 8_192;
+const MCP_RESPONSE_KIB_MAX: u32 = 4_096;
 
 /// Calls tools for agents; cheap to clone.
 #[derive(Debug, Clone)]
@@ -56,7 +48,8 @@ struct Inner {
     client: ToolClient,
     /// Agents run on threads outside of the runtime.
     runtime: Handle,
-    counts: Arc<Mutex<ToolCallCounts>>,
+    queue: CallQueue,
+    secrets: ToolSecrets,
     calls: TaskTracker,
     stop: CancellationToken,
 }
@@ -83,43 +76,60 @@ impl Tools {
     ///
     /// # Errors
     /// A setting that can't be read, for people.
-    pub(crate) fn new(host: WeakHost, config: &Config) -> Result<Self, String> {
+    pub(crate) fn new(host: WeakHost, config: &Config, secret: &Secret) -> Result<Self, String> {
         let client = ToolClient::new(&config.tools_allow, SETTING);
         let client = client.map_err(|problem| format!("{SETTING}: {problem}"))?;
         let runtime = Handle::try_current().map_err(|error| error.to_string())?;
-        let (counts, calls, stop) = (Arc::default(), TaskTracker::new(), CancellationToken::new());
-        Ok(Self(Arc::new(Inner { host, client, runtime, counts, calls, stop })))
+        let (calls, stop) = (TaskTracker::new(), CancellationToken::new());
+        let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
+        Ok(Self(Arc::new(Inner { host, client, runtime, queue, secrets, calls, stop })))
+    }
+
+    pub(crate) fn secrets(&self) -> &ToolSecrets {
+        &self.0.secrets
     }
 
     /// The problems of the tools that a manifest names.
     pub(crate) fn problems(&self, manifest: &Manifest) -> Vec<ManifestError> {
         let problem = |(name, access): (&String, &ToolAccess)| {
-            let problem = match self.0.client.check(&access.url) {
-                Err(problem) => problem,
-                Ok(()) if !(1..=TIMEOUT_MS_MAX).contains(&access.timeout_ms) => {
-                    "timeout_ms: take 1 to 300,000".to_owned()
-                }
-                Ok(()) => return None,
+            let is_mcp = access.kind == ToolKind::Mcp;
+            let kib_max = if is_mcp { MCP_RESPONSE_KIB_MAX } else { HTTP_RESPONSE_KIB_MAX };
+            let problem = if !(1..=TOOL_TIMEOUT_MS_MAX).contains(&access.timeout_ms) {
+                format!("timeout_ms must be between 1 and {TOOL_TIMEOUT_MS_MAX}")
+            } else if access.response_kib.is_some_and(|kib| !(1..=kib_max).contains(&kib)) {
+                format!("response_kib must be between 1 and {kib_max}")
+            } else if is_mcp && access.method.is_some() {
+                "method applies only to HTTP tools".to_owned()
+            } else {
+                self.0.client.check_with(&access.url, &options(access)).err()?
             };
             Some(ManifestError { field: "tools", problem: format!("{name}: {problem}") })
         };
         manifest.tools.iter().filter_map(problem).collect()
     }
 
-    /// Calls a tool for an agent that asked for it while it handled `cause`. Returns at once.
+    /// Queues a call that an agent made while it handled `cause`. Returns at once.
     pub(crate) fn call(&self, agent: &Arc<Agent>, cause: &Arc<Message>, call: ToolCall) {
-        let permit = ToolCallCounts::admit(&self.0.counts, agent.id());
-        let access = agent.manifest().tools.get(&call.tool).cloned();
         let ToolCall { id, tool, arguments } = call;
-        let asked = PendingToolCall { agent: Arc::clone(agent), cause: Arc::clone(cause), id, tool };
-        let tools = self.clone();
+        let mut ticket = self.0.queue.enqueue(agent.tenant_id(), agent.id(), arguments.as_str().len());
+        // A queued call must not keep a large message in memory.
+        let cause = Arc::new(Message { content: Content::null(), ..Message::clone(cause) });
+        let asked = PendingToolCall { agent: Arc::clone(agent), cause, id, tool };
+        let (tools, manifest) = (self.clone(), agent.manifest());
         let work = async move {
-            let result = match (access, permit) {
+            let result = match (manifest.tools.get(&asked.tool), &mut ticket) {
                 (None, _) => Err(not_called("the agent's manifest has no such tool")),
-                (_, Err(problem)) => Err(not_called(problem)),
-                (Some(access), Ok(_permit)) => Box::pin(tools.ask(access, &asked, &arguments)).await,
+                (_, Err(problem)) => {
+                    Err(ToolError { outcome: ToolOutcome::Unreachable, problem: problem.clone() })
+                }
+                (Some(access), Ok(ticket)) => {
+                    tools.0.stop.run_until_cancelled(ticket.ready()).await;
+                    Box::pin(tools.ask(access.clone(), &asked, &arguments)).await
+                }
             };
-            tools.answer(asked, result).await;
+            // The ticket also bounds the responses that wait for the agent.
+            Box::pin(tools.answer(asked, result)).await;
+            drop(ticket);
         };
         self.0.calls.spawn_on(work, &self.0.runtime);
     }
@@ -143,7 +153,7 @@ impl Tools {
 
     async fn ask(
         &self,
-        access: ToolAccess,
+        mut access: ToolAccess,
         asked: &PendingToolCall,
         arguments: &Content,
     ) -> Result<Box<RawValue>, ToolError> {
@@ -151,6 +161,9 @@ impl Tools {
             let problem = "the node stops".to_owned();
             return Err(ToolError { outcome: ToolOutcome::Unreachable, problem });
         }
+        let opened = self.0.secrets.open(asked.agent.tenant_id(), &asked.tool, &mut access);
+        opened.map_err(|problem| not_called(&problem))?;
+        let options = options(&access);
         let mcp_tool = match access.kind {
             ToolKind::Http => None,
             ToolKind::Mcp => Some(access.tool.unwrap_or_else(|| asked.tool.clone())),
@@ -160,10 +173,10 @@ impl Tools {
             mcp_tool,
             arguments: arguments.as_str().to_owned(),
             call_id: asked.id.clone(),
-            time_max: Duration::from_millis(access.timeout_ms.min(TIMEOUT_MS_MAX)),
+            time_max: Duration::from_millis(access.timeout_ms.min(TOOL_TIMEOUT_MS_MAX)),
         };
         tokio::select! {
-            result = self.0.client.call(request) => result,
+            result = self.0.client.call_with(request, options) => result,
             () = self.0.stop.cancelled() => {
                 let problem = "the node stopped before the tool answered".to_owned();
                 Err(ToolError { outcome: ToolOutcome::Unknown, problem })
@@ -171,51 +184,45 @@ impl Tools {
         }
     }
 
-    /// Delivers an answer to its agent. If the mailbox is full, it tries again a little later.
+    /// Delivers the outcome to its agent, or stores it as a dead letter.
     async fn answer(&self, asked: PendingToolCall, result: Result<Box<RawValue>, ToolError>) {
+        // Escaping can make a text response larger than any message may be.
+        let result = result.and_then(|value| match value.get().len() <= CONTENT_BYTES_MAX {
+            true => Ok(value),
+            false => Err(ToolError {
+                outcome: ToolOutcome::TooLarge,
+                problem: format!("the response exceeds {CONTENT_BYTES_MAX} bytes as JSON"),
+            }),
+        });
         let draft = drafted(&asked, &result);
-        let until = Instant::now() + ANSWER_TIME_MAX;
-        loop {
-            let Err(error) = self.send(&asked, draft.clone()).await else { return };
-            let may_pass = matches!(
-                error.reason,
-                FailureReason::QueueFull | FailureReason::Unavailable | FailureReason::CircuitBreakerOpen
-            );
-            if !may_pass || Instant::now() >= until || self.0.stop.is_cancelled() {
-                let (agent_id, tool, call_id) = (asked.agent.id(), &asked.tool, &asked.id);
-                tracing::warn!(
-                    component = "agents", %agent_id, tool, call_id, problem = %error,
-                    "The answer of a tool does not reach its agent"
-                );
-                return;
-            }
-            tokio::select! { () = tokio::time::sleep(ANSWER_PAUSE) => {}, () = self.0.stop.cancelled() => {} }
+        // Without a host the call's record stays, and the next start reports an unknown outcome.
+        let Some(host) = self.0.host.upgrade() else { return };
+        let PendingToolCall { agent, cause, id, tool } = asked;
+        let mut changes = Vec::new();
+        if cause.delivery.is_durable() {
+            changes.push(Change::ToolCallGone { agent: agent.id(), id });
         }
-    }
-
-    async fn send(&self, asked: &PendingToolCall, draft: Draft) -> Result<(), SendError> {
-        let gone = || SendError::new(FailureReason::Unavailable, "the node stops");
-        let host = self.0.host.upgrade().ok_or_else(gone)?;
         let origin = Origin {
-            tenant_id: asked.agent.tenant_id(),
-            sender: Party::Tool(asked.tool.as_str().into()),
-            cause: Some(Arc::clone(&asked.cause)),
+            tenant_id: agent.tenant_id(),
+            sender: Party::Tool(tool.as_str().into()),
+            cause: Some(cause),
         };
-        // This does not go through `intake`, so an answer arrives even while the node refuses clients' messages.
-        let routed = host.router().route(&origin, draft)?;
-        let durable =
-            routed.iter().map(|routed| &routed.message).filter(|message| message.delivery.is_durable());
-        let mut changes: Vec<_> = durable.map(|message| Change::Message(Arc::clone(message))).collect();
-        if asked.cause.delivery.is_durable() {
-            changes.push(Change::ToolCallGone { agent: asked.agent.id(), id: asked.id.clone() });
-        }
-        if !changes.is_empty() {
-            let written = host.store().write(changes).await;
-            written.map_err(|fault| SendError::new(FailureReason::Unavailable, fault.to_string()))?;
-        }
-        host.router().release(routed);
-        Ok(())
+        let routed = host.router().dispatch(&origin, &draft, &mut changes).unwrap_or_else(|error| {
+let agent_id = agent.id();
+            tracing::warn!(component = "agents", %agent_id, tool, %error, "A tool result became a dead letter");
+Vec::new()
+});
+        let written = CancellationToken::new();
+        let guard = written.clone().drop_guard();
+        host.router().commit(routed, changes, move || drop(guard));
+        self.0.stop.run_until_cancelled(written.cancelled()).await;
     }
+}
+
+fn options(access: &ToolAccess) -> ToolOptions {
+    let ToolAccess { method, headers, query, auth_token, body_template, response_kib, .. } = access.clone();
+    let response_bytes_max = response_kib.map(|kib| kib as usize * 1_024);
+    ToolOptions { method, headers, query, auth_token, body_template, response_bytes_max }
 }
 
 fn not_called(problem: &str) -> ToolError {
@@ -230,7 +237,7 @@ fn drafted(asked: &PendingToolCall, result: &Result<Box<RawValue>, ToolError>) -
             let told = ToldFailure {
                 reason: reason(error.outcome),
                 problem: &error.problem,
-                is_outcome_unknown: error.outcome == ToolOutcome::Unknown,
+                is_outcome_unknown: matches!(error.outcome, ToolOutcome::Unknown | ToolOutcome::TooLarge),
             };
             (Performative::Failure, Content::of(&told))
         }
@@ -252,69 +259,6 @@ const fn reason(outcome: ToolOutcome) -> FailureReason {
         ToolOutcome::Unreachable => FailureReason::Unavailable,
         ToolOutcome::Failed => FailureReason::HandlerFailed,
         ToolOutcome::Unknown => FailureReason::Timeout,
-    }
-}
-
-/// Calls under way.
-#[derive(Debug, Default)]
-struct ToolCallCounts {
-    all: usize,
-    by_agent: HashMap<AgentId, usize>,
-}
-
-/// The room for one call. Dropping it gives the room back.
-#[derive(Debug)]
-struct ToolCallPermit {
-    counts: Arc<Mutex<ToolCallCounts>>,
-    agent: AgentId,
-}
-
-impl ToolCallCounts {
-    fn admit(counts: &Arc<Mutex<Self>>, agent: AgentId) -> Result<ToolCallPermit, &'static str> {
-        let mut calls = counts.lock().unwrap_or_else(PoisonError::into_inner);
-        if calls.all >= CALLS_MAX {
-            return Err("the agents of this node have 100 calls of tools under way, and may have no more");
-        }
-        let own = calls.by_agent.entry(agent).or_default();
-        if *own >= AGENT_CALLS_MAX {
-            return Err("the agent has 10 calls of tools under way, and may have no more");
-        }
-        *own += 1;
-        calls.all += 1;
-        Ok(ToolCallPermit { counts: Arc::clone(counts), agent })
-    }
-}
-
-impl Drop for ToolCallPermit {
-    fn drop(&mut self) {
-        let mut calls = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        calls.all -= 1;
-        if let Some(own) = calls.by_agent.get_mut(&self.agent) {
-            *own -= 1;
-            if *own == 0 {
-                calls.by_agent.remove(&self.agent);
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_agent_takes_all_calls_and_each_permit_comes_back() {
-        let counts = Arc::default();
-        let busy = AgentId::random();
-        let own: Vec<_> =
-            (0..AGENT_CALLS_MAX).map(|_| ToolCallCounts::admit(&counts, busy).unwrap()).collect();
-        assert!(ToolCallCounts::admit(&counts, busy).unwrap_err().contains("the agent has 10"));
-        let others: Vec<_> = (AGENT_CALLS_MAX..CALLS_MAX)
-            .map(|_| ToolCallCounts::admit(&counts, AgentId::random()).unwrap())
-            .collect();
-        assert!(ToolCallCounts::admit(&counts, AgentId::random()).unwrap_err().contains("100"));
-        drop((own, others));
-        let left = counts.lock().unwrap();
-        assert_eq!((left.all, left.by_agent.len()), (0, 0));
+        ToolOutcome::TooLarge => FailureReason::MessageTooLarge,
     }
 }

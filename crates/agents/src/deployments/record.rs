@@ -140,6 +140,9 @@ pub(crate) struct DeploymentRecord {
     /// The current version before; none for a new agent.
     pub(crate) former: Option<u32>,
     pub(crate) strategy: Strategy,
+    /// Whether it proceeds even if state cannot be carried over, or removed instances hold data.
+    #[serde(default)]
+    pub(crate) allow_state_loss: bool,
     pub(crate) state: DeploymentState,
     /// The stage under way, from 0.
     pub(crate) stage: usize,

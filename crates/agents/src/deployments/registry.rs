@@ -176,6 +176,7 @@ mod tests {
             former: Some(1),
             strategy: Strategy::Immediate,
             state,
+            allow_state_loss: false,
             stage: 0,
             totals: None,
             problem: None,

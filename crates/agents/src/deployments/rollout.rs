@@ -72,14 +72,17 @@ impl Rollout<'_> {
         if matches!(self.record.strategy, Strategy::Shadow { .. }) {
             return Ok(None);
         }
-        Ok(self
-            .scale(&first, &version)
-            .await
-            .err()
-            .map(|error| format!("not all instances are there: {error}")))
+        Ok(self.scale(&first, &version).await.err().map(|error| format!("scaling is incomplete: {error}")))
     }
 
     async fn take_over(&mut self, group: &[Arc<Agent>], version: &VersionRecord) -> Result<(), Setback> {
+        if !matches!(self.record.strategy, Strategy::Shadow { .. }) {
+            for surplus in
+                beyond(self.host.agents(), self.record.agent_id, version.manifest.scaling.instances)
+            {
+                self.check_removal(&surplus).await?;
+            }
+        }
         for instance in group.iter().skip(1) {
             instance.add_version(self.host, version.clone(), Vec::new()).await?;
         }
@@ -101,13 +104,13 @@ impl Rollout<'_> {
                 return self.watch(group, Duration::from_secs(secs), &limits, u64::MAX).await;
             }
         }
-        Ok(switch_all(self.host, group, self.record.version).await?)
+        Ok(switch_group(self.host, group, self.record.version, self.record.allow_state_loss).await?)
     }
 
     async fn one_by_one(&self, group: &[Arc<Agent>]) -> Result<(), Setback> {
         for (number, agent) in group.iter().enumerate() {
             let crashes = agent.figures().crashes;
-            switch(self.host, agent, self.record.version).await?;
+            switch(self.host, agent, self.record.version, self.record.allow_state_loss).await?;
             if number + 1 < group.len() {
                 self.pause(SETTLE).await?;
                 if agent.figures().crashes > crashes {
@@ -141,7 +144,12 @@ impl Rollout<'_> {
     async fn try_out(&self, group: &[Arc<Agent>], share: u8, is_shadow: bool) -> Result<(), Setback> {
         for agent in group {
             let revision = revision(self.host, agent, self.record.version).await?;
-            agent.set_candidate(Some(Candidate { revision, share, is_shadow }));
+            agent.set_candidate(Some(Candidate {
+                revision,
+                share,
+                is_shadow,
+                allow_state_loss: self.record.allow_state_loss,
+            }));
         }
         Ok(())
     }
@@ -162,7 +170,8 @@ impl Rollout<'_> {
             self.record.totals = Some(totals);
             self.note();
             let is_over = left <= PERIOD || totals.handled >= enough;
-            if let Some(problem) = objection(limits, &totals, is_over) {
+            let state_problem = group.iter().find_map(|agent| agent.candidate_problem());
+            if let Some(problem) = state_problem.or_else(|| objection(limits, &totals, is_over)) {
                 return Err(Setback::TakenBack(problem));
             }
             if is_over {
@@ -184,12 +193,22 @@ impl Rollout<'_> {
 
     /// Brings the former version back, where the new one is.
     async fn back(&self, group: &[Arc<Agent>], former: u32, setback: Setback) -> Setback {
-        match (switch_all(self.host, group, former).await, setback) {
+        match (switch_group(self.host, group, former, self.record.allow_state_loss).await, setback) {
             (Ok(()), setback) => setback,
             (Err(error), Setback::Failed(problem) | Setback::TakenBack(problem)) => {
                 Setback::Failed(format!("{problem}; the former version did not come back either: {error}"))
             }
         }
+    }
+
+    async fn check_removal(&self, instance: &Arc<Agent>) -> Result<(), HostError> {
+        if self.record.allow_state_loss || !self.host.holds_data(instance).await? {
+            return Ok(());
+        }
+        Err(HostError::Failed(format!(
+            "{} holds state, keys or timers; use --allow-state-loss to remove it",
+            instance.name()
+        )))
     }
 
     /// Adds the instances that the manifest wants, and removes those that are too many.
@@ -215,6 +234,8 @@ impl Rollout<'_> {
         for agent in beyond(host.agents(), first.id(), count) {
             // A stopped or failed instance refuses this, and has nothing to finish.
             drop(host.change_state(&agent, LifecycleCommand::Stop { grace: LEAVE, drain: true }, by).await);
+            // It may have gained data during the rollout. It then stays, stopped.
+            self.check_removal(&agent).await?;
             host.remove(&agent, true, by).await?;
         }
         Ok(())
@@ -233,16 +254,30 @@ pub(super) fn group(host: &Host, first: &Arc<Agent>) -> Vec<Arc<Agent>> {
 /// # Errors
 /// That of the first agent that fails to switch. It has its former version then, and others may have the new one.
 pub(super) async fn switch_all(host: &Host, group: &[Arc<Agent>], version: u32) -> Result<(), HostError> {
-    let switched = join_all(group.iter().map(|agent| switch(host, agent, version))).await;
+    switch_group(host, group, version, false).await
+}
+
+async fn switch_group(
+    host: &Host,
+    group: &[Arc<Agent>],
+    version: u32,
+    allow_state_loss: bool,
+) -> Result<(), HostError> {
+    let switched = join_all(group.iter().map(|agent| switch(host, agent, version, allow_state_loss))).await;
     switched.into_iter().collect()
 }
 
-async fn switch(host: &Host, agent: &Arc<Agent>, version: u32) -> Result<(), HostError> {
+async fn switch(
+    host: &Host,
+    agent: &Arc<Agent>,
+    version: u32,
+    allow_state_loss: bool,
+) -> Result<(), HostError> {
     if agent.record().current == version {
         return Ok(());
     }
     let revision = revision(host, agent, version).await?;
-    Box::pin(agent.install(host, revision, true)).await
+    Box::pin(agent.install(host, revision, allow_state_loss)).await
 }
 
 /// A kept version with its module, compiled off the threads that serve.

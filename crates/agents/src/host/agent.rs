@@ -125,6 +125,17 @@ impl Agent {
         *lock(&self.trial) = candidate.map(|candidate| Arc::new(Trial::new(candidate)));
     }
 
+    /// Why the candidate cannot share the agent's state.
+    pub(crate) fn candidate_problem(&self) -> Option<String> {
+        self.trial().filter(|trial| !trial.candidate.allow_state_loss)?.state_problem.get().cloned()
+    }
+
+    /// Starts the agent without a message, unless its start is known to set no timer.
+    pub(super) fn request_start(self: &Arc<Self>) {
+        let is_passive = self.record_mut().is_passive;
+        self.adjust(|schedule| schedule.needs_start = !is_passive && !schedule.is_resident);
+    }
+
     /// The figures of the candidate since it was set.
     pub(crate) fn candidate_figures(&self) -> Option<CandidateFigures> {
         self.trial().map(|trial| trial.figures())
@@ -278,6 +289,7 @@ pub(super) mod tests {
             versions: Vec::new(),
             position,
             last_lines: Vec::new(),
+            is_passive: false,
         }
     }
 
@@ -297,7 +309,7 @@ pub(super) mod tests {
         });
         let delays = [40, 20, 0].map(|ms| now + Duration::from_millis(ms));
         for (agent, at) in agents.iter().zip(delays) {
-            assert!(agent.schedule().set_timer(7, at));
+            assert!(agent.schedule().set_timer(7, crate::host::timers::PendingTimer::new(at, None)));
             node.alarms.set(at, Alarm::Timer(7), agent);
         }
         node.alarms.cancel(delays[1], Alarm::Timer(7), agents[1].id());

@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 /// An organization may hold this many times the bytes that are free.
 const SHARES_OF_FREE: usize = 2;
 
+/// The same for overflow. It is higher, so clients are rejected before accepted work runs out of space.
+const OVERFLOW_SHARES_OF_FREE: usize = 6;
+
 /// Bytes of all mailboxes of this node.
 #[derive(Debug)]
 pub(super) struct MailboxBudget {
@@ -29,8 +32,17 @@ impl MailboxBudget {
 
     /// Takes bytes for an organization; false, and nothing is taken, if the node or its share has no room.
     pub(super) fn take(&self, share: &Share, bytes: usize) -> bool {
+        self.take_within(share, bytes, SHARES_OF_FREE)
+    }
+
+    /// Like [`Self::take`], with the quota for overflow.
+    pub(super) fn take_overflow(&self, share: &Share, bytes: usize) -> bool {
+        self.take_within(share, bytes, OVERFLOW_SHARES_OF_FREE)
+    }
+
+    fn take_within(&self, share: &Share, bytes: usize, shares_of_free: usize) -> bool {
         let (used, own) = self.take_anyway(share, bytes);
-        let is_free = used <= self.bytes_max && own <= (self.bytes_max - used).saturating_mul(SHARES_OF_FREE);
+        let is_free = used <= self.bytes_max && own <= (self.bytes_max - used).saturating_mul(shares_of_free);
         if !is_free {
             self.give_back(share, bytes);
         }

@@ -11,15 +11,14 @@ use tokio::sync::oneshot;
 
 use super::Host;
 use super::agent::Agent;
-use super::effects::Outgoing;
 use super::error::HostError;
 use super::execution::ExecutionState;
+use super::loading::ModuleLoad;
 use super::revision::{Current, Revision};
 use super::turn::Worker;
-use crate::metrics::rare_events;
 use crate::model::AgentState;
-use crate::sandbox::{Event, LogLevel, Resident};
-use crate::store::{Change, StoreFault};
+use crate::sandbox::{Event, LogLevel};
+use crate::store::StoreFault;
 
 /// Why an instance leaves the memory. The reason decides whether its state is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +29,8 @@ pub(super) enum UnloadReason {
     Ending,
     /// An operator stops the agent, which may come back.
     Stopped,
+    /// An operator replaces the instance and keeps its state.
+    Restart,
     /// The agent is to begin anew, or is removed: its state is of no more use.
     Anew,
 }
@@ -37,13 +38,13 @@ pub(super) enum UnloadReason {
 /// A command for the next thread that takes the agent.
 #[derive(Debug)]
 pub(super) enum InstanceCommand {
-    Unload { reason: UnloadReason, done: Option<oneshot::Sender<()>> },
-    Checkpoint { done: oneshot::Sender<()> },
-    Install { revision: Revision, carries_state: bool, done: oneshot::Sender<Result<(), HostError>> },
+    Unload { reason: UnloadReason, done: Option<oneshot::Sender<Result<(), String>>> },
+    Checkpoint { done: oneshot::Sender<Result<(), String>> },
+    Install { revision: Revision, allow_state_loss: bool, done: oneshot::Sender<Result<(), HostError>> },
 }
 
 impl Agent {
-    /// Lets another version run from the next call on. It gets the state of the former one if both support that.
+    /// Lets another version run from the next call on. It must accept the state, unless `allow_state_loss`.
     /// Messages wait meanwhile. A stopped agent starts the version when it is resumed; an agent in quarantine leaves
     /// it.
     ///
@@ -53,11 +54,13 @@ impl Agent {
         self: &Arc<Self>,
         host: &Host,
         revision: Revision,
-        carries_state: bool,
+        allow_state_loss: bool,
     ) -> Result<(), HostError> {
         host.check_disk()?;
         let (done, told) = oneshot::channel();
-        self.adjust(|schedule| schedule.command(InstanceCommand::Install { revision, carries_state, done }));
+        self.adjust(|schedule| {
+            schedule.command(InstanceCommand::Install { revision, allow_state_loss, done })
+        });
         told.await.unwrap_or(Err(StoreFault::Closed.into()))
     }
 }
@@ -72,17 +75,16 @@ impl Worker {
     ) {
         match command {
             InstanceCommand::Unload { reason, done } => {
-                self.unload(agent, execution, reason);
+                let unloaded = self.unload(agent, execution, reason);
                 if let Some(done) = done {
-                    let _ = done.send(());
+                    let _ = done.send(unloaded);
                 }
             }
             InstanceCommand::Checkpoint { done } => {
-                self.checkpoint(agent, execution);
-                let _ = done.send(());
+                let _ = done.send(self.checkpoint(agent, execution));
             }
-            InstanceCommand::Install { revision, carries_state, done } => {
-                match self.install(agent, execution, revision, carries_state) {
+            InstanceCommand::Install { revision, allow_state_loss, done } => {
+                match self.install(agent, execution, revision, allow_state_loss) {
                     Ok(()) => self.host().save_state(agent, None, None, move |is_written| {
                         let _ = done.send(if is_written { Ok(()) } else { Err(StoreFault::Closed.into()) });
                     }),
@@ -94,31 +96,39 @@ impl Worker {
         }
     }
 
-    /// Takes the instance out of the memory.
-    fn unload(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, reason: UnloadReason) {
+    /// Takes the instance out of the memory. If its state cannot be exported, it stays unless the process ends.
+    fn unload(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        reason: UnloadReason,
+    ) -> Result<(), String> {
         if reason == UnloadReason::Anew {
             self.forget_state(agent, execution);
         }
+        let can_import = agent.current().module.as_ref().is_some_and(|module| module.exports("import_state"));
         // An agent with messages would come back at once.
-        if execution.resident.is_none() || (reason == UnloadReason::Idle && agent.schedule().has_messages()) {
-            return;
+        if execution.resident.is_none()
+            || (reason == UnloadReason::Idle && (!can_import || agent.schedule().has_messages()))
+        {
+            return Ok(());
         }
-        let state = if reason == UnloadReason::Anew { None } else { self.export(agent, execution) };
-        let is_broken = execution.resident.as_ref().is_none_or(Resident::is_broken);
-        if reason == UnloadReason::Idle && state.is_none() && !is_broken {
-            return;
-        }
-        if is_broken {
-            // An older state would lack the messages that the agent has handled since.
-            self.forget_state(agent, execution);
-        }
+        let exported = if reason == UnloadReason::Anew { Ok(None) } else { self.export(agent, execution) };
+        let state = match exported {
+            Err(problem) if reason == UnloadReason::Ending && execution.resident.is_some() => {
+                self.report_state_loss(agent, &problem);
+                None
+            }
+            exported => exported?,
+        };
         let says_goodbye = match reason {
+            UnloadReason::Idle if state.is_none() => return Ok(()),
             UnloadReason::Idle => false,
             UnloadReason::Ending => state.is_none(),
-            UnloadReason::Stopped | UnloadReason::Anew => true,
+            UnloadReason::Stopped | UnloadReason::Restart | UnloadReason::Anew => true,
         };
         // During an emergency stop, no agent is called.
-        if says_goodbye && !is_broken && !self.host().node().gate.is_stopped() {
+        if says_goodbye && !self.host().node().gate.is_stopped() {
             self.say_goodbye(agent, execution);
         }
         self.vacate(agent, execution);
@@ -127,33 +137,7 @@ impl Worker {
         }
         self.drop_keys(agent, execution);
         agent.current().module = None;
-    }
-
-    /// Saves the instance's state and keeps the instance.
-    fn checkpoint(&self, agent: &Arc<Agent>, execution: &mut ExecutionState) {
-        if let Some(state) = self.export(agent, execution) {
-            self.keep_state(agent, execution, state);
-        } else if execution.resident.as_ref().is_some_and(Resident::is_broken) {
-            self.forget_state(agent, execution);
-            self.crashed(agent, execution, "export_state trapped during a backup");
-        }
-    }
-
-    fn keep_state(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, state: Vec<u8>) {
-        execution.has_state = true;
-        rare_events::state_exported(state.len());
-        let kept = vec![Change::State { agent: agent.id(), state: Some(state) }];
-        self.hand_on(agent, &agent.occasion(&json!({ "event": "export" })), kept, Outgoing::default());
-    }
-
-    /// The instance's state, if its module exports one.
-    fn export(&self, agent: &Agent, execution: &mut ExecutionState) -> Option<Vec<u8>> {
-        let exported = execution.resident.as_mut()?.export_state();
-        exported.unwrap_or_else(|failure| {
-            let problem = format!("the agent's state is lost: {failure}");
-            agent.logs().tell(LogLevel::Error, problem, self.host().clock().now());
-            None
-        })
+        Ok(())
     }
 
     fn say_goodbye(&self, agent: &Arc<Agent>, execution: &mut ExecutionState) {
@@ -174,19 +158,18 @@ impl Worker {
         agent: &Arc<Agent>,
         execution: &mut ExecutionState,
         revision: Revision,
-        carries_state: bool,
+        allow_state_loss: bool,
     ) -> Result<(), HostError> {
         let state = agent.schedule().state;
         if self.host().node().gate.is_stopped() {
             return Err(HostError::State { from: AgentState::Stopped, command: "take another version" });
         }
-        if state != AgentState::Stopped {
-            self.start_revision(agent, execution, &revision, carries_state)?;
-        }
+        self.start_revision(agent, execution, &revision, allow_state_loss)?;
         let version = revision.version;
         self.host().agents().offer_anew(agent, &revision.manifest);
         agent.replace(Current::from(revision));
         agent.record_mut().current = version;
+        agent.schedule().load = ModuleLoad::Idle;
         if state == AgentState::Failed {
             agent.failures().forget();
             agent.adjust(|schedule| {
@@ -200,39 +183,55 @@ impl Worker {
         Ok(())
     }
 
-    /// Starts an instance of another version, and only then drops the former one.
+    /// Starts an instance of another version, and only then drops the former one. For a stopped agent, the start only
+    /// verifies that the version accepts the state.
     fn start_revision(
         &self,
         agent: &Arc<Agent>,
         execution: &mut ExecutionState,
         revision: &Revision,
-        carries_state: bool,
+        allow_state_loss: bool,
     ) -> Result<(), HostError> {
-        let host = self.host();
         self.load_keys(agent, execution)?;
-        let state = if !carries_state || !revision.module.exports("import_state") {
-            None
-        } else if execution.resident.is_some() {
-            self.export(agent, execution)
-        } else {
-            host.store().state(agent.id())?
+        let is_stopped = agent.schedule().state == AgentState::Stopped;
+        let mut keys = execution.keys.clone();
+        let carried = self.state_for(agent, execution, revision).and_then(|state| {
+            let started = state.as_deref().map(|state| self.import(agent, revision, &mut keys, state));
+            Ok(started.transpose()?.zip(state))
+        });
+        let (carried, loss) = match carried {
+            Ok(carried) => (carried, None),
+            Err(problem) if allow_state_loss => (None, Some(problem)),
+            Err(problem) => {
+                return Err(HostError::Failed(format!(
+                    "{problem}; use --allow-state-loss to proceed without the state"
+                )));
+            }
         };
-        let identity = agent.identity(Arc::clone(&revision.manifest), host.clock());
-        let (report, resident) =
-            Resident::start(&revision.module, &identity, &mut execution.keys, state.as_deref());
-        self.count(agent, execution, &report, None);
-        let Some(resident) = resident else {
-            agent.logs().keep(report.effects.logs, report.effects.logs_dropped, host.clock().now());
-            let problem = report.result.err().map_or_else(String::new, |failure| failure.to_string());
-            return Err(HostError::Failed(format!("version {} does not start: {problem}", revision.version)));
+        let (started, state) = carried.unzip();
+        let (report, resident) = match started {
+            Some(started) => started,
+            None => self.instantiate(agent, revision, &mut keys, None).map_err(|problem| {
+                HostError::Failed(format!("version {} does not start: {problem}", revision.version))
+            })?,
         };
+        if let Some(problem) = loss {
+            self.report_state_loss(agent, &problem);
+        }
         self.vacate(agent, execution);
-        self.forget_state(agent, execution);
-        self.settle_in(agent, execution, resident, revision.version);
-        self.apply_start(agent, report.effects);
-        // A backup in progress has just lost this agent's checkpoint.
-        if agent.schedule().pauses > 0 {
-            self.checkpoint(agent, execution);
+        // A version that never exports would import the same state at every start.
+        match state.filter(|_| is_stopped || revision.module.exports("export_state")) {
+            Some(state) => self.keep_state(agent, execution, state),
+            None => self.forget_state(agent, execution),
+        }
+        if is_stopped {
+            agent.record_mut().is_passive = false;
+            self.drop_keys(agent, execution);
+        } else {
+            execution.keys = keys;
+            self.count(agent, execution, &report, None);
+            self.settle_in(agent, execution, resident, revision.version);
+            self.apply_start(agent, report.effects);
         }
         Ok(())
     }

@@ -5,21 +5,19 @@
 //! waits for that one: a message MUST NOT rest on a change that a crash would undo. This file refuses to call an agent.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bowline_types::Timestamp;
 use serde_json::Value;
 
 use super::agent::Agent;
-use super::alarms::Alarm;
-use super::schedule::TIMERS_MAX;
 use super::turn::Worker;
 use crate::model::{
     Content, ConversationId, Delivery, Message, MessageId, MessagePriority, Party, Performative,
 };
 use crate::router::{Origin, Routed};
-use crate::sandbox::{Effects, LogLevel, Send, TimerChange, ToolCall};
-use crate::store::{Change, TimerRecord, ToolCallRecord};
+use crate::sandbox::{Effects, LogLevel, Send, ToolCall};
+use crate::store::{Change, ToolCallRecord};
 
 /// The messages and tool calls that leave once every earlier change is on the disk.
 #[derive(Debug, Default)]
@@ -70,9 +68,10 @@ impl Worker {
         }
         changes.extend(keys.into_iter().map(|change| Change::Key { agent: agent.id(), change }));
         if !timers.is_empty() {
-            self.change_timers(agent, &timers, &mut changes);
+            self.change_timers(agent, cause, &timers, &mut changes);
         }
-        let routed = if sends.is_empty() { Vec::new() } else { self.route(agent, cause, sends) };
+        let routed =
+            if sends.is_empty() { Vec::new() } else { self.route(agent, cause, sends, &mut changes) };
         self.hand_on(agent, cause, changes, Outgoing { routed, tool_calls });
     }
 
@@ -127,7 +126,13 @@ impl Worker {
     }
 
     /// Finds slots for messages. For each one without a slot, the agent gets a `failure`.
-    fn route(&self, agent: &Arc<Agent>, cause: &Arc<Message>, sends: Vec<Send>) -> Vec<Routed> {
+    fn route(
+        &self,
+        agent: &Arc<Agent>,
+        cause: &Arc<Message>,
+        sends: Vec<Send>,
+        changes: &mut Vec<Change>,
+    ) -> Vec<Routed> {
         let router = self.host().router();
         let origin = Origin {
             tenant_id: agent.tenant_id(),
@@ -136,15 +141,17 @@ impl Worker {
         };
         let mut all = Vec::new();
         let mut began = Instant::now();
-        for Send { draft, .. } in sends {
-            let copy = draft.clone();
-            match router.route(&origin, draft) {
+        for Send { mut draft, has_delivery, .. } in sends {
+            if !has_delivery {
+                draft.delivery = cause.delivery;
+            }
+            match router.dispatch(&origin, &draft, changes) {
                 Ok(routed) if all.is_empty() => all = routed,
                 Ok(routed) => all.extend(routed),
                 Err(error) => {
                     let problem = format!("a message is not sent: {error}");
                     agent.logs().tell(LogLevel::Warn, problem, self.host().clock().now());
-                    all.extend(router.refused(&origin, &copy, &error));
+                    all.extend(router.refused(&origin, &draft, &error, changes));
                 }
             }
             let now = Instant::now();
@@ -152,35 +159,6 @@ impl Worker {
             began = now;
         }
         all
-    }
-
-    fn change_timers(&self, agent: &Arc<Agent>, timers: &[TimerChange], changes: &mut Vec<Change>) {
-        let (now, time) = (Instant::now(), self.host().clock().now());
-        let alarms = &self.host().node().alarms;
-        for change in timers {
-            match *change {
-                TimerChange::Set { id, delay_ms } => {
-                    let at = now + Duration::from_millis(delay_ms);
-                    if !agent.schedule().set_timer(id, at) {
-                        let problem =
-                            format!("timer {id} is not set: {TIMERS_MAX} of the agent wait already");
-                        agent.logs().tell(LogLevel::Warn, problem, time);
-                        continue;
-                    }
-                    alarms.set(at, Alarm::Timer(id), agent);
-                    let delay = i64::try_from(delay_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
-                    let due_at = Timestamp::from_micros(time.micros().saturating_add(delay));
-                    changes.push(Change::Timer(TimerRecord { agent: agent.id(), id, due_at }));
-                }
-                TimerChange::Cancel { id } => {
-                    let set = agent.schedule().remove_timer(id);
-                    if let Some(at) = set {
-                        alarms.cancel(at, Alarm::Timer(id), agent.id());
-                        changes.push(Change::TimerGone { agent: agent.id(), id });
-                    }
-                }
-            }
-        }
     }
 }
 

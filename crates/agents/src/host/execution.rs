@@ -12,11 +12,14 @@ use serde_json::json;
 
 use super::agent::Agent;
 use super::mailbox::QueuedMessage;
+use super::revision::Revision;
+use super::supervision::CrashCause;
 use super::tally::micros;
+use super::timers::sets_timer;
 use super::trial::CandidateInstance;
 use super::turn::Worker;
 use crate::model::{AgentState, Manifest};
-use crate::sandbox::{AgentKeys, CallReport, Effects, Event, Identity, Resident, TimerChange};
+use crate::sandbox::{AgentKeys, CallReport, Effects, Event, Identity, Resident};
 use crate::store::StoreFault;
 
 /// The parts of an agent that only its present thread touches.
@@ -32,6 +35,8 @@ pub(super) struct ExecutionState {
     pub(super) in_hand: Option<QueuedMessage>,
     /// The timer that failed last, and how often.
     pub(super) failed_timer: Option<(u64, u32)>,
+    /// Whether an instance has crashed since the last successful call.
+    pub(super) has_crashed: bool,
     pub(super) trying: Option<CandidateInstance>,
 }
 
@@ -44,6 +49,7 @@ impl Default for ExecutionState {
             has_state: true,
             in_hand: None,
             failed_timer: None,
+            has_crashed: false,
             trying: None,
         }
     }
@@ -70,51 +76,101 @@ impl Agent {
 }
 
 impl Worker {
-    /// Makes an instance if there is none that can be called; false if that fails, and the agent rests.
+    /// Makes an instance if there is none that can be called; false if that fails or the module is still compiling.
     pub(super) fn ensure_instance(&self, agent: &Arc<Agent>, execution: &mut ExecutionState) -> bool {
         if execution.resident.as_ref().is_some_and(|resident| !resident.is_broken()) {
             return true;
         }
-        let began = Instant::now();
-        if let Err(problem) = self.start(agent, execution) {
-            self.crashed(agent, execution, &format!("the agent does not start: {problem}"));
-            return false;
-        }
-        self.meter().start.saturating_record(micros(began.elapsed()));
-        true
+        self.try_start(agent, execution, false)
     }
 
-    fn start(&self, agent: &Arc<Agent>, execution: &mut ExecutionState) -> Result<(), String> {
+    /// Starts an instance. With `is_probe`, a start that sets no timer is discarded with its effects.
+    pub(super) fn try_start(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        is_probe: bool,
+    ) -> bool {
+        let began = Instant::now();
+        match self.start(agent, execution, is_probe) {
+            Ok(true) => {
+                self.meter().start.saturating_record(micros(began.elapsed()));
+                true
+            }
+            Ok(false) => false,
+            Err(problem) => {
+                self.crashed(
+                    agent,
+                    execution,
+                    &format!("the agent does not start: {problem}"),
+                    CrashCause::Agent,
+                );
+                false
+            }
+        }
+    }
+
+    fn start(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        is_probe: bool,
+    ) -> Result<bool, String> {
         let host = self.host();
+        if !host.prepare_module(agent)? {
+            return Ok(false);
+        }
         let revision = agent.running(host).map_err(|error| error.to_string())?;
         self.load_keys(agent, execution).map_err(|error| error.to_string())?;
         let state = if execution.has_state { host.store().state(agent.id()) } else { Ok(None) };
         let state = state.map_err(|error| error.to_string())?;
         execution.has_state = state.is_some();
-        let identity = agent.identity(Arc::clone(&revision.manifest), host.clock());
-        let (report, resident) =
-            Resident::start(&revision.module, &identity, &mut execution.keys, state.as_deref());
+        let (report, resident) = self.instantiate(agent, &revision, &mut execution.keys, state.as_deref())?;
+        if is_probe && !sets_timer(&report.effects.timers) {
+            agent.schedule().needs_start = false;
+            self.drop_keys(agent, execution);
+            self.set_passive(agent, true);
+            return Ok(false);
+        }
         self.count(agent, execution, &report, None);
-        let Some(resident) = resident else {
-            agent.logs().keep(report.effects.logs, report.effects.logs_dropped, host.clock().now());
-            return Err(report
-                .result
-                .err()
-                .map_or_else(|| "no instance".to_owned(), |failure| failure.to_string()));
-        };
         self.settle_in(agent, execution, resident, revision.version);
         self.apply_start(agent, report.effects);
-        Ok(())
+        Ok(true)
+    }
+
+    /// Creates an instance without applying the effects of its start.
+    pub(super) fn instantiate(
+        &self,
+        agent: &Agent,
+        revision: &Revision,
+        keys: &mut AgentKeys,
+        state: Option<&[u8]>,
+    ) -> Result<(CallReport, Resident), String> {
+        let clock = self.host().clock();
+        let identity = agent.identity(Arc::clone(&revision.manifest), clock);
+        let (report, resident) =
+            Resident::start_with_timers(&revision.module, &identity, keys, state, agent.start_timers());
+        if let Some(resident) = resident {
+            return Ok((report, resident));
+        }
+        self.count_result(&report);
+        agent.logs().keep(report.effects.logs, report.effects.logs_dropped, clock.now());
+        Err(report.result.err().map_or_else(|| "no instance".to_owned(), |failure| failure.to_string()))
     }
 
     /// Carries out the effects of an instance's start.
     pub(super) fn apply_start(&self, agent: &Arc<Agent>, mut effects: Effects) {
-        // The former instance's timers are still set; new ones would multiply with each start.
-        if agent.schedule().has_timers() {
-            effects.timers.retain(|change| matches!(change, TimerChange::Cancel { .. }));
+        let timers = std::mem::take(&mut effects.timers);
+        self.set_passive(agent, !sets_timer(&timers));
+        let changes = self.change_start_timers(agent, &timers);
+        if !effects.is_empty() || !changes.is_empty() {
+            self.apply(agent, &agent.occasion(&json!({ "event": "init" })), effects, changes);
         }
-        if !effects.is_empty() {
-            self.apply(agent, &agent.occasion(&json!({ "event": "init" })), effects, Vec::new());
+    }
+
+    fn set_passive(&self, agent: &Agent, is_passive: bool) {
+        if agent.record_mut().is_passive != is_passive {
+            self.host().write_record(agent, Vec::new(), |record| record.is_passive = is_passive, |_| {});
         }
     }
 
@@ -136,7 +192,7 @@ impl Worker {
         };
         self.meter().restarts += u64::from(is_restart);
         agent.adjust(|schedule| {
-            schedule.is_resident = true;
+            (schedule.is_resident, schedule.needs_start) = (true, false);
             if schedule.state == AgentState::Loaded {
                 schedule.state = AgentState::Running;
             }

@@ -15,12 +15,12 @@ use super::commands::{InstanceCommand, UnloadReason};
 use super::effects::Outgoing;
 use super::execution::ExecutionState;
 use super::mailbox::QueuedMessage;
-use super::supervision::{Verdict, is_drawn_in, rest_after};
+use super::supervision::{CrashCause, Verdict, is_drawn_in, rest_after};
 use super::turn::Worker;
-use crate::model::{AgentState, FailureReason, Message, Supervision, SupervisionStrategy};
-use crate::sandbox::{CallFailure, Effects, LogLevel, Resident};
-use crate::store::Change;
-use crate::traces::Outcome;
+use crate::model::{AgentState, FailureReason, Message, Party, SendError, Supervision, SupervisionStrategy};
+use crate::sandbox::{CallFailure, CallReport, Effects, LogLevel, Resident};
+use crate::store::{Change, LetterAddress};
+use crate::traces::{Hop, Outcome};
 
 /// Attempts for a durable message or a timer, the first one included.
 pub(super) const ATTEMPTS_MAX: u32 = 3;
@@ -40,6 +40,15 @@ fn is_tried_again(message: &Message, attempts: u32, reason: FailureReason) -> bo
     message.delivery.is_durable() && attempts < ATTEMPTS_MAX && reason != FailureReason::InvalidMessage
 }
 
+impl ExecutionState {
+    /// A successful call shows that earlier crashes were caused by their messages.
+    pub(super) fn note_success(&mut self, agent: &Agent) {
+        if mem::take(&mut self.has_crashed) {
+            agent.failures().forget();
+        }
+    }
+}
+
 impl Worker {
     /// Settles a failed call for the message in hand.
     pub(super) fn failed(
@@ -50,7 +59,9 @@ impl Worker {
         effects: Effects,
     ) {
         let waiting = execution.in_hand.take();
-        let is_broken = self.has_broken(agent, execution, failure, effects);
+        let first = waiting.as_ref().filter(|waiting| waiting.attempts == 0);
+        let cause = first.map_or(CrashCause::Retry, |first| CrashCause::Sender(first.message.sender.clone()));
+        let is_broken = self.has_broken(agent, execution, (failure, cause), effects);
         if let Some(waiting) = waiting {
             self.retry(agent, waiting, (failure.reason(), failure.to_string()), !is_broken);
         }
@@ -63,11 +74,15 @@ impl Worker {
         execution: &mut ExecutionState,
         id: u64,
         failure: &CallFailure,
-        effects: Effects,
+        report: CallReport,
     ) {
         let tries =
             execution.failed_timer.filter(|(failed, _)| *failed == id).map_or(0, |(_, tries)| tries) + 1;
-        let is_broken = self.has_broken(agent, execution, failure, effects);
+        let (message, reason) = (agent.timer_message(id), failure.reason());
+        let outcome = if tries < ATTEMPTS_MAX { Outcome::Failed } else { Outcome::Dead };
+        self.trace_failure(agent, Arc::clone(&message), &report, outcome(reason, failure.to_string()));
+        let cause = if tries == 1 { CrashCause::Sender(Party::Router) } else { CrashCause::Retry };
+        let is_broken = self.has_broken(agent, execution, (failure, cause), report.effects);
         if tries < ATTEMPTS_MAX {
             execution.failed_timer = Some((id, tries));
             agent.schedule().ring_again(id);
@@ -79,8 +94,35 @@ impl Worker {
         execution.failed_timer = None;
         agent.schedule().remove_timer(id);
         self.tell(agent, LogLevel::Error, format!("timer {id} is given up after {tries} tries: {failure}"));
-        let gone = vec![Change::TimerGone { agent: agent.id(), id }];
-        self.hand_on(agent, &agent.occasion(&json!({ "timer": id })), gone, Outgoing::default());
+        let letter = self.host().router().bury(
+            Arc::clone(&message),
+            SendError::new(reason, failure.to_string()),
+            tries,
+            None,
+        );
+        let gone = vec![Change::TimerGone { agent: agent.id(), id }, letter];
+        self.hand_on(agent, &message, gone, Outgoing::default());
+    }
+
+    /// Traces a failed call of a timer or a canary.
+    pub(super) fn trace_failure(
+        &self,
+        agent: &Agent,
+        message: Arc<Message>,
+        report: &CallReport,
+        outcome: Outcome,
+    ) {
+        let hop = Hop {
+            message,
+            receiver_name: Some(agent.name().clone()),
+            queued: Duration::ZERO,
+            handled: report.took,
+            gas_used: report.gas_used,
+            host_calls: report.host_calls,
+            outcome,
+            at: self.host().clock().now(),
+        };
+        self.host().traces().note(Instant::now(), hop);
     }
 
     /// Cleans up after a panic of the host: the agent begins anew from the disk.
@@ -90,7 +132,7 @@ impl Worker {
         let waiting = execution.in_hand.take();
         let problem = "the host failed in this call; the node's log has the place";
         self.forget_state(agent, &mut execution);
-        self.crashed(agent, &mut execution, problem);
+        self.crashed(agent, &mut execution, problem, CrashCause::Agent);
         self.drop_keys(agent, &mut execution);
         agent.schedule().ring_overdue(Instant::now());
         if let Some(waiting) = waiting {
@@ -108,8 +150,10 @@ impl Worker {
     ) {
         let QueuedMessage { message, bytes, attempts, .. } = waiting;
         let router = self.host().router();
-        let routed = router.fail(&message, reason, &problem);
-        let mut changes = vec![router.bury(Arc::clone(&message), reason, problem, attempts)];
+        let mut changes = Vec::new();
+        let routed = router.fail(&message, reason, &problem, &mut changes);
+        let address = Some(LetterAddress::Name(agent.name().to_string()));
+        changes.push(router.bury(Arc::clone(&message), SendError::new(reason, problem), attempts, address));
         if message.is_audited || agent.current().manifest.audit {
             changes.push(self.host().notices().message(&message, self.host().clock().now()));
         }
@@ -129,13 +173,20 @@ impl Worker {
     }
 
     /// The instance is lost: the agent rests, or is put in quarantine, and its group follows.
-    pub(super) fn crashed(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, problem: &str) {
+    pub(super) fn crashed(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        problem: &str,
+        cause: CrashCause,
+    ) {
+        execution.has_crashed = true;
         self.vacate(agent, execution);
         agent.tally().crashes += 1;
         self.meter().crashes += 1;
         self.tell(agent, LogLevel::Error, problem.to_owned());
         let rules = agent.manifest().supervision.clone();
-        let verdict = agent.failures().note(Instant::now(), &rules);
+        let verdict = agent.failures().note(Instant::now(), &rules, cause);
         match verdict {
             Verdict::Rest(time) => self.rest(agent, time),
             Verdict::Quarantine => self.quarantine(agent, problem),
@@ -156,14 +207,14 @@ impl Worker {
         &self,
         agent: &Arc<Agent>,
         execution: &mut ExecutionState,
-        failure: &CallFailure,
+        (failure, cause): (&CallFailure, CrashCause),
         effects: Effects,
     ) -> bool {
         agent.logs().keep(effects.logs, effects.logs_dropped, self.host().clock().now());
         let is_broken = execution.resident.as_ref().is_none_or(Resident::is_broken);
         if is_broken {
             self.forget_state(agent, execution);
-            self.crashed(agent, execution, &failure.to_string());
+            self.crashed(agent, execution, &failure.to_string(), cause);
         } else {
             self.tell(agent, LogLevel::Warn, failure.to_string());
         }
@@ -238,7 +289,7 @@ impl Worker {
         }
     }
 
-    fn tell(&self, agent: &Agent, level: LogLevel, text: String) {
+    pub(super) fn tell(&self, agent: &Agent, level: LogLevel, text: String) {
         agent.logs().tell(level, text, self.host().clock().now());
     }
 }

@@ -49,8 +49,8 @@ pub(crate) enum LifecycleCommand {
     Resume,
     /// It takes no messages. The call under way has this time, and with `drain` the waiting messages, too.
     Stop { grace: Duration, drain: bool },
-    /// A new instance replaces the present one, whose memory is lost.
-    Restart,
+    /// A new instance replaces the present one, and takes over its exported state unless that is discarded.
+    Restart { discard_state: bool },
 }
 
 impl Host {
@@ -83,6 +83,7 @@ impl Host {
             versions: vec![version],
             position: registry.next_position(),
             last_lines: Vec::new(),
+            is_passive: false,
         };
         let agent = Agent::new(record, current, Arc::clone(registry.node()), registry.share(tenant_id));
         registry.add(&agent)?;
@@ -99,6 +100,7 @@ impl Host {
         }
         // If an operator has changed its state meanwhile, that state stays.
         let _ = agent.adjust(|schedule| schedule.turn_to(AgentState::Loaded));
+        agent.request_start();
         Ok(agent)
     }
 
@@ -119,7 +121,7 @@ impl Host {
             LifecycleCommand::Suspend => self.suspend(agent, by).await?,
             LifecycleCommand::Resume => self.resume(agent, by).await?,
             LifecycleCommand::Stop { grace, drain } => Box::pin(self.stop(agent, (grace, drain), by)).await?,
-            LifecycleCommand::Restart => self.restart(agent, by).await?,
+            LifecycleCommand::Restart { discard_state } => self.restart(agent, discard_state, by).await?,
         }
         Ok(agent.schedule().state)
     }
@@ -144,17 +146,18 @@ impl Host {
                 }
             }
         });
+        agent.request_start();
         if is_changed.map_err(|from| HostError::State { from, command: "be resumed" })? {
             self.saved(agent, None, Some(("agent.resumed", told(agent, by)))).await?;
         }
         Ok(())
     }
 
-    async fn restart(&self, agent: &Arc<Agent>, by: &str) -> Result<(), HostError> {
+    async fn restart(&self, agent: &Arc<Agent>, discard_state: bool, by: &str) -> Result<(), HostError> {
         if agent.schedule().state == AgentState::Draining {
             return Err(HostError::State { from: AgentState::Draining, command: "begin anew" });
         }
-        dismissed(agent, UnloadReason::Anew).await?;
+        dismissed(agent, if discard_state { UnloadReason::Anew } else { UnloadReason::Restart }).await?;
         self.resume(agent, by).await
     }
 
@@ -292,7 +295,15 @@ pub(super) fn dismissed(
 ) -> impl Future<Output = Result<(), HostError>> + Send + use<> {
     let (done, left) = oneshot::channel();
     agent.adjust(|schedule| schedule.command(InstanceCommand::Unload { reason, done: Some(done) }));
-    async move { left.await.map_err(|_| StoreFault::Closed.into()) }
+    async move {
+        match left.await.map_err(|_| StoreFault::Closed)? {
+            Err(problem) if reason == UnloadReason::Restart => {
+                Err(HostError::Failed(format!("{problem}; use --discard-state to restart without the state")))
+            }
+            // A stopped or idle agent keeps its instance, and its log says why.
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
 }
 
 /// Changes the state; false if the agent has that state already.

@@ -61,6 +61,14 @@ impl Agent {
         Ok(MailboxSlot { agent: Arc::clone(self), bytes, attempts: 0, is_filled: false })
     }
 
+    /// A slot beyond the limits of a full mailbox; `None` if the tenant's quota is exhausted.
+    pub(crate) fn reserve_overflow(self: &Arc<Self>, bytes: usize) -> Option<MailboxSlot> {
+        self.node.budget.take_overflow(&self.share, bytes).then(|| {
+            self.room.take_anyway(bytes);
+            MailboxSlot { agent: Arc::clone(self), bytes, attempts: 0, is_filled: false }
+        })
+    }
+
     /// A slot for a message that was accepted before the start. It is granted beyond all limits.
     pub(super) fn reserve_again(self: &Arc<Self>, bytes: usize, attempts: u32) -> MailboxSlot {
         self.room.take_anyway(bytes);

@@ -8,6 +8,7 @@ mod agent;
 mod alarms;
 mod breaker;
 mod budget;
+mod canary;
 mod checkpoint;
 mod commands;
 mod effects;
@@ -17,6 +18,7 @@ mod failures;
 mod figures;
 mod gate;
 mod lifecycle;
+mod loading;
 mod logs;
 mod mailbox;
 mod mailbox_slot;
@@ -30,8 +32,10 @@ mod removal;
 mod revision;
 mod schedule;
 mod service;
+mod state;
 mod supervision;
 mod tally;
+mod timers;
 mod trial;
 mod turn;
 
@@ -78,6 +82,7 @@ struct Inner {
     notices: Notices,
     tools: Tools,
     deployments: Deployments,
+    loader: loading::ModuleLoader,
     /// Held while a switch of the node changes, so that the disk ends up with its latest position.
     switching: Mutex<()>,
 }

@@ -1,7 +1,7 @@
 //! Opens the host: makes its parts, and restores agents, timers and messages as they were when the process ended.
 //!
-//! No agent is called before the threads start. An agent gets its instance with its first message, so thousands cost
-//! little. An agent whose version is missing is there in the state `failed`,
+//! No agent is called before the threads start. An agent gets its instance with its first message, unless its start sets a timer.
+//! An agent whose version is missing is there in the state `failed`,
 //! with the reason.
 
 use std::path::{Path, PathBuf};
@@ -20,15 +20,17 @@ use super::budget::MailboxBudget;
 use super::error::OpenError;
 use super::failures::ATTEMPTS_MAX;
 use super::gate::Gate;
+use super::loading::ModuleLoader;
 use super::node::Node;
 use super::registry::Registry;
 use super::revision::Current;
 use super::tally::Meters;
+use super::timers::PendingTimer;
 use super::{Host, Inner, WeakHost};
 use crate::config::Config;
 use crate::deployments::Deployments;
 use crate::metrics::rare_events;
-use crate::model::{AgentState, FailureReason, Manifest, Message};
+use crate::model::{AgentState, FailureReason, Manifest, Message, SendError};
 use crate::notices::Notices;
 use crate::router::{Routed, Router, Tasks};
 use crate::sandbox::Sandbox;
@@ -71,7 +73,7 @@ impl Host {
         let host = Self(Arc::new(Inner {
             tasks: Tasks::new(router.clone(), registry.clone(), Arc::clone(&clock)),
             notices: Notices::new(line.clone(), store.clone(), &secret),
-            tools: Tools::new(link.clone(), &config).map_err(OpenError::Failed)?,
+            tools: Tools::new(link.clone(), &config, &secret).map_err(OpenError::Failed)?,
             deployments: Deployments::new(link.clone(), deployments),
             config,
             clock,
@@ -81,6 +83,7 @@ impl Host {
             registry,
             traces,
             router,
+            loader: ModuleLoader::new(),
             switching: Mutex::default(),
         }));
         link.link(&host);
@@ -89,6 +92,7 @@ impl Host {
             agents.into_iter().for_each(|record| restored.restore_agent(record));
             timers.iter().for_each(|timer| restored.restore_timer(timer));
             messages.into_iter().for_each(|(message, attempts)| restored.restore_message(message, attempts));
+            restored.agents().of_tenant(None).iter().for_each(Agent::request_start);
             for call in tool_calls {
                 if let Some(agent) = restored.agents().get(call.agent) {
                     restored.tools().interrupted(agent, call);
@@ -129,7 +133,7 @@ impl Host {
         let Some(agent) = self.agents().get(timer.agent) else { return };
         let left = timer.due_at.micros().saturating_sub(self.clock().now().micros());
         let at = Instant::now() + Duration::from_micros(left.clamp(0, TIMER_MICROS_MAX).unsigned_abs());
-        if agent.adjust(|schedule| schedule.set_timer(timer.id, at)) {
+        if agent.adjust(|schedule| schedule.set_timer(timer.id, PendingTimer::new(at, timer.slot))) {
             self.node().alarms.set(at, Alarm::Timer(timer.id), &agent);
         }
     }
@@ -146,17 +150,10 @@ impl Host {
             Some(_) => (FailureReason::HandlerFailed, "the process ended twice while it was handled"),
             None => (FailureReason::AgentNotFound, "the agent is gone"),
         };
-        let (router, message_id) = (self.router().clone(), message.id);
-        let failures = router.fail(&message, reason, problem);
-        let letter = router.bury(message, reason, problem.to_owned(), attempts);
-        let mut changes = vec![letter, Change::MessageGone(id, message_id)];
-        let durable = failures.iter().filter(|failure| failure.message.delivery.is_durable());
-        changes.extend(durable.map(|failure| Change::Message(Arc::clone(&failure.message))));
-        self.store().commit(changes, move |is_written| {
-            if is_written {
-                router.release(failures);
-            }
-        });
+        let (router, mut changes) = (self.router(), vec![Change::MessageGone(id, message.id)]);
+        let failures = router.fail(&message, reason, problem, &mut changes);
+        changes.push(router.bury(message, SendError::new(reason, problem), attempts, None));
+        router.commit(failures, changes, || {});
     }
 }
 

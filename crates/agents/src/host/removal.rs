@@ -52,8 +52,8 @@ impl Host {
         }
         self.agents().remove(agent);
         let timers = agent.adjust(AgentSchedule::take_timers);
-        for (id, at) in timers {
-            self.node().alarms.cancel(at, Alarm::Timer(id), agent.id());
+        for (id, timer) in timers {
+            self.node().alarms.cancel(timer.at, Alarm::Timer(id), agent.id());
         }
         dismissed(agent, UnloadReason::Anew).await?;
         while agent.depth() > 0 {

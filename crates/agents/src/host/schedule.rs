@@ -10,8 +10,10 @@ use std::mem;
 use std::time::Instant;
 
 use super::commands::InstanceCommand;
+use super::loading::ModuleLoad;
 use super::mailbox::{Mailbox, QueuedMessage};
 use super::queue::Urgency;
+use super::timers::PendingTimer;
 use crate::model::AgentState;
 
 /// Writes of one agent that may be on their way to the disk. With more, the agent waits for the disk.
@@ -38,6 +40,8 @@ enum Phase {
 pub(super) enum ScheduledItem {
     Command(InstanceCommand),
     Timer(u64),
+    /// Start an instance for the timers that `agent_init` may set.
+    Start,
     Message(QueuedMessage),
     /// A message that came to an agent which is removed.
     Stray(QueuedMessage),
@@ -53,7 +57,7 @@ pub(super) struct AgentSchedule {
     commands: VecDeque<InstanceCommand>,
     pub(super) mailbox: Mailbox,
     /// Timers that are set, with their moments, including those that are due.
-    timers: BTreeMap<u64, Instant>,
+    timers: BTreeMap<u64, PendingTimer>,
     due: VecDeque<u64>,
     rests_until: Option<Instant>,
     /// Writes on their way to the disk, and their bytes.
@@ -71,6 +75,9 @@ pub(super) struct AgentSchedule {
     resumed_at: Instant,
     /// Backups for which it must not handle messages and timers.
     pub(super) pauses: usize,
+    /// Whether it must start even without a message.
+    pub(super) needs_start: bool,
+    pub(super) load: ModuleLoad,
 }
 
 impl AgentSchedule {
@@ -92,6 +99,8 @@ impl AgentSchedule {
             delivered_at: Instant::now(),
             resumed_at: Instant::now(),
             pauses: 0,
+            needs_start: false,
+            load: ModuleLoad::Idle,
         }
     }
 
@@ -141,6 +150,7 @@ impl AgentSchedule {
                     .pop_front()
                     .map(ScheduledItem::Timer)
                     .or_else(|| self.mailbox.take().map(ScheduledItem::Message))
+                    .or_else(|| self.needs_start.then_some(ScheduledItem::Start))
             }
             Urgency::Event => None,
         }
@@ -157,9 +167,11 @@ impl AgentSchedule {
         }
         let is_able = self.state.handles()
             && self.pauses == 0
+            && !matches!(self.load, ModuleLoad::Compiling)
             && may_commit
             && self.rests_until.is_none_or(|until| until <= now);
-        (is_able && !(self.due.is_empty() && self.mailbox.is_empty())).then_some(Urgency::Event)
+        (is_able && (self.needs_start || !self.due.is_empty() || !self.mailbox.is_empty()))
+            .then_some(Urgency::Event)
     }
 
     /// Begins to drain: the agent takes no more messages, and handles those that wait. False if it handles none now.
@@ -188,7 +200,7 @@ impl AgentSchedule {
 
     /// When the earliest timer was or will be due.
     pub(super) fn timer_due_since(&self) -> Option<Instant> {
-        self.due_since(*self.timers.values().min()?)
+        self.due_since(self.timers.values().map(|timer| timer.at).min()?)
     }
 
     fn due_since(&self, at: Instant) -> Option<Instant> {
@@ -223,17 +235,17 @@ impl AgentSchedule {
     }
 
     /// Sets a timer; false if there are too many.
-    pub(super) fn set_timer(&mut self, id: u64, at: Instant) -> bool {
+    pub(super) fn set_timer(&mut self, id: u64, timer: PendingTimer) -> bool {
         let is_free = self.timers.len() < TIMERS_MAX;
         if is_free {
-            self.timers.insert(id, at);
+            self.timers.insert(id, timer);
         }
         is_free
     }
 
     /// Removes a timer, and answers with its moment.
     pub(super) fn remove_timer(&mut self, id: u64) -> Option<Instant> {
-        let at = self.timers.remove(&id)?;
+        let at = self.timers.remove(&id)?.at;
         self.due.retain(|due| *due != id);
         Some(at)
     }
@@ -254,16 +266,17 @@ impl AgentSchedule {
 
     /// Rings all timers whose moment is over: a panic may have taken one that was due.
     pub(super) fn ring_overdue(&mut self, now: Instant) {
-        let overdue: Vec<u64> = self.timers.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
+        let overdue: Vec<u64> =
+            self.timers.iter().filter(|(_, timer)| timer.at <= now).map(|(id, _)| *id).collect();
         overdue.into_iter().for_each(|id| self.ring(id));
     }
 
-    pub(super) fn has_timers(&self) -> bool {
-        !self.timers.is_empty()
+    pub(super) fn timers(&self) -> &BTreeMap<u64, PendingTimer> {
+        &self.timers
     }
 
     /// Removes all timers, and answers with their moments.
-    pub(super) fn take_timers(&mut self) -> BTreeMap<u64, Instant> {
+    pub(super) fn take_timers(&mut self) -> BTreeMap<u64, PendingTimer> {
         self.due.clear();
         mem::take(&mut self.timers)
     }
@@ -296,7 +309,7 @@ mod tests {
     fn awake() -> (AgentSchedule, Instant) {
         let (mut schedule, now) = (AgentSchedule::new(AgentState::Loaded), Instant::now());
         schedule.has_keys = true;
-        assert!(schedule.set_timer(1, now));
+        assert!(schedule.set_timer(1, PendingTimer::new(now, None)));
         schedule.ring(1);
         (schedule, now)
     }
@@ -309,7 +322,7 @@ mod tests {
         assert!(schedule.begin() && !schedule.begin());
         assert!(matches!(schedule.next(now, true), Some(ScheduledItem::Timer(1))));
         assert!(schedule.next(now, true).is_none());
-        assert!(schedule.set_timer(2, now));
+        assert!(schedule.set_timer(2, PendingTimer::new(now, None)));
         schedule.ring(2);
         assert_eq!(schedule.call_up(now), None, "a thread has it");
         schedule.end();
@@ -375,11 +388,11 @@ mod tests {
         assert_eq!(schedule.remove_timer(1), Some(now));
         schedule.ring(1);
         assert_eq!(schedule.call_up(now), None);
-        assert!(schedule.set_timer(3, now));
+        assert!(schedule.set_timer(3, PendingTimer::new(now, None)));
         schedule.ring_overdue(now);
         assert!(matches!(schedule.next(now, true), Some(ScheduledItem::Timer(3))), "a panic took it");
         schedule.remove_timer(3);
-        let set = (0..2_000).filter(|id| schedule.set_timer(*id, now)).count();
+        let set = (0..2_000).filter(|id| schedule.set_timer(*id, PendingTimer::new(now, None))).count();
         assert_eq!(set, TIMERS_MAX);
     }
 }

@@ -1,8 +1,9 @@
 //! The host's threads and tasks, from the start of the process to its end.
 //!
 //! At the end the host takes no further message, lets calls finish, and saves the instances' states; only then the
-//! store closes. Durable messages that still wait are in their mailboxes after the next start.
+//! store closes. All messages that still wait are in their mailboxes after the next start.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use super::Host;
 use super::commands::{InstanceCommand, UnloadReason};
 use super::open::threads;
 use super::turn::Worker;
+use crate::model::{Delivery, Message, MessageId};
+use crate::store::{Change, StoreFault};
 
 /// Stack of a thread that calls modules: the engine takes up to half a MiB of it.
 const STACK_BYTES: usize = 4 << 20;
@@ -120,6 +123,38 @@ impl Host {
         if !matches!(ended, Ok(0)) {
             tracing::error!(component = "agents", "A thread that executes agents ended in a panic");
         }
+        if let Err(error) = self.save_mailboxes().await {
+            tracing::error!(component = "agents", %error, "Queued at_most_once messages could not be saved");
+        }
         self.store().close().await;
+    }
+
+    /// Saves the queued messages that are only in memory. They become `exactly_once`, which still has at most one effect.
+    async fn save_mailboxes(&self) -> Result<(), StoreFault> {
+        // Writes in flight still release messages into mailboxes.
+        self.store().write(Vec::new()).await?;
+        let mut queued = Vec::new();
+        for agent in self.agents().of_tenant(None) {
+            let mut schedule = agent.schedule();
+            let messages = std::iter::from_fn(|| schedule.mailbox.take()).map(|waiting| waiting.message);
+            queued.extend(messages.filter(|message| !message.delivery.is_durable()));
+        }
+        // Unlike durable messages, these may repeat an id. A repeat is saved under a new one.
+        let saved = |message: &Message, is_repeat: bool| {
+            let mut saved = Message { delivery: Delivery::ExactlyOnce, ..message.clone() };
+            if is_repeat {
+                (saved.id, saved.reply_with) = (MessageId::random(), Some(message.reply_key()));
+            }
+            Change::Message(Arc::new(saved))
+        };
+        let mut seen = HashSet::new();
+        let changes = queued.iter().map(|message| saved(message, !seen.insert(message.id))).collect();
+        let mut known: HashSet<_> = self.store().write(changes).await?.duplicates.into_iter().collect();
+        let repeats = queued
+            .iter()
+            .filter(|message| known.remove(&message.id))
+            .map(|message| saved(message, true))
+            .collect();
+        self.store().write(repeats).await.map(drop)
     }
 }

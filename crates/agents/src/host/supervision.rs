@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::model::{Supervision, SupervisionStrategy};
+use crate::model::{Party, Supervision, SupervisionStrategy};
 
 /// The rest after a first failure; each further one within the period doubles it.
 const REST: Duration = Duration::from_millis(100);
@@ -13,9 +13,23 @@ const REST: Duration = Duration::from_millis(100);
 /// The longest rest.
 const REST_MAX: Duration = Duration::from_secs(30);
 
+/// Failures that count for each sender. This is below the default `failures_max`, so one sender cannot quarantine an agent.
+const SENDER_FAILURES_MAX: usize = 3;
+
+/// What an instance's crash is attributed to.
+#[derive(Debug, Clone)]
+pub(super) enum CrashCause {
+    /// The agent itself, such as its start.
+    Agent,
+    /// The first attempt at a message from this sender. Timers are the router's.
+    Sender(Party),
+    /// A later attempt, which does not count again.
+    Retry,
+}
+
 /// An agent's recent failures.
 #[derive(Debug, Default)]
-pub(super) struct Failures(VecDeque<Instant>);
+pub(super) struct Failures(VecDeque<(Instant, Option<Party>)>);
 
 /// The consequence of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,19 +42,26 @@ pub(super) enum Verdict {
 
 impl Failures {
     /// Notes a failure.
-    pub(super) fn note(&mut self, now: Instant, rules: &Supervision) -> Verdict {
+    pub(super) fn note(&mut self, now: Instant, rules: &Supervision, cause: CrashCause) -> Verdict {
         let period = Duration::from_secs(rules.period_secs);
-        while self.0.front().is_some_and(|first| now.saturating_duration_since(*first) >= period) {
+        while self.0.front().is_some_and(|(first, _)| now.saturating_duration_since(*first) >= period) {
             self.0.pop_front();
         }
-        self.0.push_back(now);
+        let count =
+            |sender: &Party| self.0.iter().filter(|(_, other)| other.as_ref() == Some(sender)).count();
+        let sender = match cause {
+            CrashCause::Agent => None,
+            CrashCause::Sender(sender) if count(&sender) < SENDER_FAILURES_MAX => Some(sender),
+            CrashCause::Sender(_) | CrashCause::Retry => return Verdict::Rest(REST),
+        };
+        self.0.push_back((now, sender));
         if self.0.len() > rules.failures_max as usize {
             return Verdict::Quarantine;
         }
         Verdict::Rest(rest_after(u32::try_from(self.0.len()).unwrap_or(u32::MAX)))
     }
 
-    /// Forgets the failures, since an operator has resumed the agent.
+    /// Forgets the failures, since a call has succeeded or an operator has resumed the agent.
     pub(super) fn forget(&mut self) {
         self.0.clear();
     }
@@ -70,11 +91,11 @@ mod tests {
     fn rests_double_and_too_many_failures_end_in_quarantine() {
         let (now, rules) = (Instant::now(), Supervision::default());
         let mut failures = Failures::default();
-        let verdicts: Vec<Verdict> = (0..6).map(|_| failures.note(now, &rules)).collect();
+        let verdicts: Vec<Verdict> = (0..6).map(|_| failures.note(now, &rules, CrashCause::Agent)).collect();
         let rest = |ms| Verdict::Rest(Duration::from_millis(ms));
         assert_eq!(verdicts, [rest(100), rest(200), rest(400), rest(800), rest(1_600), Verdict::Quarantine]);
         failures.forget();
-        assert_eq!(failures.note(now, &rules), rest(100));
+        assert_eq!(failures.note(now, &rules, CrashCause::Agent), rest(100));
         assert_eq!(rest_after(40), REST_MAX);
     }
 
@@ -83,7 +104,7 @@ mod tests {
         let (now, rules) = (Instant::now(), Supervision::default());
         let mut failures = Failures::default();
         for minute in 0..1_000 {
-            let verdict = failures.note(now + Duration::from_secs(60 * minute), &rules);
+            let verdict = failures.note(now + Duration::from_secs(60 * minute), &rules, CrashCause::Agent);
             assert_eq!(verdict, Verdict::Rest(REST));
         }
     }

@@ -5,7 +5,8 @@
 //! dropped. This file refuses to end a trial; deployments do.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::agent::Agent;
@@ -28,12 +29,18 @@ pub(crate) struct Candidate {
     pub(crate) share: u8,
     /// Whether it gets copies of messages only.
     pub(crate) is_shadow: bool,
+    /// Whether a canary that cannot share the state continues with a memory of its own.
+    pub(crate) allow_state_loss: bool,
 }
 
 /// A candidate with its figures.
 #[derive(Debug)]
 pub(super) struct Trial {
-    candidate: Candidate,
+    pub(super) candidate: Candidate,
+    /// Why the versions cannot share the state.
+    pub(super) state_problem: OnceLock<String>,
+    /// Whether the effects of a start with the shared state have been applied.
+    pub(super) has_started: AtomicBool,
     tally: Mutex<TrialTally>,
 }
 
@@ -48,8 +55,8 @@ struct TrialTally {
 /// The candidate's instance, while a thread has the agent.
 #[derive(Debug)]
 pub(super) struct CandidateInstance {
-    trial: Arc<Trial>,
-    resident: Option<Resident>,
+    pub(super) trial: Arc<Trial>,
+    pub(super) resident: Option<Resident>,
     /// A shadow's own keys.
     keys: AgentKeys,
     /// After a failed start, the earliest moment of the next one.
@@ -58,7 +65,12 @@ pub(super) struct CandidateInstance {
 
 impl Trial {
     pub(super) fn new(candidate: Candidate) -> Self {
-        Self { candidate, tally: Mutex::default() }
+        Self {
+            candidate,
+            state_problem: OnceLock::new(),
+            has_started: AtomicBool::new(false),
+            tally: Mutex::default(),
+        }
     }
 
     pub(super) fn figures(&self) -> CandidateFigures {
@@ -68,11 +80,11 @@ impl Trial {
     }
 
     /// Whether the candidate handles the messages of this conversation. The answer never changes within a trial.
-    fn handles(&self, conversation: &ConversationId) -> bool {
+    pub(super) fn handles(&self, conversation: &ConversationId) -> bool {
         !self.candidate.is_shadow && percentile(conversation) < self.candidate.share
     }
 
-    fn note(&self, report: &CallReport, is_differing: bool) {
+    pub(super) fn note(&self, report: &CallReport, is_differing: bool) {
         let mut tally = self.tally();
         tally.handled += u64::from(report.result.is_ok());
         tally.failed += u64::from(report.result.is_err());
@@ -98,6 +110,14 @@ impl ExecutionState {
         self.trying.as_ref().is_some_and(|trying| trying.trial.candidate.is_shadow)
     }
 
+    /// The canary's own instance, if it has that version.
+    pub(super) fn canary_of(&mut self, version: u32) -> Option<&mut Resident> {
+        let CandidateInstance { trial, resident, .. } = self.trying.as_mut()?;
+        resident
+            .as_mut()
+            .filter(|_| !trial.candidate.is_shadow && trial.candidate.revision.version == version)
+    }
+
     /// Changes to the candidate that is set now, and drops the instance of an earlier one.
     pub(super) fn look_at_trial(&mut self, trial: Option<Arc<Trial>>) {
         let is_same = match (&self.trying, &trial) {
@@ -106,40 +126,18 @@ impl ExecutionState {
             (Some(_), None) | (None, Some(_)) => false,
         };
         if !is_same {
+            // A canary keeps its memory from one stage to the next.
+            let stays = trial
+                .as_ref()
+                .is_some_and(|trial| self.canary_of(trial.candidate.revision.version).is_some());
+            let resident = self.trying.take().filter(|_| stays).and_then(|trying| trying.resident);
             let keys = AgentKeys::default();
-            self.trying =
-                trial.map(|trial| CandidateInstance { trial, resident: None, keys, starts_at: None });
+            self.trying = trial.map(|trial| CandidateInstance { trial, resident, keys, starts_at: None });
         }
     }
 }
 
 impl Worker {
-    /// Lets the canary handle a message of its conversations. `None` if the current version has to handle it.
-    pub(super) fn try_canary(
-        &self,
-        agent: &Arc<Agent>,
-        execution: &mut ExecutionState,
-        message: &Message,
-        sender: &str,
-    ) -> Option<CallReport> {
-        let ExecutionState { trying, keys, .. } = execution;
-        let trying = trying.as_mut().filter(|trying| trying.trial.handles(&message.conversation_id))?;
-        if let Some(effects) = self.start_candidate(agent, trying, Some(&mut *keys)) {
-            self.apply_start(agent, effects);
-        }
-        let deployment_version = trying.trial.candidate.revision.version;
-        let event = Event::Message { message, sender, deployment_version };
-        let report = trying.resident.as_mut()?.call(event, keys);
-        trying.trial.note(&report, false);
-        let Err(failure) = &report.result else { return Some(report) };
-        let problem = format!("version {deployment_version}, which is tried out, failed: {failure}");
-        let now = self.host().clock().now();
-        agent.logs().keep(report.effects.logs, report.effects.logs_dropped, now);
-        agent.logs().tell(LogLevel::Warn, problem, now);
-        trying.resident = trying.resident.take().filter(|resident| !resident.is_broken());
-        None
-    }
-
     /// Gives the shadow a copy of a message that was handled, and compares the effects of both versions.
     pub(super) fn shadow(
         &self,
@@ -166,7 +164,7 @@ impl Worker {
 
     /// Starts the candidate if it has no instance, with the agent's keys or its own. Answers with the effects of that
     /// start.
-    fn start_candidate(
+    pub(super) fn start_candidate(
         &self,
         agent: &Agent,
         trying: &mut CandidateInstance,
@@ -224,6 +222,7 @@ mod tests {
             sends: vec![Send {
                 draft: Draft::to("echo", Performative::Inform, Content::of(&text).unwrap()),
                 is_reply: false,
+                has_delivery: false,
             }],
             timers: vec![TimerChange::Set { id, delay_ms: 10 }],
             tool_calls: vec![ToolCall {

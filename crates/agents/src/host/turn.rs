@@ -9,7 +9,6 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bowline_types::Timestamp;
-use serde_json::json;
 
 use super::Host;
 use super::agent::Agent;
@@ -18,6 +17,7 @@ use super::failures::outcome;
 use super::gate::Passage;
 use super::schedule::{AgentSchedule, ScheduledItem};
 use super::tally::{Meter, micros};
+use super::timers::replayed_timer;
 use crate::metrics::rare_events;
 use crate::model::{FailureReason, Message};
 use crate::sandbox::{CallFailure, CallReport, Event, Resident};
@@ -97,6 +97,9 @@ impl Worker {
     fn handle(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, next: ScheduledItem, now: Instant) {
         match next {
             ScheduledItem::Command(command) => self.carry_out(agent, execution, command),
+            ScheduledItem::Start => {
+                self.try_start(agent, execution, true);
+            }
             ScheduledItem::Stray(waiting) => {
                 self.bury(agent, waiting, FailureReason::AgentNotFound, "the agent is removed".to_owned());
             }
@@ -148,7 +151,9 @@ impl Worker {
         );
         match result {
             Ok(()) => {
-                let copy = execution.is_shadowed().then(|| effects.clone());
+                execution.note_success(agent);
+                let copy =
+                    (execution.is_shadowed() && replayed_timer(&message).is_none()).then(|| effects.clone());
                 self.apply(agent, &message, effects, self.consumed(agent, &message));
                 if let Some(waiting) = execution.in_hand.take() {
                     agent.give_back(waiting.bytes);
@@ -186,9 +191,11 @@ impl Worker {
         if is_durable {
             self.host.store().crash_journal().set(self.index, Some((agent.id(), message.id)));
         }
-        let report = self.try_canary(agent, execution, message, sender).unwrap_or_else(|| {
-            execution.call(Event::Message { message, sender, deployment_version: execution.version })
-        });
+        let timer = replayed_timer(message).map(|id| execution.call(Event::Timer(id)));
+        let report =
+            timer.or_else(|| self.try_canary(agent, execution, message, sender)).unwrap_or_else(|| {
+                execution.call(Event::Message { message, sender, deployment_version: execution.version })
+            });
         if is_durable {
             self.empty_hand();
         }
@@ -204,13 +211,15 @@ impl Worker {
     fn ring(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, id: u64) {
         let report = execution.call(Event::Timer(id));
         self.count(agent, execution, &report, None);
-        match report.result {
+        match report.result.clone() {
             Ok(()) => {
+                execution.note_success(agent);
+                let cause = agent.timer_message(id);
                 agent.schedule().remove_timer(id);
                 let changes = vec![Change::TimerGone { agent: agent.id(), id }];
-                self.apply(agent, &agent.occasion(&json!({ "timer": id })), report.effects, changes);
+                self.apply(agent, &cause, report.effects, changes);
             }
-            Err(failure) => self.timer_failed(agent, execution, id, &failure, report.effects),
+            Err(failure) => self.timer_failed(agent, execution, id, &failure, report),
         }
     }
 
@@ -243,10 +252,15 @@ impl Worker {
             meter.failed += u64::from(has_failed);
             meter.handling.saturating_record(micros(report.took));
         }
+        self.count_result(report);
+    }
+
+    /// Reports a call's result to the metrics and the circuit breaker.
+    pub(super) fn count_result(&self, report: &CallReport) {
         if report.result.as_ref().is_err_and(CallFailure::exceeds_limit) {
             rare_events::limit_exceeded();
         }
-        if self.host.node().gate.note(has_failed) {
+        if self.host.node().gate.note(report.result.is_err()) {
             self.host.open_breaker_again();
         }
     }

@@ -36,6 +36,7 @@ pub(super) struct MetricsSnapshot {
     pub(super) store_bytes: u64,
     pub(super) stored_messages: u64,
     pub(super) stored_letters: u64,
+    pub(super) letters_evicted: u64,
     pub(super) stored_notices: u64,
     pub(super) damaged: u64,
     pub(super) machine: MachineFigures,
@@ -285,6 +286,11 @@ fn own(snapshot: &MetricsSnapshot) -> Vec<Metric> {
             &["bowline_agents_damaged_records_total", "caxton_data_loss_events"],
             "Stored records that could not be read",
             snapshot.damaged,
+        ),
+        count(
+            &["bowline_agents_letters_evicted_total"],
+            "Dead letters evicted at the limit",
+            snapshot.letters_evicted,
         ),
     ]
 }

@@ -19,7 +19,7 @@ use super::selection::{self, Turns};
 use crate::model::{AgentState, Capability, Draft, FailureReason, Party, Recipient, Selection, SendError};
 
 /// The beginning of a client's address. No agent's name has a colon.
-const CLIENT: &str = "client:";
+pub(super) const CLIENT: &str = "client:";
 
 /// Similar capabilities that an error mentions.
 const NEAR_MAX: usize = 5;
@@ -71,7 +71,7 @@ impl Addressing {
     }
 
     /// Agents with the capability, without the sender. A broadcast that wants no answer also goes to subscribers.
-    fn able<D: Directory>(
+    pub(super) fn able<D: Directory>(
         &self,
         directory: &D,
         origin: &Origin,

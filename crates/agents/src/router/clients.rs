@@ -25,6 +25,37 @@ pub(crate) struct Sent {
     pub(crate) is_duplicate: bool,
 }
 
+/// A client's wait for the reply to one message.
+#[derive(Debug)]
+pub(crate) struct PendingReply {
+    pub(crate) answers: Answers,
+    pub(crate) reply_key: String,
+    asker: Party,
+}
+
+impl PendingReply {
+    /// The final reply.
+    pub(crate) async fn wait(mut self, time_max: Duration) -> Result<Arc<Message>, SendError> {
+        let exchange = async {
+            while let Some(message) = self.answers.next().await {
+                if message.in_reply_to.as_ref() == Some(&self.reply_key)
+                    && message.receiver == self.asker
+                    && message.performative.ends_exchange()
+                {
+                    return Ok(message);
+                }
+            }
+            let problem =
+                "the wait for the answer ended: the node stops, or the conversation has too many messages";
+            Err(SendError::new(FailureReason::Unavailable, problem))
+        };
+        tokio::time::timeout(time_max, exchange).await.unwrap_or_else(|_| {
+            let problem = format!("no answer came within {} ms", time_max.as_millis());
+            Err(SendError::new(FailureReason::Timeout, problem))
+        })
+    }
+}
+
 impl Router {
     /// Sends a message, and returns once it is delivered. Refused while the node takes no new messages from clients.
     pub(crate) async fn send(&self, origin: Origin, draft: Draft) -> Result<Sent, SendError> {
@@ -41,33 +72,22 @@ impl Router {
         mut draft: Draft,
         time_max: Duration,
     ) -> Result<Arc<Message>, SendError> {
+        let pending = self.expect_reply(&origin, &mut draft)?;
+        self.send(origin, draft).await?;
+        pending.wait(time_max).await
+    }
+
+    /// Listens for the replies to a draft. Call it before sending, since a reply may come at once.
+    pub(crate) fn expect_reply(&self, origin: &Origin, draft: &mut Draft) -> Result<PendingReply, SendError> {
         if !self.0.listeners.has_room(origin.tenant_id) {
             let problem = "too many requests of the organization wait for answers: try again later";
             return Err(SendError::new(FailureReason::ResourceExhausted, problem));
         }
-        let (message_id, conversation_id) = identify(&origin, &mut draft);
-        let reply_key = draft.reply_with.clone().unwrap_or_else(|| message_id.to_string());
-        let asker = origin.sender.clone();
-        let is_answer = |message: &Message| {
-            message.in_reply_to.as_ref() == Some(&reply_key)
-                && message.receiver == asker
-                && message.performative.ends_exchange()
-        };
-        let mut answers = self.answers((origin.tenant_id, &conversation_id));
-        let exchange = async {
-            self.send(origin, draft).await?;
-            while let Some(message) = answers.next().await {
-                if is_answer(&message) {
-                    return Ok(message);
-                }
-            }
-            let problem =
-                "the wait for the answer ended: the node stops, or the conversation has too many messages";
-            Err(SendError::new(FailureReason::Unavailable, problem))
-        };
-        tokio::time::timeout(time_max, exchange).await.unwrap_or_else(|_| {
-            let problem = format!("no answer came within {} ms", time_max.as_millis());
-            Err(SendError::new(FailureReason::Timeout, problem))
+        let (message_id, conversation_id) = identify(origin, draft);
+        Ok(PendingReply {
+            answers: self.answers((origin.tenant_id, &conversation_id)),
+            reply_key: draft.reply_with.clone().unwrap_or_else(|| message_id.to_string()),
+            asker: origin.sender.clone(),
         })
     }
 
@@ -80,7 +100,7 @@ impl Router {
     pub(super) async fn carry(&self, origin: &Origin, mut draft: Draft) -> Result<Sent, SendError> {
         let began = Instant::now();
         let (message_id, conversation_id) = identify(origin, &mut draft);
-        let routed = self.route(origin, draft)?;
+        let routed = self.route(origin, draft, &mut Vec::new())?;
         self.0.network.0.note_routing(began.elapsed());
         let is_durable = routed.iter().any(|one| one.message.delivery.is_durable());
         let receivers = if is_durable {

@@ -1,8 +1,8 @@
 //! Tells senders about failed messages: the router sends a `failure` for a message that was not sent, not handled or
 //! not answered.
 //!
-//! A failure is as durable as its message, and never causes another failure. If the sender has no room for it, it is
-//! dropped and counted. This file refuses to decide whether a message has failed.
+//! A failure is as durable as its message, and never causes another failure. If the sender cannot take it, it is
+//! counted, and a durable one adds a dead letter to `changes`. This file refuses to decide whether a message has failed.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -27,7 +27,13 @@ struct Problem<'p> {
 
 impl Router {
     /// The `failure` for a message's sender; None if the sender does not wait for an answer.
-    pub(crate) fn fail(&self, message: &Arc<Message>, reason: FailureReason, problem: &str) -> Vec<Routed> {
+    pub(crate) fn fail(
+        &self,
+        message: &Arc<Message>,
+        reason: FailureReason,
+        problem: &str,
+        changes: &mut Vec<Change>,
+    ) -> Vec<Routed> {
         if !rules::is_answer_awaited(message) {
             return Vec::new();
         }
@@ -38,12 +44,18 @@ impl Router {
             depth: message.depth.saturating_add(1),
             ..self.failure(Message::clone(message), reason, problem)
         };
-        self.reserve_failure(failure).into_iter().collect()
+        self.reserve_failure(failure, changes).into_iter().collect()
     }
 
     /// The `failure` for the agent whose draft could not be sent. `None` if the agent was handling a failure, so that
     /// failures never form a loop.
-    pub(crate) fn refused(&self, origin: &Origin, draft: &Draft, error: &SendError) -> Option<Routed> {
+    pub(crate) fn refused(
+        &self,
+        origin: &Origin,
+        draft: &Draft,
+        error: &SendError,
+        changes: &mut Vec<Change>,
+    ) -> Option<Routed> {
         if origin.cause.as_ref().is_some_and(|cause| rules::is_failure_of_the_router(cause)) {
             return None;
         }
@@ -55,7 +67,7 @@ impl Router {
             in_reply_to,
             ..self.failure(refused, error.reason, &error.problem)
         };
-        self.reserve_failure(failure)
+        self.reserve_failure(failure, changes)
     }
 
     /// Tells the senders of messages whose answers did not come in time. True if there may be more of them.
@@ -66,26 +78,33 @@ impl Router {
                 Some(reply_by) => format!("no answer came by {reply_by}"),
                 None => "no answer came in time".to_owned(),
             };
-            self.tell(self.fail(message, FailureReason::Timeout, &problem));
+            let mut changes = Vec::new();
+            let failures = self.fail(message, FailureReason::Timeout, &problem, &mut changes);
+            self.commit(failures, changes, || {});
         }
         overdue.len() == OVERDUE_AT_ONCE
     }
 
-    /// Delivers failures, the durable ones once they are on the disk.
-    fn tell(&self, failures: Vec<Routed>) {
-        let (durable, others): (Vec<_>, Vec<_>) =
-            failures.into_iter().partition(|failure| failure.message.delivery.is_durable());
-        self.release(others);
-        if !durable.is_empty() {
-            let changes =
-                durable.iter().map(|failure| Change::Message(Arc::clone(&failure.message))).collect();
-            let router = self.clone();
-            self.0.store.commit(changes, move |is_written| {
-                if is_written {
-                    router.release(durable);
-                }
-            });
+    /// Writes the durable messages together with `changes`, then delivers all messages and calls `then`. A full disk delays this.
+    pub(crate) fn commit(
+        &self,
+        routed: Vec<Routed>,
+        mut changes: Vec<Change>,
+        then: impl FnOnce() + Send + 'static,
+    ) {
+        let durable = routed.iter().filter(|one| one.message.delivery.is_durable());
+        changes.extend(durable.map(|one| Change::Message(Arc::clone(&one.message))));
+        if changes.is_empty() {
+            self.release(routed);
+            return then();
         }
+        let router = self.clone();
+        self.0.store.commit(changes, move |is_written| {
+            if is_written {
+                router.release(routed);
+            }
+            then();
+        });
     }
 
     /// A message with a failure as its content, in the conversation of the one that failed.
@@ -104,13 +123,15 @@ impl Router {
         }
     }
 
-    fn reserve_failure(&self, failure: Message) -> Option<Routed> {
+    fn reserve_failure(&self, failure: Message, changes: &mut Vec<Change>) -> Option<Routed> {
         let receivers = match &failure.receiver {
-            Party::Agent(id) => Receivers::Agent(self.0.network.agent(failure.tenant_id, *id)?),
+            Party::Agent(id) => {
+                Receivers::FirstOf(Vec::from_iter(self.0.network.agent(failure.tenant_id, *id)))
+            }
             Party::Client(_) => Receivers::Client(failure.receiver.clone()),
             Party::Tool(_) | Party::Router => return None,
         };
-        match reservation::reserve(&self.0.network, receivers, failure) {
+        match reservation::reserve(&self.0.network, receivers, failure.clone(), &mut Vec::new()) {
             Ok(routed) => routed.into_iter().next(),
             Err(error) => {
                 tracing::debug!(
@@ -119,6 +140,9 @@ impl Router {
                     "Failure not told to its sender"
                 );
                 self.0.counts.refused(error.reason);
+                if failure.delivery.is_durable() {
+                    changes.push(self.bury(Arc::new(failure), error, 0, None));
+                }
                 None
             }
         }

@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use bowline_runtime::compute;
 use bowline_types::Timestamp;
+use uuid::Uuid;
 
 use super::addressing::Receivers;
 use super::network::Directory as _;
-use super::{Routed, Router, ids, reservation};
-use crate::model::{FailureReason, Message, MessageId, SendError};
-use crate::store::{Change, LetterQuery, LetterRecord, Store, StoreFault};
+use super::{Origin, Routed, Router, reservation};
+use crate::model::{FailureReason, Message, MessageId, Selection, SendError};
+use crate::store::{Change, LetterAddress, LetterQuery, LetterRecord, Store, StoreFault};
 
 /// Letters that one request may name.
 const NAMED_MAX: usize = 10_000;
@@ -25,17 +26,22 @@ const READ_AT_ONCE: usize = 100;
 const PURGED_AT_ONCE: usize = 1_000;
 
 impl Router {
-    /// The dead letter of a message. The caller writes it together with the message's end.
+    /// The dead letter of a message. The caller writes it together with the message's end. `address` defaults to the
+    /// receiver's name.
     pub(crate) fn bury(
         &self,
         message: Arc<Message>,
-        reason: FailureReason,
-        problem: String,
+        SendError { reason, problem }: SendError,
         attempts: u32,
+        address: Option<LetterAddress>,
     ) -> Change {
+        let address = address.or_else(|| {
+            let agent = self.0.network.agent(message.tenant_id, message.receiver.agent()?)?;
+            Some(LetterAddress::Name(agent.name().to_string()))
+        });
         self.0.counts.buried(reason);
         let died_at = self.0.clock.now();
-        Change::Letter(Box::new(LetterRecord { message, reason, problem, attempts, died_at }))
+        Change::Letter(Box::new(LetterRecord { message, reason, problem, attempts, died_at, address }))
     }
 
     /// Sends dead letters again: the named ones, or all that the query finds if none is named. Answers with their
@@ -64,21 +70,21 @@ impl Router {
             for id in ids.iter().copied() {
                 let Some(letter) = self.read(move |store| store.letter(id)).await? else { continue };
                 // Later letters must not overtake one that their agent has refused.
-                if closed.contains(&letter.message.receiver) {
+                if letter.message.receiver.agent().is_some_and(|agent| closed.contains(&agent)) {
                     continue;
                 }
-                match self.revive(&letter.message) {
+                match self.revive(&letter, &mut gone) {
                     Ok(messages) => {
                         routed.extend(messages);
+                        replayed += 1;
                         gone.push(Change::LetterGone(id));
                     }
                     Err(error) => {
-                        closed.insert(letter.message.receiver.clone());
+                        closed.extend(letter.message.receiver.agent());
                         refused.get_or_insert(error);
                     }
                 }
             }
-            replayed += gone.len() as u64;
             if !gone.is_empty() {
                 self.keep(routed, gone).await?;
             }
@@ -91,22 +97,37 @@ impl Router {
 
     /// A new message like the dead one, with its slot. Answers name the old one. The deadline has passed, so the new
     /// message has none.
-    fn revive(&self, dead: &Message) -> Result<Vec<Routed>, SendError> {
-        let agent = dead.receiver.agent().and_then(|id| self.0.network.agent(dead.tenant_id, id));
-        let agent = agent.ok_or_else(|| {
-            SendError::new(
-                FailureReason::AgentNotFound,
-                "the letter's agent was removed: the letter can only be purged",
-            )
-        })?;
+    fn revive(&self, letter: &LetterRecord, changes: &mut Vec<Change>) -> Result<Vec<Routed>, SendError> {
+        let (dead, network) = (&*letter.message, &self.0.network);
+        let missing = |problem| SendError::new(FailureReason::AgentNotFound, problem);
+        let agent = dead.receiver.agent().and_then(|id| network.agent(dead.tenant_id, id));
+        let receivers = match (agent, &letter.address) {
+            (Some(agent), _) => Receivers::Agent(agent),
+            (None, Some(LetterAddress::Name(name))) => {
+                let agent = network.find(dead.tenant_id, name);
+                Receivers::Agent(agent.ok_or_else(|| missing(format!("there is no agent `{name}`")))?)
+            }
+            (None, Some(LetterAddress::Capability(capability, selection))) => {
+                let origin = Origin { tenant_id: dead.tenant_id, sender: dead.sender.clone(), cause: None };
+                let is_news = *selection == Selection::Broadcast && !dead.performative.wants_reply();
+                self.0.addressing.able(network, &origin, capability, *selection, is_news)?
+            }
+            (None, None) => {
+                return Err(missing("the letter's agent was removed: the letter can only be purged".into()));
+            }
+        };
         let message = Message {
-            id: ids::message_id(),
+            // Derived, so that concurrent replays of a durable message count once.
+            id: MessageId::new(Uuid::new_v5(&dead.id.uuid(), &letter.died_at.micros().to_le_bytes())),
             reply_with: Some(dead.reply_key()),
             reply_by: None,
             created_at: self.0.clock.now(),
             ..dead.clone()
         };
-        reservation::reserve(&self.0.network, Receivers::Agent(agent), message)
+        let mut missed = Vec::new();
+        let routed = reservation::reserve(network, receivers, message, &mut missed)?;
+        self.bury_missed(missed, changes);
+        Ok(routed)
     }
 
     /// The ids of letters, the oldest first. Named ones are found only if the query would find them, too.
@@ -125,7 +146,7 @@ impl Router {
             found.extend(letter.filter(|letter| is_meant(&query, letter)).map(|letter| (letter.died_at, id)));
         }
         while named.is_empty() && found.len() < query.limit {
-            let page = LetterQuery { limit: READ_AT_ONCE.min(query.limit - found.len()), ..query };
+            let page = LetterQuery { limit: READ_AT_ONCE.min(query.limit - found.len()), ..query.clone() };
             let page = self.read(move |store| store.letters(page)).await?;
             found.extend(page.letters.iter().map(|letter| (letter.died_at, letter.message.id)));
             let Some(last) = page.letters.last().filter(|_| !page.is_last) else { break };
@@ -149,7 +170,8 @@ impl Router {
 /// Whether a query finds this letter.
 fn is_meant(query: &LetterQuery, letter: &LetterRecord) -> bool {
     query.tenant_id.is_none_or(|tenant_id| letter.message.tenant_id == tenant_id)
-        && query.agent.is_none_or(|agent| letter.message.receiver.agent() == Some(agent))
+        && (query.agent.is_none_or(|agent| letter.message.receiver.agent() == Some(agent))
+            || (query.address.is_some() && query.address == letter.address))
 }
 
 fn stopped() -> SendError {

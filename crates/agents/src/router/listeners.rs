@@ -108,6 +108,11 @@ impl Listeners {
 }
 
 impl Answers {
+    /// Adds a message for this listener only.
+    pub(super) fn push(&self, message: &Arc<Message>) {
+        self.queue.push(message, &self.listeners.0.bytes);
+    }
+
     /// The next message; `None` if the client is too far behind, or the node stops. Dropping the future loses no
     /// message.
     pub(crate) async fn next(&mut self) -> Option<Arc<Message>> {

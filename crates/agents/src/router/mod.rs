@@ -9,6 +9,7 @@ mod addressing;
 mod clients;
 mod contract_net;
 mod conversations;
+mod dispatch;
 mod expected;
 mod failures;
 mod figures;
@@ -18,6 +19,7 @@ mod listeners;
 mod network;
 mod quota;
 mod rate_window;
+mod replies;
 mod reservation;
 mod rules;
 mod selection;
@@ -36,7 +38,7 @@ use bowline_types::{TenantId, Timestamp};
 use tokio::time::MissedTickBehavior;
 
 use self::addressing::Addressing;
-pub(crate) use self::clients::Sent;
+pub(crate) use self::clients::{PendingReply, Sent};
 pub(crate) use self::contract_net::Tasks;
 pub(crate) use self::conversations::Conversation;
 use self::conversations::Conversations;
@@ -46,6 +48,9 @@ pub(crate) use self::listeners::Answers;
 use self::listeners::Listeners;
 use self::network::{ThisNode, Transport as _};
 use self::rate_window::RateWindow;
+pub(crate) use self::replies::RepeatError;
+use self::replies::ReplyCache;
+use self::reservation::MissedCopies;
 pub(crate) use self::task::{Task, TaskRequest};
 use crate::config::Config;
 use crate::host::{MailboxSlot, Registry};
@@ -76,6 +81,7 @@ struct Inner {
     conversations: Conversations,
     expected: Expected,
     listeners: Listeners,
+    replies: ReplyCache,
     counts: Counts,
     cut_lines: RateWindow,
 }
@@ -119,14 +125,20 @@ impl Router {
             conversations: Conversations::new(Duration::from_secs(config.conversation_secs)),
             expected: Expected::new(),
             listeners: Listeners::new(),
+            replies: ReplyCache::new(),
             counts: Counts::default(),
             cut_lines: RateWindow::new(CUT_LINES_PER_SEC),
         }))
     }
 
     /// Makes the messages of a draft, each with its slot. Nothing is delivered or written yet.
-    pub(crate) fn route(&self, origin: &Origin, draft: Draft) -> Result<Vec<Routed>, SendError> {
-        let routed = self.find_places(origin, draft);
+    fn route(
+        &self,
+        origin: &Origin,
+        draft: Draft,
+        missed: &mut MissedCopies,
+    ) -> Result<Vec<Routed>, SendError> {
+        let routed = self.find_places(origin, draft, missed);
         match &routed {
             Ok(routed) => self.0.counts.routed(routed.len()),
             Err(error) => self.0.counts.refused(error.reason),
@@ -189,14 +201,20 @@ impl Router {
         self.0.listeners.close();
     }
 
-    fn find_places(&self, origin: &Origin, draft: Draft) -> Result<Vec<Routed>, SendError> {
+    fn find_places(
+        &self,
+        origin: &Origin,
+        draft: Draft,
+        missed: &mut MissedCopies,
+    ) -> Result<Vec<Routed>, SendError> {
         let inner = &*self.0;
         rules::check(&draft)?;
         let depth = rules::depth(origin.cause.as_deref(), inner.chain_max).ok_or_else(|| self.cut(origin))?;
         let receivers = inner.addressing.receivers(&inner.network, origin, &draft)?;
         let message = compose(origin, draft, depth, inner.clock.now());
-        let routed = reservation::reserve(&inner.network, receivers, message)?;
-        self.admit(origin, &routed)?;
+        let routed = reservation::reserve(&inner.network, receivers, message, missed)?;
+        // A broadcast that is rejected as a whole leaves a single dead letter.
+        self.admit(origin, &routed).inspect_err(|_| missed.clear())?;
         Ok(routed)
     }
 
@@ -268,6 +286,7 @@ impl Router {
                 at: self.0.clock.now(),
             },
         );
+        self.0.replies.record(&message);
         self.0.listeners.tell(&message);
     }
 }

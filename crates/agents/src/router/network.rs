@@ -71,6 +71,9 @@ pub(super) trait Transport<A> {
     /// Reserves a slot for a message of this many bytes.
     fn reserve(&self, agent: &A, bytes: usize) -> Result<Self::Slot, FailureReason>;
 
+    /// Reserves a slot beyond the limits of a full mailbox, within the tenant's quota.
+    fn overflow(&self, agent: &A, bytes: usize) -> Option<Self::Slot>;
+
     /// Puts the message into its slot.
     fn deliver(&self, slot: Self::Slot, message: Arc<Message>);
 }
@@ -137,6 +140,10 @@ impl Transport<Arc<Agent>> for ThisNode {
 
     fn reserve(&self, agent: &Arc<Agent>, bytes: usize) -> Result<MailboxSlot, FailureReason> {
         agent.reserve(bytes)
+    }
+
+    fn overflow(&self, agent: &Arc<Agent>, bytes: usize) -> Option<MailboxSlot> {
+        agent.reserve_overflow(bytes)
     }
 
     fn deliver(&self, slot: MailboxSlot, message: Arc<Message>) {

@@ -10,16 +10,29 @@ use super::addressing::{Receivers, refusal};
 use super::network::{Receiver, Transport};
 use crate::model::{Delivery, FailureReason, Message, Party, SendError};
 
+/// The copies of a broadcast that found no slot and must become dead letters.
+pub(super) type MissedCopies = Vec<(Message, SendError)>;
+
+/// Whether a message must be kept even if its receiver rejects it. A client gets an error and can retry; other senders cannot.
+pub(super) fn must_keep(sender: &Party, delivery: Delivery) -> bool {
+    match sender {
+        Party::Agent(_) | Party::Router => delivery.is_durable(),
+        Party::Tool(_) => true,
+        Party::Client(_) => false,
+    }
+}
+
 /// The messages of one draft. `message` has all of the draft's fields; its receiver is replaced here.
 pub(super) fn reserve<A: Receiver, T: Transport<A>>(
     transport: &T,
     receivers: Receivers<A>,
     message: Message,
+    missed: &mut MissedCopies,
 ) -> Result<Vec<Routed<T::Slot>>, SendError> {
     match receivers {
         Receivers::Agent(agent) => reserve_first(transport, &[agent], message),
         Receivers::FirstOf(agents) => reserve_first(transport, &agents, message),
-        Receivers::All(agents) => reserve_all(transport, &agents, message),
+        Receivers::All(agents) => reserve_all(transport, &agents, message, missed),
         Receivers::Client(receiver) => {
             // A client has no mailbox, so its messages can't be durable.
             let message = Message { receiver, delivery: Delivery::AtMostOnce, ..message };
@@ -34,15 +47,33 @@ fn reserve_first<A: Receiver, T: Transport<A>>(
     agents: &[A],
     message: Message,
 ) -> Result<Vec<Routed<T::Slot>>, SendError> {
-    let bytes = message.bytes();
-    let mut refused = None;
+    let (agent, slot) = first_slot(transport, agents, &message)?;
+    Ok(vec![addressed(message, agent, slot)])
+}
+
+/// A slot at the first agent with free space. If all are full, a message that must be kept overflows the first mailbox.
+fn first_slot<'a, A: Receiver, T: Transport<A>>(
+    transport: &T,
+    agents: &'a [A],
+    message: &Message,
+) -> Result<(&'a A, T::Slot), SendError> {
+    let (mut refused, mut full) = (None, None);
     for agent in agents {
-        match transport.reserve(agent, bytes) {
-            Ok(slot) => return Ok(vec![addressed(message, agent, slot)]),
-            Err(reason) => refused = refused.or_else(|| Some(refusal(agent, reason))),
+        match transport.reserve(agent, message.bytes()) {
+            Ok(slot) => return Ok((agent, slot)),
+            Err(reason) => {
+                refused.get_or_insert((agent, reason));
+                full = full.or((reason == FailureReason::QueueFull).then_some(agent));
+            }
         }
     }
-    Err(refused.unwrap_or_else(no_agent))
+    let Some(agent) = full.filter(|_| must_keep(&message.sender, message.delivery)) else {
+        return Err(refused.map_or_else(no_agent, |(agent, reason)| refusal(agent, reason)));
+    };
+    transport.overflow(agent, message.bytes()).map(|slot| (agent, slot)).ok_or_else(|| {
+        let problem = "the organization has used up its share of agents.mailboxes_mib";
+        SendError::new(FailureReason::QueueFull, problem)
+    })
 }
 
 /// A message for each agent that takes it, with an id of its own. Answers name the draft's id, which the sender knows.
@@ -50,16 +81,20 @@ fn reserve_all<A: Receiver, T: Transport<A>>(
     transport: &T,
     agents: &[A],
     mut message: Message,
+    missed: &mut MissedCopies,
 ) -> Result<Vec<Routed<T::Slot>>, SendError> {
     message.reply_with = Some(message.reply_key());
     let (mut routed, mut refused) = (Vec::with_capacity(agents.len()), None);
     for agent in agents {
-        match transport.reserve(agent, message.bytes()) {
-            Ok(slot) => {
-                let copy = Message { id: message.id.for_receiver(agent.id()), ..message.clone() };
-                routed.push(addressed(copy, agent, slot));
+        let copy = Message { id: message.id.for_receiver(agent.id()), ..message.clone() };
+        match first_slot(transport, std::slice::from_ref(agent), &copy) {
+            Ok((_, slot)) => routed.push(addressed(copy, agent, slot)),
+            Err(error) => {
+                if must_keep(&copy.sender, copy.delivery) {
+                    missed.push((Message { receiver: Party::Agent(agent.id()), ..copy }, error.clone()));
+                }
+                refused.get_or_insert(error);
             }
-            Err(reason) => refused = refused.or_else(|| Some(refusal(agent, reason))),
         }
     }
     if routed.is_empty() { Err(refused.unwrap_or_else(no_agent)) } else { Ok(routed) }

@@ -34,6 +34,14 @@ pub(super) fn check(draft: &Draft) -> Result<(), SendError> {
     }
 }
 
+/// Truncates the texts that [`check`] rejects, so that a dead letter stays within the limits.
+pub(super) fn truncate(draft: &mut Draft) {
+    let Draft { to, reply_with, in_reply_to, protocol, language, ontology, .. } = draft;
+    for text in [to, reply_with, in_reply_to, protocol, language, ontology].into_iter().flatten() {
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    }
+}
+
 /// The number of causes before a message that `cause` leads to; `None` if it would exceed `chain_max`.
 pub(super) fn depth(cause: Option<&Message>, chain_max: u32) -> Option<u32> {
     let depth = cause.map_or(0, |cause| cause.depth.saturating_add(1));

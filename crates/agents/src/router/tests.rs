@@ -121,6 +121,10 @@ impl Transport<FakeAgent> for FakeNetwork {
         agent.refuses.map_or(Ok(agent.id), Err)
     }
 
+    fn overflow(&self, agent: &FakeAgent, _: usize) -> Option<AgentId> {
+        Some(agent.id)
+    }
+
     fn deliver(&self, slot: AgentId, message: Arc<Message>) {
         self.delivered.lock().unwrap().push((slot, message.id));
     }
@@ -134,7 +138,12 @@ impl FakeNetwork {
 
     fn route(&self, origin: &Origin, draft: Draft) -> Result<Vec<Routed<AgentId>>, SendError> {
         let receivers = Addressing::new().receivers(self, origin, &draft)?;
-        reservation::reserve(self, receivers, compose(origin, draft, 0, Timestamp::from_micros(7)))
+        reservation::reserve(
+            self,
+            receivers,
+            compose(origin, draft, 0, Timestamp::from_micros(7)),
+            &mut Vec::new(),
+        )
     }
 
     /// The names of those that get a message.

@@ -4,15 +4,17 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, List, Member, NoMembers, Params, PathParams, RawBody};
+use bowline_http::{ApiError, List, Member, NoMembers, Params, PathParams, RawBody, parse_json};
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
+use serde::Deserialize;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::answers::AgentAnswer;
 use super::messages::LimitQuery;
 use super::{AgentRoutes, Open, whole};
-use crate::deployments::Deployment;
+use crate::deployments::{Deployment, DeploymentState};
 
 impl Open {
     fn deployment(&self, organization: Option<TenantId>, id: &str) -> Result<(Uuid, Deployment), ApiError> {
@@ -80,12 +82,21 @@ pub(super) async fn roll_back(
     Ok(Json(rolled_back))
 }
 
+/// How to roll an agent back.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = AgentRollbackRequest)]
+pub(super) struct RollbackRequest {
+    /// Whether to proceed even if the previous version cannot take over the state.
+    allow_state_loss: bool,
+}
+
 /// Take an agent's open deployment back, or give the agent the version before the present one again.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/rollback", operation_id = "roll_back_agent", tag = "agents",
-    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = RollbackRequest, responses(
     (status = 200, description = "The agent", body = AgentAnswer),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: no version before it is kept"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: no version before it is kept, or it cannot take over the state"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn revert(
     State(state): State<AgentRoutes>,
@@ -96,9 +107,14 @@ pub(super) async fn revert(
     let organization = member.any(Permission::Admin)?;
     let open = state.open()?;
     let agent = open.agent(organization, &named)?;
-    NoMembers::parse(&body)?;
+    let RollbackRequest { allow_state_loss } =
+        parse_json(if body.trim_ascii().is_empty() { b"{}" } else { &body[..] })?;
     let (deployments, by, reverted) = (open.host.deployments().clone(), member.who(), agent.clone());
-    whole(async move { Box::pin(deployments.revert(&reverted, &by)).await }).await?;
+    let deployment =
+        whole(async move { Box::pin(deployments.revert(&reverted, &by, allow_state_loss)).await }).await?;
+    if deployment.state == DeploymentState::Failed {
+        return Err(ApiError::new(Code::AgentStateConflict, deployment.problem.unwrap_or_default()));
+    }
     open.record(&member, agent.tenant_id(), "agent.rolled_back", agent.name()).await;
     Ok(Json(AgentAnswer::of(&open.host, &agent)))
 }

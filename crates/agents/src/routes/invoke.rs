@@ -10,11 +10,11 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bowline_http::{Access, ApiError, Member, PathParams, RawBody, Waiting, event_frame, parse_json};
 use bowline_store::Permission;
-use bowline_types::Code;
+use bowline_types::{AgentId, Code};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
@@ -24,8 +24,10 @@ use uuid::Uuid;
 use super::answers::MessageAnswer;
 use super::jobs::Job;
 use super::{AgentRoutes, Open, wait_max};
-use crate::model::{Content, ConversationId, Draft, FailureReason, MessageId, Performative, SendError};
-use crate::router::{Answers, Origin};
+use crate::model::{
+    Content, ConversationId, Delivery, Draft, FailureReason, Message, MessageId, Performative, SendError,
+};
+use crate::router::{Answers, Origin, PendingReply, RepeatError};
 
 /// Time for an answer, if the request does not say.
 const TIME_DEFAULT: Duration = Duration::from_secs(30);
@@ -38,6 +40,9 @@ const STREAM_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// Time between two comments on a silent stream.
 const HEARTBEAT: Duration = Duration::from_secs(15);
+
+/// The longest `Idempotency-Key`.
+const KEY_BYTES_MAX: usize = 255;
 
 /// A request to an agent.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -60,6 +65,11 @@ pub(super) struct Invocation {
     /// How the answer comes.
     #[serde(default)]
     mode: Mode,
+    /// The delivery guarantee. The default is `exactly_once` with `message_id` or `Idempotency-Key`, else `at_most_once`.
+    delivery: Option<Delivery>,
+    /// The message's id. A repeat within `agents.remember_days` has no second effect and returns the first reply.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    message_id: Option<MessageId>,
 }
 
 const fn request() -> Performative {
@@ -81,6 +91,39 @@ enum Mode {
 }
 
 impl Invocation {
+    /// The message to send. It has an id only if the request is idempotent.
+    fn draft(self, agent: AgentId, headers: &HeaderMap) -> Result<Draft, ApiError> {
+        let Self { performative, content, conversation_id, mut message_id, .. } = self;
+        if let Some(key) = headers.get("idempotency-key") {
+            if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+                return Err(ApiError::field(
+                    "Idempotency-Key",
+                    format!("must have 1 to {KEY_BYTES_MAX} bytes"),
+                ));
+            }
+            if message_id.is_some() {
+                return Err(ApiError::field("message_id", "cannot be combined with Idempotency-Key"));
+            }
+            message_id = Some(MessageId::new(Uuid::new_v5(&agent.uuid(), key.as_bytes())));
+        }
+        let delivery = match (self.delivery, message_id) {
+            (Some(Delivery::AtMostOnce), Some(_)) => {
+                return Err(ApiError::field(
+                    "delivery",
+                    "must be durable with a message id or idempotency key",
+                ));
+            }
+            (None, Some(_)) => Delivery::ExactlyOnce,
+            (delivery, _) => delivery.unwrap_or_default(),
+        };
+        Ok(Draft {
+            message_id,
+            conversation_id,
+            delivery,
+            ..Draft::to(agent.to_string(), performative, content)
+        })
+    }
+
     /// The time for the answer.
     fn time(&self, max: Duration) -> Result<Duration, ApiError> {
         let Some(millis) = self.timeout_ms else { return Ok(TIME_DEFAULT.min(max)) };
@@ -96,12 +139,14 @@ impl Invocation {
 
 /// Send an agent a request, and get its answer.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/invoke", operation_id = "invoke_agent", tag = "agents",
-    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = Invocation, responses(
+    params(("agent_id" = String, Path, description = "The agent's name or id"),
+        ("Idempotency-Key" = Option<String>, Header, min_length = 1, max_length = 255, nullable = false,
+            description = "An alternative to `message_id`, scoped to the agent")), request_body = Invocation, responses(
     (status = 200, description = "The last answer; with `stream` each one as `event: message`, and `event: error` if the last one does not come in time",
         content((MessageAnswer = "application/json"), (String = "text/event-stream"))),
     (status = 202, description = "With `job`: where the answer will be", body = Job),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: it takes no messages"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: it takes no messages. `ALREADY_EXISTS`: the id or key was used for a different request, or the first reply is not available"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
     (status = 503, description = "The mailbox is full, or too many requests wait: nothing was done"),
     (status = 504, description = "`TIMEOUT`: the agent has the message, and no answer came")))]
@@ -110,6 +155,7 @@ pub(super) async fn invoke(
     access: Access,
     member: Member,
     PathParams(named): PathParams<String>,
+    headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Response, ApiError> {
     let organization = member.any(Permission::Write)?;
@@ -126,22 +172,45 @@ pub(super) async fn invoke(
     let tenant_id = agent.tenant_id();
     let place = open.place_to_wait(tenant_id)?;
     let exchange = Exchange { origin: Open::client(tenant_id, &member), time, place };
-    let Invocation { performative, content, conversation_id, mode, .. } = invocation;
-    let mut draft = Draft { conversation_id, ..Draft::to(agent.id().to_string(), performative, content) };
+    let mode = invocation.mode;
+    let mut draft = invocation.draft(agent.id(), &headers)?;
+    let (router, origin) = (open.host.router(), exchange.origin.clone());
+    // A job without a delivery guarantee reports a rejection in its status.
+    if matches!(mode, Mode::Job) && !draft.delivery.is_durable() {
+        let router = router.clone();
+        let reply = async move { router.ask(origin, draft, time).await };
+        return Ok(open.begin_job(agent.name().to_string(), exchange, reply));
+    }
+    let is_idempotent = draft.message_id.is_some();
+    let message_id = *draft.message_id.get_or_insert_with(MessageId::random);
+    let pending = if is_idempotent {
+        Box::pin(router.send_once(origin, draft)).await.map_err(|error| repeated(error, message_id))?
+    } else {
+        let pending = router.expect_reply(&origin, &mut draft)?;
+        router.send(origin, draft).await?;
+        pending
+    };
     match mode {
         Mode::Wait => {
-            let message_id = *draft.message_id.get_or_insert_with(MessageId::random);
-            let answer = open.host.router().ask(exchange.origin, draft, time).await;
+            let answer = pending.wait(time).await;
             drop(exchange.place);
-            let answer = answer.map_err(|error| unanswered(error, message_id))?;
+            let answer = answer
+                .map_err(|error| if is_idempotent { error.into() } else { unanswered(error, message_id) })?;
             Ok(Json(MessageAnswer::of(&open.host, &answer)).into_response())
         }
-        Mode::Job => {
-            let job = open.begin_job(agent.name().to_string(), exchange, draft);
-            Ok((StatusCode::ACCEPTED, Json(job)).into_response())
-        }
-        Mode::Stream => open.stream(exchange, draft).await,
+        Mode::Job => Ok(open.begin_job(agent.name().to_string(), exchange, pending.wait(time))),
+        Mode::Stream => Ok(open.stream(exchange, pending)),
     }
+}
+
+fn repeated(error: RepeatError, message_id: MessageId) -> ApiError {
+    let reason = match error {
+        RepeatError::Send(error) => return error.into(),
+        RepeatError::Duplicate => "duplicate",
+        RepeatError::KeyReused => "key_reused",
+    };
+    ApiError::new(Code::AlreadyExists, error.to_string())
+        .with_details(json!({ "reason": reason, "message_id": message_id }))
 }
 
 /// The refusal of a request without an answer. If only its time is over, the agent may still handle the message, and
@@ -167,31 +236,32 @@ struct Exchange {
 }
 
 impl Open {
-    fn begin_job(self: &Arc<Self>, agent: String, exchange: Exchange, draft: Draft) -> Job {
-        let Exchange { origin, time, place } = exchange;
+    fn begin_job(
+        self: &Arc<Self>,
+        agent: String,
+        exchange: Exchange,
+        reply: impl Future<Output = Result<Arc<Message>, SendError>> + Send + 'static,
+    ) -> Response {
+        let Exchange { origin, place, .. } = exchange;
         let job = self.jobs.begin(origin.tenant_id, agent, self.host.clock().now());
         let (open, job_id) = (Arc::clone(self), job.job_id);
         tokio::spawn(async move {
             open.jobs.run(job_id);
-            let answer = open.host.router().ask(origin, draft, time).await;
+            let answer = reply.await;
             let answer = answer.map(|answer| MessageAnswer::of(&open.host, &answer));
             open.jobs.end(job_id, answer.map_err(|error| error.to_string()), open.host.clock().now());
             drop(place);
         });
-        job
+        (StatusCode::ACCEPTED, Json(job)).into_response()
     }
 
-    async fn stream(self: &Arc<Self>, exchange: Exchange, mut draft: Draft) -> Result<Response, ApiError> {
-        let Exchange { origin, time, place } = exchange;
-        let conversation_id = draft.conversation_id.get_or_insert_with(ConversationId::random).clone();
-        let message_id = *draft.message_id.get_or_insert_with(MessageId::random);
-        // This comes before the message is sent, since the answer may come at once.
-        let answers = self.host.router().answers((origin.tenant_id, &conversation_id));
-        self.host.router().send(origin, draft).await?;
+    fn stream(self: &Arc<Self>, exchange: Exchange, pending: PendingReply) -> Response {
+        let Exchange { time, place, .. } = exchange;
+        let PendingReply { answers, reply_key, .. } = pending;
         let told = AnswerStream {
             open: Arc::clone(self),
             answers,
-            reply_key: message_id.to_string(),
+            reply_key,
             ends_at: Instant::now() + time,
             is_over: false,
             _place: place,
@@ -204,7 +274,7 @@ impl Open {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        Ok(response)
+        response
     }
 }
 

@@ -15,7 +15,7 @@ use super::answers::shortened;
 use super::{AgentRoutes, Open, read};
 use crate::host::{Host, HostError};
 use crate::model::{Content, ConversationId, FailureReason, MessageId, Performative};
-use crate::store::{LetterQuery, LetterRecord};
+use crate::store::{LetterAddress, LetterQuery, LetterRecord};
 
 /// Bytes of a page while it is read: the store ends a page after this many.
 const PAGE_BYTES: usize = 64 << 20;
@@ -49,7 +49,7 @@ struct Letter {
     /// The message.
     #[schema(value_type = String, format = "uuid")]
     message_id: MessageId,
-    /// Its receiver.
+    /// Its receiver, or `capability:NAME` if none was chosen.
     agent: String,
     /// Who sent it.
     sender: String,
@@ -77,7 +77,11 @@ impl Letter {
         let (message, registry) = (&letter.message, host.agents());
         Self {
             message_id: message.id,
-            agent: registry.party_name(&message.receiver),
+            agent: match &letter.address {
+                Some(LetterAddress::Name(name)) => name.clone(),
+                Some(LetterAddress::Capability(capability, _)) => format!("capability:{capability}"),
+                None => registry.party_name(&message.receiver),
+            },
             sender: registry.party_name(&message.sender),
             performative: message.performative,
             conversation_id: message.conversation_id.clone(),
@@ -140,9 +144,13 @@ impl Open {
             Ok(id) => Ok(id),
             Err(_) => self.agent(organization, named).map(|agent| agent.id()),
         };
+        let agent = agent.map(id).transpose()?;
+        let live = agent.and_then(|id| self.host.agents().get(id));
+        let live = live.filter(|agent| organization.is_none_or(|tenant| tenant == agent.tenant_id()));
         Ok(LetterQuery {
-            tenant_id: organization,
-            agent: agent.map(id).transpose()?,
+            tenant_id: live.as_ref().map(|agent| agent.tenant_id()).or(organization),
+            agent,
+            address: live.map(|agent| LetterAddress::Name(agent.name().to_string())),
             before: None,
             limit: usize::try_from(self.host.config().letters_max).unwrap_or(usize::MAX),
         })

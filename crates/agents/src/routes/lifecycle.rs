@@ -77,9 +77,18 @@ pub(super) async fn resume(
     change(&state, (access, member), &named, command).await
 }
 
-/// Restart an agent with a new instance. Messages wait meanwhile.
+/// How to restart an agent.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = AgentRestartRequest)]
+pub(super) struct RestartRequest {
+    /// Whether the new instance starts without the exported state. Keys and timers stay.
+    discard_state: bool,
+}
+
+/// Restart an agent with a new instance, which takes over the exported state. Messages wait meanwhile.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/restart", operation_id = "restart_agent", tag = "agents",
-    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = RestartRequest, responses(
     (status = 200, description = "The agent", body = AgentAnswer),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 409, description = "`AGENT_STATE_CONFLICT`"),
@@ -91,7 +100,11 @@ pub(super) async fn restart(
     PathParams(named): PathParams<String>,
     RawBody(body): RawBody,
 ) -> Result<Json<AgentAnswer>, ApiError> {
-    let command = || NoMembers::parse(&body).map(|_| (LifecycleCommand::Restart, "agent.restarted"));
+    let command = || {
+        let RestartRequest { discard_state } =
+            parse_json(if body.trim_ascii().is_empty() { b"{}" } else { &body[..] })?;
+        Ok((LifecycleCommand::Restart { discard_state }, "agent.restarted"))
+    };
     change(&state, (access, member), &named, command).await
 }
 

@@ -155,6 +155,8 @@ struct Disk {
     stuck: Option<String>,
     /// Reads of damaged records since the process started, including those at startup.
     damaged: u64,
+    /// Dead letters evicted at `agents.letters_max` since the process started.
+    letters_evicted: u64,
 }
 
 /// The figures of this node, and the agents that need an operator.
@@ -207,6 +209,7 @@ pub(super) async fn show(
                 file_bytes: store.file_bytes,
                 stuck: host.store().is_stuck(),
                 damaged: store.damaged,
+                letters_evicted: store.letters_evicted,
             },
             troubled: troubled(&host),
             overdue: host.overdue(),

@@ -15,7 +15,7 @@ use redb::{
 
 use super::code::CodeFolder;
 use super::copy::{CACHE_BYTES, present};
-use super::encoding::{Damage, opened, read_json, read_letter, read_message, read_time, read_tool_call};
+use super::encoding::{Damage, opened, read_json, read_letter, read_message, read_timer, read_tool_call};
 use super::records::{AgentRecord, NoticeRecord, StoreFault, Switches};
 use super::tables::{
     self, AGENTS, DEPLOYMENTS, ID_BLOCKS, KEYS, LETTERS, MESSAGES, NOTICES, STATES, SWITCHES, TIMERS,
@@ -60,7 +60,7 @@ fn read(path: &Path, audit: &mut Audit, named: &mut HashSet<Hash>) -> Result<(),
     audit.records(from, MESSAGES, |record| read_message(record).map(|_| ()))?;
     audit.records(from, KEYS, |record| opened(record).map(|_| ()))?;
     audit.records(from, STATES, |record| opened(record).map(|_| ()))?;
-    audit.records(from, TIMERS, |record| read_time(record).map(|_| ()))?;
+    audit.records(from, TIMERS, |record| read_timer(record).map(|_| ()))?;
     audit.records(from, TOOL_CALLS, |record| read_tool_call(record).map(|_| ()))?;
     audit.records(from, NOTICES, |record| read_json::<NoticeRecord>(record).map(|_| ()))?;
     audit.records(from, DEPLOYMENTS, |record| read_json::<DeploymentRecord>(record).map(|_| ()))?;

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use super::records::{Change, LetterRecord};
+use super::records::{Change, LetterRecord, TimerRecord};
 use crate::model::{Delivery, FailureReason, Message, MessageId, MessagePriority, Party, Performative};
 use crate::sandbox::KeyChange;
 
@@ -51,13 +51,22 @@ pub(super) fn encoded(change: &Change) -> serde_json::Result<Vec<u8>> {
         }
         Change::Key { change: KeyChange { value: Some(value), .. }, .. } => copied(value),
         Change::State { state: Some(state), .. } => copied(state),
-        Change::Timer(timer) => copied(&timer.due_at.micros().to_le_bytes()),
+        Change::Timer(timer) => sealed(16, |out| {
+            out.extend_from_slice(&timer.due_at.micros().to_le_bytes());
+            // Earlier releases ignore the bytes after the fields that they know.
+            out.push(u8::from(timer.slot.is_some()));
+            out.extend(timer.slot.into_iter().flat_map(u16::to_le_bytes));
+        }),
         Change::ToolCall(call) => sealed(ENVELOPE + call.cause.content.as_str().len(), |out| {
             write_text(out, &call.tool);
             write_message(out, &call.cause);
         }),
         Change::Letter(letter) => {
-            sealed(2 * ENVELOPE + letter.message.content.as_str().len(), |out| write_letter(out, letter))
+            let address = letter.address.as_ref().map(serde_json::to_vec).transpose()?;
+            sealed(2 * ENVELOPE + letter.message.content.as_str().len(), |out| {
+                write_letter(out, letter);
+                out.extend(address.unwrap_or_default());
+            })
         }
         Change::Agent(agent) => json(agent)?,
         Change::Notice(notice) => json(notice)?,
@@ -104,8 +113,14 @@ pub(super) fn read_json<T: DeserializeOwned>(record: &[u8]) -> Result<T, Damage>
     serde_json::from_slice(opened(record)?).map_err(Damage::value)
 }
 
-pub(super) fn read_time(record: &[u8]) -> Result<Timestamp, Damage> {
-    Reader(opened(record)?).time()
+/// A timer's deadline and slot.
+pub(super) fn read_timer(record: &[u8]) -> Result<(Timestamp, Option<u16>), Damage> {
+    let mut reader = Reader(opened(record)?);
+    let due_at = reader.time()?;
+    if reader.0.is_empty() {
+        return Ok((due_at, Some(TimerRecord::UNKNOWN_SLOT)));
+    }
+    Ok((due_at, reader.optional(Reader::array)?.map(u16::from_le_bytes)))
 }
 
 pub(super) fn read_message(record: &[u8]) -> Result<Message, Damage> {
@@ -125,6 +140,10 @@ pub(super) fn read_letter(record: &[u8]) -> Result<LetterRecord, Damage> {
         reason: reader.word(&FailureReason::ALL, |reason| reason.as_str())?,
         problem: reader.text()?.to_owned(),
         message: Arc::new(reader.message()?),
+        address: (!reader.0.is_empty())
+            .then(|| serde_json::from_slice(reader.0))
+            .transpose()
+            .map_err(Damage::value)?,
     })
 }
 
@@ -404,6 +423,7 @@ mod tests {
             problem: "x".repeat(200),
             attempts: 3,
             died_at: Timestamp::from_micros(5),
+            address: Some(crate::store::LetterAddress::Name("echo".to_owned())),
         };
         let record = encoded(&Change::Letter(Box::new(letter.clone()))).unwrap();
         assert_eq!(read_letter(&record).unwrap(), letter);
@@ -420,7 +440,7 @@ mod tests {
         #[test]
         fn no_bytes_make_the_reader_fail_otherwise_than_with_an_error(bytes: Vec<u8>) {
             let record = copied(&bytes);
-            let _ = (read_message(&record), read_letter(&record), read_time(&record), read_message(&bytes));
+            let _ = (read_message(&record), read_letter(&record), read_timer(&record), read_message(&bytes));
         }
     }
 }

@@ -51,8 +51,15 @@ impl StoreFile {
     pub(super) fn new(path: PathBuf) -> Result<Self, StoreFault> {
         let commits = Histogram::new_with_bounds(1, COMMIT_MICROS_MAX, 2);
         let commits = commits.map_err(|error| StoreFault::Internal(error.to_string()))?;
-        let figures =
-            StoreFigures { messages: 0, letters: 0, notices: 0, damaged: 0, file_bytes: 0, commits };
+        let figures = StoreFigures {
+            messages: 0,
+            letters: 0,
+            letters_evicted: 0,
+            notices: 0,
+            damaged: 0,
+            file_bytes: 0,
+            commits,
+        };
         Ok(Self {
             path,
             database: RwLock::new(None),
@@ -212,12 +219,21 @@ impl Engine {
         self.is_broken = applied.is_err();
         applied.map_err(|problem| problem.to_string())?;
         self.commit += 1;
+        self.report_evictions();
         self.later.clear();
         self.is_tidy = is_rest;
         self.last_write = Instant::now();
         let took = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         file.counts().commits.saturating_record(took);
         Ok(())
+    }
+
+    fn report_evictions(&mut self) {
+        for (tenant, count) in mem::take(&mut self.indexes.letters.evicted) {
+            self.file.counts().letters_evicted += count;
+            let tenant_id = uuid::Uuid::from_u128(tenant);
+            tracing::error!(component = "agents", %tenant_id, count, "Dead letters evicted at agents.letters_max");
+        }
     }
 
     fn apply(&mut self, database: &Database, jobs: &[Job], is_rest: bool) -> Result<(), redb::Error> {
@@ -266,6 +282,7 @@ impl Engine {
         *open = Some(database);
         let is_written = commit > self.commit;
         if is_written {
+            self.report_evictions();
             self.later.clear();
         }
         (self.indexes, self.commit, self.is_broken, self.is_tidy) = (indexes, commit, false, false);

@@ -7,13 +7,14 @@
 use std::collections::{HashMap, HashSet};
 
 use bowline_types::{AgentId, Timestamp};
-use redb::{ReadableTable, ReadableTableMetadata};
+use redb::ReadableTable;
 
 use super::crash_journal::DEATH_ATTEMPTS;
 use super::encoding::read_message;
 use super::ids::{Ids, remembered};
+use super::letters::LetterIndex;
 use super::quarantine::Damages;
-use super::records::{Change, LetterRecord, StoreSettings, Written};
+use super::records::{Change, StoreSettings, Written};
 use super::tables::Tables;
 use crate::model::{Delivery, Message, MessageId};
 
@@ -27,7 +28,7 @@ pub(super) struct EncodedChange {
 pub(super) struct StoreIndexes {
     waiting: HashMap<AgentId, HashMap<MessageId, MessageLocation>>,
     ids: Ids,
-    letters_max: u64,
+    pub(super) letters: LetterIndex,
     next_message: u64,
     next_notice: u64,
 }
@@ -82,7 +83,13 @@ impl StoreIndexes {
         let next_message = tables.messages.last()?.map_or(0, |(arrival, _)| arrival.value() + 1);
         let next_notice = tables.notices.last()?.map_or(0, |(number, _)| number.value() + 1);
         let ids = Ids::load(tables, settings.remember)?;
-        Ok(Self { waiting, ids, letters_max: settings.letters_max, next_message, next_notice })
+        Ok(Self {
+            waiting,
+            ids,
+            letters: LetterIndex::load(tables, settings.letters_max)?,
+            next_message,
+            next_notice,
+        })
     }
 
     /// Whether all of these changes may be repeated after a crash, so that no caller needs to wait for the disk.
@@ -147,8 +154,8 @@ impl StoreIndexes {
             Change::ToolCallGone { agent, id } => {
                 drop(tables.tool_calls.remove((agent.uuid().as_u128(), id.as_str()))?);
             }
-            Change::Letter(letter) => self.bury(tables, letter, record)?,
-            Change::LetterGone(message) => exhume(tables, message.uuid().as_u128())?,
+            Change::Letter(letter) => self.letters.add(tables, letter, record)?,
+            Change::LetterGone(message) => self.letters.remove(tables, message.uuid().as_u128())?,
             Change::Notice(_) => {
                 tables.notices.insert(self.next_notice, record)?;
                 self.next_notice += 1;
@@ -209,29 +216,6 @@ impl StoreIndexes {
         tables.tool_calls.retain_in((id, "")..(id.saturating_add(1), ""), |_, _| false)?;
         Ok(())
     }
-
-    /// Adds a dead letter, and removes the oldest ones beyond the limit.
-    fn bury(&self, tables: &mut Tables<'_>, letter: &LetterRecord, record: &[u8]) -> Result<(), redb::Error> {
-        let (message, died_at) = (letter.message.id.uuid().as_u128(), letter.died_at.micros());
-        exhume(tables, message)?;
-        let tenant = letter.message.tenant_id.uuid().as_u128();
-        let receiver = letter.message.receiver.agent().map_or(0, |agent| agent.uuid().as_u128());
-        tables.letters.insert((died_at, message), (tenant, receiver, record))?;
-        tables.deaths.insert(message, died_at)?;
-        while tables.letters.len()? > self.letters_max {
-            let Some((_, oldest)) = tables.letters.pop_first()?.map(|(key, _)| key.value()) else { break };
-            tables.deaths.remove(oldest)?;
-        }
-        Ok(())
-    }
-}
-
-/// Removes a dead letter, if there is one of that message.
-fn exhume(tables: &mut Tables<'_>, message: u128) -> Result<(), redb::Error> {
-    if let Some(died_at) = tables.deaths.remove(message)?.map(|time| time.value()) {
-        tables.letters.remove((died_at, message))?;
-    }
-    Ok(())
 }
 
 fn take_out(tables: &mut Tables<'_>, location: &MessageLocation) -> Result<(), redb::Error> {

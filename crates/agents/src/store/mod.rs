@@ -14,6 +14,7 @@ mod encoding;
 mod engine;
 mod ids;
 mod indexes;
+mod letters;
 mod private;
 mod quarantine;
 mod records;
@@ -45,8 +46,9 @@ pub(crate) use self::encoding::{message_of, write_message};
 use self::engine::{Engine, Opener, StoreFile};
 use self::indexes::EncodedChange;
 pub(crate) use self::records::{
-    AgentRecord, BreakerSwitch, Change, Found, LetterPage, LetterQuery, LetterRecord, NoticeRecord,
-    StoreFault, StoreFigures, StoreSettings, Switches, TimerRecord, ToolCallRecord, VersionRecord, Written,
+    AgentRecord, BreakerSwitch, Change, Found, LetterAddress, LetterPage, LetterQuery, LetterRecord,
+    NoticeRecord, StoreFault, StoreFigures, StoreSettings, Switches, TimerRecord, ToolCallRecord,
+    VersionRecord, Written,
 };
 use self::tables::{DEATHS, KEYS, LETTERS, NOTICES, STATES};
 use self::writer::{Answer, Job, Writer};
@@ -206,12 +208,18 @@ impl Store {
         let before = query.before.map_or((i64::MAX, u128::MAX), key);
         let (tenant, agent) =
             (query.tenant_id.map(|id| id.uuid().as_u128()), query.agent.map(|id| id.uuid().as_u128()));
+        // The address ends the record, so it can be compared without decoding the message.
+        let address = query.address.as_ref().map(serde_json::to_vec).transpose();
+        let address = address.map_err(|error| StoreFault::Internal(error.to_string()))?;
         self.0.file.read(|file| {
             let (mut letters, mut bytes) = (Vec::new(), 0);
             for row in file.open_table(LETTERS)?.range(..before)?.rev() {
                 let (_, row) = row?;
                 let (of_tenant, of_agent, record) = row.value();
-                if tenant.is_some_and(|id| id != of_tenant) || agent.is_some_and(|id| id != of_agent) {
+                let has_address = address.as_ref().is_some_and(|address| record.ends_with(address));
+                if tenant.is_some_and(|id| id != of_tenant)
+                    || agent.is_some_and(|id| id != of_agent && !has_address)
+                {
                     continue;
                 }
                 if letters.len() >= query.limit || bytes >= LETTERS_BYTES_MAX {

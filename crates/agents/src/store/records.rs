@@ -15,7 +15,9 @@ use uuid::Uuid;
 
 use crate::deployments::DeploymentRecord;
 use crate::host::KeptLine;
-use crate::model::{AgentName, AgentState, FailureReason, Manifest, Message, MessageId};
+use crate::model::{
+    AgentName, AgentState, Capability, FailureReason, Manifest, Message, MessageId, Selection,
+};
 use crate::sandbox::KeyChange;
 
 /// The store's settings.
@@ -123,6 +125,9 @@ pub(crate) struct AgentRecord {
     /// The last lines of its log while it is in the state `failed`.
     #[serde(default)]
     pub(crate) last_lines: Vec<KeptLine>,
+    /// Its last start set no timer, so it needs no instance until a message arrives.
+    #[serde(default)]
+    pub(crate) is_passive: bool,
 }
 
 /// One version of an agent.
@@ -146,6 +151,13 @@ pub(crate) struct TimerRecord {
     pub(crate) agent: AgentId,
     pub(crate) id: u64,
     pub(crate) due_at: Timestamp,
+    /// The position, among the timers set by `agent_init`, of the one that this timer descends from.
+    pub(crate) slot: Option<u16>,
+}
+
+impl TimerRecord {
+    /// The slot of a timer stored by a release that did not record slots.
+    pub(crate) const UNKNOWN_SLOT: u16 = u16::MAX;
 }
 
 /// A call of a tool that has no answer yet.
@@ -167,6 +179,15 @@ pub(crate) struct LetterRecord {
     pub(crate) problem: String,
     pub(crate) attempts: u32,
     pub(crate) died_at: Timestamp,
+    pub(crate) address: Option<LetterAddress>,
+}
+
+/// Where a dead letter is replayed to if its message names no existing agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum LetterAddress {
+    Name(String),
+    Capability(Capability, Selection),
 }
 
 /// Dead letters, the newest first.
@@ -183,6 +204,8 @@ pub(crate) struct LetterQuery {
     pub(crate) tenant_id: Option<TenantId>,
     /// The receiver.
     pub(crate) agent: Option<AgentId>,
+    /// With `agent`: also letters with this address.
+    pub(crate) address: Option<LetterAddress>,
     /// Only letters before this one, the last of the answer before.
     pub(crate) before: Option<(Timestamp, MessageId)>,
     pub(crate) limit: usize,
@@ -230,6 +253,8 @@ pub(crate) struct StoreFigures {
     pub(crate) messages: u64,
     /// Dead letters.
     pub(crate) letters: u64,
+    /// Dead letters evicted since the process started.
+    pub(crate) letters_evicted: u64,
     /// Events that the line does not have yet.
     pub(crate) notices: u64,
     /// Records that could not be read since the start.

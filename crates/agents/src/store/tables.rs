@@ -14,7 +14,7 @@ use redb::{
 use uuid::Uuid;
 
 use super::copy::Copier;
-use super::encoding::{opened, read_json, read_letter, read_time, read_tool_call};
+use super::encoding::{opened, read_json, read_letter, read_timer, read_tool_call};
 use super::quarantine::Damages;
 use super::records::{Found, NoticeRecord, StoreFault, TimerRecord, ToolCallRecord};
 
@@ -121,7 +121,8 @@ impl<'t> Tables<'t> {
         })?;
         self.timers.retain(|(agent, id), record| {
             let agent = AgentId::new(Uuid::from_u128(agent));
-            let read = read_time(record).map(|due_at| found.timers.push(TimerRecord { agent, id, due_at }));
+            let read = read_timer(record)
+                .map(|(due_at, slot)| found.timers.push(TimerRecord { agent, id, due_at, slot }));
             damages.keeps("timers", Some(agent.uuid().as_u128()), record, read)
         })?;
         self.tool_calls.retain(|(agent, id), record| {

@@ -111,11 +111,13 @@ fn record(id: AgentId, position: u64) -> Change {
         versions: vec![version],
         position,
         last_lines: Vec::new(),
+        is_passive: false,
     }))
 }
 
 fn letter(message: &Arc<Message>, died_at: i64) -> Change {
     Change::Letter(Box::new(LetterRecord {
+        address: None,
         message: Arc::clone(message),
         reason: FailureReason::HandlerFailed,
         problem: "trap".to_owned(),
@@ -324,7 +326,7 @@ async fn an_agent_leaves_with_all_that_is_its_own() {
             key(agent, "", Some("")),
             key(agent, "a", Some("1")),
             Change::State { agent, state: Some(vec![7]) },
-            Change::Timer(TimerRecord { agent, id: u64::MAX, due_at: day(3) }),
+            Change::Timer(TimerRecord { slot: None, agent, id: u64::MAX, due_at: day(3) }),
             Change::ToolCall(Box::new(called(agent, &message))),
             letter(&message, 1),
         ];
@@ -336,7 +338,7 @@ async fn an_agent_leaves_with_all_that_is_its_own() {
     let (after, found) = open(copy.path());
     assert_eq!(found.agents.iter().map(|agent| agent.id).collect::<Vec<_>>(), [stays]);
     assert_eq!(found.messages.len(), 1);
-    assert_eq!(found.timers, [TimerRecord { agent: stays, id: u64::MAX, due_at: day(3) }]);
+    assert_eq!(found.timers, [TimerRecord { slot: None, agent: stays, id: u64::MAX, due_at: day(3) }]);
     assert_eq!(found.tool_calls, [called(stays, &found.messages[0].0)]);
     assert_eq!((after.keys(gone).unwrap(), after.state(gone).unwrap()), (Vec::new(), None));
     assert_eq!(after.keys(stays).unwrap(), [(b"a".to_vec(), b"1".to_vec())]);
@@ -356,7 +358,9 @@ async fn dead_letters_come_in_pages_and_the_oldest_leave_first() {
         .await
         .unwrap();
     let page = |before, tenant_id| {
-        let page = store.letters(LetterQuery { tenant_id, agent: Some(agent), before, limit: 2 }).unwrap();
+        let page = store
+            .letters(LetterQuery { tenant_id, agent: Some(agent), address: None, before, limit: 2 })
+            .unwrap();
         let letters = page.letters.iter().map(|letter| (letter.died_at, letter.message.id));
         (letters.collect::<Vec<_>>(), page.is_last)
     };

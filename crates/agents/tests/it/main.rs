@@ -6,11 +6,13 @@
 // Clippy excuses unwraps in test functions only, and these tests have functions that prepare them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod admission;
 mod laws;
 mod life;
 mod line;
 mod rig;
 mod seeds;
+mod state;
 mod timers;
 
 // Tests that write to the line run on both of its engines. Agents have no tables of their own there.

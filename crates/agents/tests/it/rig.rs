@@ -28,6 +28,7 @@ use tempfile::TempDir;
 const HEAD: &str = r#"(module
     (import "caxton" "send" (func $send (param i32 i32) (result i32)))
     (import "caxton" "timer_set" (func $timer_set (param i64) (result i64)))
+    (import "caxton" "tool_call" (func $tool_call (param i32 i32 i32 i32) (result i32)))
     (memory 2)
     (func (export "caxton_alloc") (param i32) (result i32) (i32.const 65536))
 "#;
@@ -82,10 +83,20 @@ impl Site {
         Self { line, tenant_id: TenantId::random(), folder }
     }
 
+    pub(crate) fn clear_compiled_modules(&self) {
+        std::fs::remove_dir_all(self.folder.path().join("agents/compiled")).unwrap();
+    }
+
     /// Starts a node on the folder of the one before it.
     pub(crate) async fn start(&self) -> Node {
-        let config =
-            Config { enabled: true, agents_max: 32, workers: 2, chain_max: 100, ..Config::default() };
+        let config = Config {
+            enabled: true,
+            agents_max: 32,
+            workers: 2,
+            chain_max: 100,
+            tools_allow: vec!["127.0.0.0/8".to_owned()],
+            ..Config::default()
+        };
         let part = AgentPart::new(config, self.folder.path().join("agents"));
         assert_eq!(part.problems(), Vec::<String>::new());
         let dependencies = Dependencies {
@@ -126,6 +137,12 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// Sends `Prefer: respond-async` with every request.
+    pub(crate) fn preferring_async(self) -> Self {
+        let prefer = [("prefer".parse().unwrap(), "respond-async".parse().unwrap())].into_iter().collect();
+        Self { client: Client::builder().default_headers(prefer).build().unwrap(), ..self }
+    }
+
     /// Status and body of an answer; null for one without a body.
     pub(crate) async fn ask(&self, method: Method, path: &str, body: &Value) -> (u16, Value) {
         let request = self.client.request(method, format!("{}/api/v1/{path}", self.address));
@@ -140,6 +157,10 @@ impl Node {
         let (status, answer) = self.ask(Method::POST, path, body).await;
         assert!((200..300).contains(&status), "{path}: {status} {answer}");
         answer
+    }
+
+    pub(crate) async fn letters(&self) -> Value {
+        self.ask(Method::GET, "agent-letters", &json!({})).await.1["data"].take()
     }
 
     /// An agent as it is now.

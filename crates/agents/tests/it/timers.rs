@@ -69,3 +69,76 @@ async fn ten_thousand_timers_ring_once_each_while_the_clock_jumps() {
     assert_eq!(rung(&node).await, all);
     node.stop().await;
 }
+
+/// A module whose start sets a timer, and that sets one for a day on each message. `$text` is the length of `text`.
+fn starter(delay_ms: u64, text: &str, on_timer: &str) -> Vec<u8> {
+    let length = text.len();
+    let functions = format!(
+        r#"(global $text i32 (i32.const {length}))
+        (global $id (mut i64) (i64.const 0))
+        (func $arm (export "agent_init") (result i32)
+            (global.set $id (call $timer_set (i64.const {delay_ms}))) (i32.const 0))
+        (func (export "handle_message") (param i32 i32) (result i32)
+            (drop (call $timer_set (i64.const 86400000))) (i32.const 0))
+        (func (export "handle_timer") (param i64) (result i32) {on_timer})"#
+    );
+    written(text, &functions)
+}
+
+const SEND: &str = "(call $send (i32.const 0) (global.get $text))";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timers_of_a_start_are_neither_discarded_nor_multiplied() {
+    let clock = Arc::new(ManualClock::at(at(0)));
+    let site = Site::embedded(Arc::clone(&clock) as _).await;
+    let mut node = site.start().await;
+    node.deploy("counter", &example("counter"), json!({})).await;
+    node.deploy("ticker", &starter(0, RING, SEND), json!({})).await;
+    until(async || rung(&node).await == 1).await;
+    node.post("messages", &json!({ "to": "ticker", "performative": "inform" })).await;
+    until(async || node.agent("ticker").await["messages_handled"] == 1).await;
+    // An unrelated timer is pending now. The hourly one traps unless it has the id that its instance knows.
+    let hourly =
+        format!("(if (i64.ne (local.get 0) (global.get $id)) (then unreachable)) (drop (call $arm)) {SEND}");
+    node.deploy("ticker", &starter(3_600_000, RING, &hourly), json!({})).await;
+    for hour in 1..=3 {
+        node.post("agents/ticker/restart", &json!({})).await;
+        until(async || node.agent("ticker").await["state"] == "running").await;
+        assert_eq!(node.agent("ticker").await["crashes"], 0);
+        node.stop().await;
+        clock.set(at(hour * 3_600));
+        node = site.start().await;
+        until(async || rung(&node).await == 1 + hour as u64).await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_timer_cannot_deliver_is_a_dead_letter() {
+    let site = Site::embedded(Arc::new(ManualClock::at(at(0)))).await;
+    let node = site.start().await;
+    for name in ["counter", "stopped"] {
+        node.deploy(name, &example("counter"), json!({ "capabilities": ["count"] })).await;
+    }
+    node.post("agents/stopped/stop", &json!({})).await;
+    node.deploy("ticker", &starter(0, "", "(i32.const -1)"), json!({})).await;
+    until(async || node.letters().await[0]["attempts"] == 3).await;
+    // The replay calls the repaired handler, whose broadcast misses one receiver.
+    let broadcast = r#"{"capability":"count","selection":"broadcast","performative":"inform"}"#;
+    node.deploy("ticker", &starter(3_600_000, broadcast, SEND), json!({})).await;
+    node.post("agent-letters/replay", &json!({ "all": true })).await;
+    until(async || node.letters().await[0]["agent"] == "stopped" && rung(&node).await == 1).await;
+    node.post("agents/stopped/resume", &json!({})).await;
+    node.post("agent-letters/replay", &json!({ "all": true })).await;
+    assert_eq!(node.invoke("stopped", "query-ref", Value::Null).await["total"], 1);
+
+    let tool = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let tools = json!({ "t": { "kind": "http", "url": format!("http://{}", tool.local_addr().unwrap()) } });
+    let call = "(drop (call $tool_call (i32.const 0) (global.get $text) (i32.const 99) (i32.const 36))) (i32.const 0)";
+    node.deploy("caller", &starter(0, r#"{"tool":"t"}"#, call), json!({ "tools": tools })).await;
+    let connection = bowline_conformance::soon(tool.accept()).await.unwrap();
+    node.post("agents/caller/stop", &json!({})).await;
+    drop((tool, connection));
+    until(async || node.letters().await[0]["sender"] == "tool:t").await;
+    node.stop().await;
+}

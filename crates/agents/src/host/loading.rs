@@ -1,0 +1,97 @@
+//! Compiles large modules that are missing from the cache, outside the threads that execute agents.
+//!
+//! The agent's messages and timers wait meanwhile; its commands and all other agents continue. Modules compile one at a
+//! time, which bounds memory and lets agents with the same module share one compilation.
+
+use std::sync::Arc;
+use std::{mem, thread};
+
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, oneshot};
+
+use super::{Agent, Host};
+use crate::sandbox::{AgentModule, LogLevel};
+
+/// A module up to this size compiles faster than a slow call runs, so it does not queue behind large ones.
+const INLINE_BYTES_MAX: u64 = 256 << 10;
+
+/// The state of an agent's background compilation.
+#[derive(Debug)]
+pub(super) enum ModuleLoad {
+    Idle,
+    Compiling,
+    Failed(String),
+}
+
+pub(super) struct ModuleLoader {
+    runtime: Handle,
+    turn: Arc<Mutex<()>>,
+}
+
+impl ModuleLoader {
+    /// Must be called within the runtime.
+    pub(super) fn new() -> Self {
+        Self { runtime: Handle::current(), turn: Arc::default() }
+    }
+}
+
+impl Host {
+    /// Whether the agent's module can be loaded quickly. If not, the agent is scheduled again once it is compiled.
+    ///
+    /// # Errors
+    /// The previous compilation failed.
+    pub(super) fn prepare_module(&self, agent: &Arc<Agent>) -> Result<bool, String> {
+        if let ModuleLoad::Failed(problem) = mem::replace(&mut agent.schedule().load, ModuleLoad::Idle) {
+            return Err(problem);
+        }
+        if agent.current().module.is_some() {
+            return Ok(true);
+        }
+        let version = agent.current().version;
+        let large = agent
+            .record_mut()
+            .versions
+            .iter()
+            .find(|kept| kept.version == version && kept.code_bytes > INLINE_BYTES_MAX)
+            .map(|kept| kept.code_hash);
+        let Some(hash) = large.filter(|hash| !self.sandbox().is_cached(hash)) else { return Ok(true) };
+        agent.schedule().load = ModuleLoad::Compiling;
+        agent.logs().tell(
+            LogLevel::Info,
+            "compiling the module; messages wait".to_owned(),
+            self.clock().now(),
+        );
+        let (store, sandbox) = (self.store().clone(), self.sandbox().clone());
+        let (agent, turn) = (Arc::clone(agent), Arc::clone(&self.0.loader.turn));
+        self.0.loader.runtime.spawn(async move {
+            let _turn = turn.lock().await;
+            let compiled = detached(move || {
+                let code = store.code(&hash).map_err(|error| error.to_string())?;
+                sandbox.module(&code).map_err(|error| error.to_string())
+            })
+            .await;
+            let mut current = agent.current();
+            // Installing another version has already ended the wait.
+            if current.version != version {
+                return;
+            }
+            let load = compiled.map_or_else(ModuleLoad::Failed, |module| {
+                current.module = Some(module);
+                ModuleLoad::Idle
+            });
+            drop(current);
+            agent.adjust(|schedule| schedule.load = load);
+        });
+        Ok(false)
+    }
+}
+
+/// Compiles on a thread that shutdown does not wait for.
+async fn detached(
+    compile: impl FnOnce() -> Result<AgentModule, String> + Send + 'static,
+) -> Result<AgentModule, String> {
+    let (done, compiled) = oneshot::channel();
+    let thread = thread::Builder::new().name("agent-compiler".to_owned());
+    thread.spawn(move || drop(done.send(compile()))).map_err(|error| error.to_string())?;
+    compiled.await.map_err(|_| "the compiler panicked".to_owned())?
+}

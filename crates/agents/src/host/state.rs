@@ -1,0 +1,142 @@
+//! Exports, imports and saves the state of an agent's instance.
+//!
+//! A failed export is an error, never an empty state. Where a loss cannot be avoided or an operator has allowed it, the
+//! agent's log, the node's log and the event `agent.state_lost` report it.
+
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+use serde_json::json;
+use tokio::sync::oneshot;
+
+use super::commands::InstanceCommand;
+use super::effects::Outgoing;
+use super::execution::ExecutionState;
+use super::supervision::CrashCause;
+use super::turn::Worker;
+use super::{Agent, Host, HostError, Revision};
+use crate::metrics::rare_events;
+use crate::sandbox::{AgentKeys, CallReport, LogLevel, Resident};
+use crate::store::{Change, StoreFault, TimerRecord};
+
+impl Host {
+    /// Whether removing the agent would delete state, keys, or timers other than those of `agent_init`.
+    pub(crate) async fn holds_data(&self, agent: &Arc<Agent>) -> Result<bool, HostError> {
+        let (done, exported) = oneshot::channel();
+        agent.adjust(|schedule| schedule.command(InstanceCommand::Checkpoint { done }));
+        if exported.await.map_err(|_| StoreFault::Closed)?.is_err()
+            || agent
+                .schedule()
+                .timers()
+                .values()
+                .any(|timer| matches!(timer.slot, None | Some(TimerRecord::UNKNOWN_SLOT)))
+        {
+            return Ok(true);
+        }
+        // Writes complete in order, so an empty one waits for the agent's.
+        self.store().write(Vec::new()).await?;
+        let (store, id) = (self.store().clone(), agent.id());
+        let read = move || {
+            Ok(store.state(id)?.is_some_and(|state| !state.is_empty()) || !store.keys(id)?.is_empty())
+        };
+        compute(read).await.map_err(|error| HostError::Failed(error.to_string()))?
+    }
+}
+
+impl Worker {
+    /// Saves the instance's state and keeps the instance.
+    pub(super) fn checkpoint(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+    ) -> Result<(), String> {
+        if let Some(state) = self.export(agent, execution)? {
+            self.keep_state(agent, execution, state);
+        }
+        Ok(())
+    }
+
+    pub(super) fn keep_state(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, state: Vec<u8>) {
+        execution.has_state = true;
+        rare_events::state_exported(state.len());
+        let kept = vec![Change::State { agent: agent.id(), state: Some(state) }];
+        self.hand_on(agent, &agent.occasion(&json!({ "event": "export" })), kept, Outgoing::default());
+    }
+
+    /// The instance's state, if it exports one. An export that breaks the instance counts as a crash.
+    pub(super) fn export(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let Some(resident) = &mut execution.resident else { return Ok(None) };
+        let problem = match resident.export_state() {
+            Ok(state) => return Ok(state),
+            Err(failure) => format!("export_state of version {} failed: {failure}", execution.version),
+        };
+        if !resident.is_broken() {
+            self.tell(agent, LogLevel::Error, problem.clone());
+            return Err(problem);
+        }
+        // An older state would lack the messages that the agent has handled since.
+        self.forget_state(agent, execution);
+        self.report_state_loss(agent, &problem);
+        self.crashed(agent, execution, &problem, CrashCause::Agent);
+        Err(format!("{problem}; the instance's memory is lost"))
+    }
+
+    /// The state that the next version must take over.
+    pub(super) fn state_for(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        next: &Revision,
+    ) -> Result<Option<Vec<u8>>, String> {
+        if let Some(problem) = agent.candidate_problem() {
+            return Err(problem);
+        }
+        if execution.resident.is_none() && execution.has_state {
+            return self.host().store().state(agent.id()).map_err(|fault| fault.to_string());
+        }
+        match (self.export(agent, execution)?, execution.canary_of(next.version)) {
+            // The canary is the first version with a state.
+            (None, Some(canary)) => export_canary(canary),
+            (state, _) => Ok(state),
+        }
+    }
+
+    /// Creates an instance that has taken over `state`.
+    pub(super) fn import(
+        &self,
+        agent: &Agent,
+        revision: &Revision,
+        keys: &mut AgentKeys,
+        state: &[u8],
+    ) -> Result<(CallReport, Resident), String> {
+        let version = revision.version;
+        if !state.is_empty() && !revision.module.exports("import_state") {
+            return Err(format!("the agent has a state, but version {version} has no import_state"));
+        }
+        self.instantiate(agent, revision, keys, Some(state))
+            .map_err(|problem| format!("version {version} does not start with the agent's state: {problem}"))
+    }
+
+    pub(super) fn report_state_loss(&self, agent: &Agent, problem: &str) {
+        let (host, agent_id, name) = (self.host(), agent.id().to_string(), agent.name());
+        tracing::error!(component = "agents", agent_id, %name, problem, "Agent state lost");
+        self.tell(agent, LogLevel::Error, format!("the agent's state is lost: {problem}"));
+        let payload = json!({ "name": name, "problem": problem });
+        let notice = host.notices().notice(
+            agent.tenant_id(),
+            "agent.state_lost",
+            ("agent", &agent_id),
+            payload,
+            host.clock().now(),
+        );
+        host.store().commit(vec![notice], |_| {});
+    }
+}
+
+pub(super) fn export_canary(canary: &mut Resident) -> Result<Option<Vec<u8>>, String> {
+    canary.export_state().map_err(|failure| format!("export_state of the canary failed: {failure}"))
+}

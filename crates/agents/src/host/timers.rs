@@ -1,0 +1,184 @@
+//! Sets and cancels timers, and keeps repeated starts from multiplying the timers of `agent_init`.
+//!
+//! The n-th timer of a start occupies slot n. A timer inherits the slot of the timer that caused it or that it replaces. A
+//! start that finds a slot occupied gets the pending timer instead of a new one. The slot travels in the id of the timer's
+//! conversation, so it survives tool calls, replies and dead letters.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_types::{Timestamp, json_value};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::agent::Agent;
+use super::alarms::Alarm;
+use super::schedule::TIMERS_MAX;
+use super::turn::Worker;
+use crate::model::{Delivery, FailureReason, Message, Party, Performative, SendError};
+use crate::sandbox::{LogLevel, TimerChange};
+use crate::store::{Change, TimerRecord};
+
+/// The leading bytes of an agent's id that mark a conversation id as carrying a slot.
+const MARK_BYTES: usize = 6;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PendingTimer {
+    pub(super) at: Instant,
+    pub(super) slot: Option<u16>,
+    /// A start in this process set it because the slot was empty.
+    is_initial: bool,
+}
+
+impl PendingTimer {
+    pub(super) fn new(at: Instant, slot: Option<u16>) -> Self {
+        Self { at, slot, is_initial: false }
+    }
+}
+
+/// The timer that a replayed dead letter stands for.
+pub(super) fn replayed_timer(message: &Message) -> Option<u64> {
+    if message.sender != Party::Router || message.performative != Performative::Inform {
+        return None;
+    }
+    json_value(message.content.as_str()).ok()?.get("timer")?.as_u64()
+}
+
+impl Agent {
+    /// The cause of a timer's effects, and the message of its dead letter. It is durable, as the timer is.
+    pub(super) fn timer_message(&self, id: u64) -> Arc<Message> {
+        let mut message = Arc::unwrap_or_clone(self.occasion(&json!({ "timer": id })));
+        message.delivery = Delivery::ExactlyOnce;
+        if let Some(slot) = self.slot_of_timer(id) {
+            let mut bytes = message.id.uuid().into_bytes();
+            bytes[..MARK_BYTES].copy_from_slice(&self.id().as_bytes()[..MARK_BYTES]);
+            [bytes[14], bytes[15]] = slot.to_be_bytes();
+            message.conversation_id =
+                Uuid::from_bytes(bytes).to_string().parse().unwrap_or(message.conversation_id);
+        }
+        Arc::new(message)
+    }
+
+    /// The id of a pending timer for each occupied slot.
+    pub(super) fn start_timers(&self) -> BTreeMap<u16, u64> {
+        self.schedule().timers().iter().filter_map(|(id, timer)| Some((timer.slot?, *id))).collect()
+    }
+
+    fn slot_of_timer(&self, id: u64) -> Option<u16> {
+        self.schedule().timers().get(&id)?.slot
+    }
+
+    fn slot_of_message(&self, message: &Message) -> Option<u16> {
+        let bytes = Uuid::try_parse(message.conversation_id.as_str()).ok()?.into_bytes();
+        let is_marked =
+            bytes.starts_with(&self.id().as_bytes()[..MARK_BYTES]) && bytes != *self.id().as_bytes();
+        is_marked.then(|| u16::from_be_bytes([bytes[14], bytes[15]]))
+    }
+
+    fn cancel_timer(&self, id: u64, changes: &mut Vec<Change>) {
+        let set = self.schedule().remove_timer(id);
+        if let Some(at) = set {
+            self.node.alarms.cancel(at, Alarm::Timer(id), self.id());
+            changes.push(Change::TimerGone { agent: self.id(), id });
+        }
+    }
+}
+
+impl Worker {
+    /// Applies the timer changes of a call for `cause`.
+    pub(super) fn change_timers(
+        &self,
+        agent: &Arc<Agent>,
+        cause: &Message,
+        timers: &[TimerChange],
+        changes: &mut Vec<Change>,
+    ) {
+        let inherited = agent.slot_of_message(cause);
+        if inherited.is_some() && sets_timer(timers) {
+            // A start found the slot empty while this message was on its way.
+            let surplus = agent
+                .schedule()
+                .timers()
+                .iter()
+                .find(|(_, timer)| timer.is_initial && timer.slot == inherited)
+                .map(|(id, _)| *id);
+            if let Some(id) = surplus {
+                agent.cancel_timer(id, changes);
+            }
+        }
+        let slot = inherited.or_else(|| {
+            timers.iter().find_map(|change| match change {
+                TimerChange::Cancel { id } => agent.slot_of_timer(*id),
+                TimerChange::Set { .. } => None,
+            })
+        });
+        let now = Instant::now();
+        for change in timers {
+            match *change {
+                TimerChange::Set { id, delay_ms } => {
+                    let timer = PendingTimer::new(now + Duration::from_millis(delay_ms), slot);
+                    changes.push(self.set_timer(agent, id, timer, delay_ms));
+                }
+                TimerChange::Cancel { id } => agent.cancel_timer(id, changes),
+            }
+        }
+    }
+
+    /// Applies the timer changes of a start that was given [`Agent::start_timers`].
+    pub(super) fn change_start_timers(&self, agent: &Arc<Agent>, timers: &[TimerChange]) -> Vec<Change> {
+        let (now, mut changes, mut reused) = (Instant::now(), Vec::new(), HashSet::new());
+        let (mut slots, mut legacy_matched) = (0..TimerRecord::UNKNOWN_SLOT, 0);
+        for change in timers {
+            let (id, delay_ms) = match *change {
+                TimerChange::Set { id, delay_ms } => (id, delay_ms),
+                // The module means to cancel the predecessor, which has the same id.
+                TimerChange::Cancel { id } if reused.contains(&id) => continue,
+                TimerChange::Cancel { id } => {
+                    agent.cancel_timer(id, &mut changes);
+                    continue;
+                }
+            };
+            let (at, slot) = (now + Duration::from_millis(delay_ms), slots.next());
+            let pending = agent.schedule().timers().get(&id).copied();
+            let is_legacy = |timer: &&PendingTimer| timer.slot == Some(TimerRecord::UNKNOWN_SLOT);
+            if let Some(pending) = pending {
+                reused.insert(id);
+                if pending.at <= at {
+                    continue;
+                }
+                agent.cancel_timer(id, &mut changes);
+            } else if legacy_matched < agent.schedule().timers().values().filter(is_legacy).count() {
+                // A timer from an earlier release may be this one's descendant.
+                legacy_matched += 1;
+                continue;
+            }
+            changes.push(self.set_timer(
+                agent,
+                id,
+                PendingTimer { at, slot, is_initial: pending.is_none() },
+                delay_ms,
+            ));
+        }
+        changes
+    }
+
+    /// Returns the timer's record, or its dead letter if the agent has too many timers.
+    fn set_timer(&self, agent: &Arc<Agent>, id: u64, timer: PendingTimer, delay_ms: u64) -> Change {
+        let time = self.host().clock().now();
+        if !agent.schedule().set_timer(id, timer) {
+            let problem = format!("timer {id} is not set: the agent already has {TIMERS_MAX} pending timers");
+            agent.logs().tell(LogLevel::Warn, problem.clone(), time);
+            let error = SendError::new(FailureReason::ResourceExhausted, problem);
+            return self.host().router().bury(agent.timer_message(id), error, 0, None);
+        }
+        agent.node.alarms.set(timer.at, Alarm::Timer(id), agent);
+        let due_at =
+            Timestamp::from_micros(time.micros().saturating_add_unsigned(delay_ms.saturating_mul(1_000)));
+        Change::Timer(TimerRecord { agent: agent.id(), id, due_at, slot: timer.slot })
+    }
+}
+
+pub(super) fn sets_timer(timers: &[TimerChange]) -> bool {
+    timers.iter().any(|change| matches!(change, TimerChange::Set { .. }))
+}

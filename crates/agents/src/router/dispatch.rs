@@ -1,0 +1,57 @@
+//! Routes the messages of agents and tools, which cannot retry as a client can.
+//!
+//! Every durable message gets either a mailbox slot or a dead letter. The caller writes both together with the other
+//! effects of the call. Nothing here waits for a receiver, so cycles of agents cannot deadlock.
+
+use std::sync::Arc;
+
+use super::addressing::CLIENT;
+use super::network::Directory as _;
+use super::reservation::{MissedCopies, must_keep};
+use super::{Origin, Routed, Router, compose, rules};
+use crate::model::{Draft, Message, Party, Recipient, SendError};
+use crate::store::{Change, LetterAddress};
+
+impl Router {
+    /// Reserves slots for a draft, and adds dead letters to `changes`. The caller MUST write them even after an error.
+    pub(crate) fn dispatch(
+        &self,
+        origin: &Origin,
+        draft: &Draft,
+        changes: &mut Vec<Change>,
+    ) -> Result<Vec<Routed>, SendError> {
+        let mut missed = Vec::new();
+        let routed = self.route(origin, draft.clone(), &mut missed);
+        if !missed.is_empty() {
+            self.bury_missed(missed, changes);
+        } else if let Err(error) = &routed
+            && must_keep(&origin.sender, draft.delivery)
+        {
+            changes.extend(self.bury_draft(origin, draft.clone(), error));
+        }
+        routed
+    }
+
+    pub(super) fn bury_missed(&self, missed: MissedCopies, changes: &mut Vec<Change>) {
+        changes.extend(missed.into_iter().map(|(copy, error)| self.bury(Arc::new(copy), error, 0, None)));
+    }
+
+    /// `None` if the draft is not for an agent: only messages to agents are durable.
+    fn bury_draft(&self, origin: &Origin, mut draft: Draft, error: &SendError) -> Option<Change> {
+        rules::truncate(&mut draft);
+        let (agent, address) = match draft.recipient() {
+            Some(Recipient::Agent(name)) if name.starts_with(CLIENT) => return None,
+            Some(Recipient::Agent(name)) => match self.0.network.find(origin.tenant_id, name) {
+                Some(agent) => (Some(agent.id()), None),
+                None => (None, Some(LetterAddress::Name(name.to_owned()))),
+            },
+            Some(Recipient::Capability(capability, selection)) => {
+                (None, Some(LetterAddress::Capability(capability.clone(), selection)))
+            }
+            None => (Some(origin.cause.as_ref()?.sender.agent()?), None),
+        };
+        let receiver = agent.map_or(Party::Router, Party::Agent);
+        let message = Message { receiver, ..compose(origin, draft, 0, self.0.clock.now()) };
+        Some(self.bury(Arc::new(message), error.clone(), 0, address))
+    }
+}

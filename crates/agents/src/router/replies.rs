@@ -1,0 +1,136 @@
+//! Idempotent requests: a repeat has no second effect, and gets the reply to the first request.
+//!
+//! The store's message ids prevent the second effect. Replies are cached in memory only, and a tenant over its share loses
+//! its oldest. A repeat that is no longer in the cache fails at once, because its reply may never come again.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use bowline_types::TenantId;
+use tokio::sync::OnceCell;
+
+use super::quota::Quota;
+use super::{Origin, PendingReply, Router, identify};
+use crate::model::{Draft, Message, MessageId, SendError};
+
+const CACHE_BYTES_MAX: u64 = 64 << 20;
+
+/// The approximate size of an entry without its reply.
+const ENTRY_BYTES: u64 = 256;
+
+/// Why an idempotent request was not delivered.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RepeatError {
+    #[error("this request was already accepted and was not delivered again; its reply is not available")]
+    Duplicate,
+    #[error("this idempotency key or message id was already used for a different request")]
+    KeyReused,
+    #[error(transparent)]
+    Send(#[from] SendError),
+}
+
+pub(super) struct ReplyCache {
+    tenants: Mutex<HashMap<TenantId, TenantRequests>>,
+    bytes: Quota,
+    hashing: RandomState,
+    /// Spares replies the lock until the first idempotent request.
+    is_used: AtomicBool,
+}
+
+#[derive(Default)]
+struct TenantRequests {
+    by_id: HashMap<MessageId, Arc<CachedRequest>>,
+    by_age: VecDeque<MessageId>,
+}
+
+#[derive(Default)]
+struct CachedRequest {
+    /// Set once the request is accepted; to `None` if it was accepted before this entry existed.
+    fingerprint: OnceCell<Option<u64>>,
+    reply: OnceLock<Arc<Message>>,
+}
+
+impl Router {
+    /// Sends a durable request unless its id was already accepted.
+    pub(crate) async fn send_once(
+        &self,
+        origin: Origin,
+        mut draft: Draft,
+    ) -> Result<PendingReply, RepeatError> {
+        let pending = self.expect_reply(&origin, &mut draft)?;
+        let (id, conversation) = identify(&origin, &mut draft);
+        let (cache, asker) = (&self.0.replies, origin.sender.clone());
+        let fingerprint = cache.hashing.hash_one((
+            &asker,
+            &draft.to,
+            draft.performative.as_str(),
+            draft.content.as_str(),
+            conversation,
+        ));
+        let request = cache.entry(origin.tenant_id, id);
+        let send = || async {
+            self.send(origin, draft).await.map(|sent| (!sent.is_duplicate).then_some(fingerprint))
+        };
+        let first = *request.fingerprint.get_or_try_init(send).await?;
+        match (first, request.reply.get().filter(|reply| reply.receiver == asker)) {
+            (Some(first), _) if first != fingerprint => return Err(RepeatError::KeyReused),
+            (None, None) => return Err(RepeatError::Duplicate),
+            (_, Some(reply)) => pending.answers.push(reply),
+            (Some(_), None) => {}
+        }
+        Ok(pending)
+    }
+}
+
+impl ReplyCache {
+    pub(super) fn new() -> Self {
+        Self {
+            tenants: Mutex::default(),
+            bytes: Quota::new(CACHE_BYTES_MAX),
+            hashing: RandomState::new(),
+            is_used: AtomicBool::new(false),
+        }
+    }
+
+    /// Caches a message to a client if it is the final reply to an idempotent request.
+    pub(super) fn record(&self, reply: &Arc<Message>) {
+        if !self.is_used.load(Ordering::Acquire) || !reply.performative.ends_exchange() {
+            return;
+        }
+        let Some(id) = reply.in_reply_to.as_ref().and_then(|key| key.parse::<MessageId>().ok()) else {
+            return;
+        };
+        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(own) = tenants.get_mut(&reply.tenant_id)
+            && own.by_id.get(&id).is_some_and(|request| request.reply.set(Arc::clone(reply)).is_ok())
+        {
+            self.charge(reply.tenant_id, own, reply.bytes() as u64);
+        }
+    }
+
+    fn entry(&self, tenant_id: TenantId, id: MessageId) -> Arc<CachedRequest> {
+        self.is_used.store(true, Ordering::Release);
+        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = tenants.entry(tenant_id).or_default();
+        if !own.by_id.contains_key(&id) {
+            self.charge(tenant_id, own, ENTRY_BYTES);
+            own.by_age.push_back(id);
+        }
+        Arc::clone(own.by_id.entry(id).or_default())
+    }
+
+    /// Counts new bytes, and evicts the tenant's oldest entries until it is within its share.
+    fn charge(&self, tenant_id: TenantId, own: &mut TenantRequests, bytes: u64) {
+        self.bytes.charge(tenant_id, bytes);
+        while !self.bytes.has_room(tenant_id, 1)
+            && let Some(oldest) = own.by_age.pop_front().and_then(|id| own.by_id.remove(&id))
+        {
+            self.bytes.give_back(
+                tenant_id,
+                ENTRY_BYTES + oldest.reply.get().map_or(0, |reply| reply.bytes() as u64),
+            );
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Writes dead letters and enforces their limit.
+//!
+//! The tenant with the most dead letters loses its oldest, so one tenant's failures cannot evict the few of another. The
+//! choice depends only on the table's contents.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redb::{ReadableTable as _, ReadableTableMetadata as _};
+
+use super::records::LetterRecord;
+use super::tables::Tables;
+
+pub(super) struct LetterIndex {
+    /// The table's keys, by tenant.
+    keys: BTreeMap<u128, BTreeSet<(i64, u128)>>,
+    letters_max: u64,
+    /// Evictions that have not been reported yet, by tenant.
+    pub(super) evicted: BTreeMap<u128, u64>,
+}
+
+impl LetterIndex {
+    pub(super) fn load(tables: &Tables<'_>, letters_max: u64) -> Result<Self, redb::Error> {
+        let mut index = Self { keys: BTreeMap::new(), letters_max, evicted: BTreeMap::new() };
+        for row in tables.letters.iter()? {
+            let (key, letter) = row?;
+            index.keys.entry(letter.value().0).or_default().insert(key.value());
+        }
+        Ok(index)
+    }
+
+    pub(super) fn add(
+        &mut self,
+        tables: &mut Tables<'_>,
+        letter: &LetterRecord,
+        record: &[u8],
+    ) -> Result<(), redb::Error> {
+        let (message, died_at) = (letter.message.id.uuid().as_u128(), letter.died_at.micros());
+        self.remove(tables, message)?;
+        let tenant = letter.message.tenant_id.uuid().as_u128();
+        let receiver = letter.message.receiver.agent().map_or(0, |agent| agent.uuid().as_u128());
+        tables.letters.insert((died_at, message), (tenant, receiver, record))?;
+        tables.deaths.insert(message, died_at)?;
+        self.keys.entry(tenant).or_default().insert((died_at, message));
+        while tables.letters.len()? > self.letters_max {
+            let largest = self.keys.iter_mut().max_by_key(|(_, keys)| keys.len());
+            let Some((tenant, oldest)) =
+                largest.and_then(|(tenant, keys)| Some((*tenant, keys.pop_first()?)))
+            else {
+                break;
+            };
+            tables.letters.remove(oldest)?;
+            tables.deaths.remove(oldest.1)?;
+            *self.evicted.entry(tenant).or_default() += 1;
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, tables: &mut Tables<'_>, message: u128) -> Result<(), redb::Error> {
+        if let Some(died_at) = tables.deaths.remove(message)?.map(|time| time.value())
+            && let Some(letter) = tables.letters.remove((died_at, message))?
+            && let Some(keys) = self.keys.get_mut(&letter.value().0)
+        {
+            keys.remove(&(died_at, message));
+        }
+        Ok(())
+    }
+}
