@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bowline_agents::{ConversationId, Performative};
+use bowline_agents::{ConversationId, MessageId, Performative};
 use bowline_client::{Call, answers};
 use clap::Args;
 use serde_json::{Value, json};
@@ -79,6 +79,35 @@ pub(super) struct InvokeOptions {
     /// The conversation; a new one if left out
     #[arg(long, alias = "conversation-id", value_name = "ID")]
     conversation: Option<ConversationId>,
+    /// The delivery guarantee; exactly_once by default with an id or key, else at_most_once
+    #[arg(long, value_name = "WORD", value_parser = ["at_most_once", "at_least_once", "exactly_once"])]
+    delivery: Option<String>,
+    /// The message's id; a repeat has no second effect and prints the first reply
+    #[arg(long, alias = "id", value_name = "UUID")]
+    message_id: Option<MessageId>,
+    /// Like --message-id, with any text of up to 255 bytes
+    #[arg(long, value_name = "KEY", conflicts_with = "message_id")]
+    idempotency_key: Option<String>,
+}
+
+/// `bowline agent restart`.
+#[derive(Debug, Args)]
+pub(super) struct RestartOptions {
+    #[command(flatten)]
+    pub(super) one: One,
+    /// Start without the exported state; keys and timers stay
+    #[arg(long)]
+    pub(super) discard_state: bool,
+}
+
+/// `bowline agent rollback`.
+#[derive(Debug, Args)]
+pub(super) struct RollbackOptions {
+    #[command(flatten)]
+    one: One,
+    /// Proceed even if the previous version cannot take over the state
+    #[arg(long)]
+    allow_state_loss: bool,
 }
 
 /// A purpose as clap parses it.
@@ -133,6 +162,19 @@ pub(super) async fn change(api: &Api<'_>, agent: &str, verb: &str, body: Value) 
     Ok(Exit::Done)
 }
 
+pub(super) async fn restart(api: &Api<'_>, options: RestartOptions) -> Outcome {
+    change(api, &options.one.agent, "restart", flag("discard_state", options.discard_state)).await
+}
+
+pub(super) async fn rollback(api: &Api<'_>, options: RollbackOptions) -> Outcome {
+    change(api, &options.one.agent, "rollback", flag("allow_state_loss", options.allow_state_loss)).await
+}
+
+/// A body that names a flag only if it is set, since older nodes reject unknown members.
+fn flag(name: &str, is_set: bool) -> Value {
+    if is_set { json!({ name: true }) } else { json!({}) }
+}
+
 pub(super) async fn disable(api: &Api<'_>, options: DisableOptions) -> Outcome {
     let mut body = json!({ "drain": options.drain });
     if let Some(grace) = options.grace {
@@ -168,8 +210,17 @@ pub(super) async fn invoke(api: &Api<'_>, options: InvokeOptions) -> Outcome {
     if let Some(conversation) = options.conversation {
         members["conversation_id"] = json!(conversation);
     }
+    if let Some(delivery) = options.delivery {
+        members["delivery"] = json!(delivery);
+    }
+    if let Some(id) = options.message_id {
+        members["message_id"] = json!(id);
+    }
     let body = Body { members, content: content(&options.content)? };
-    let call = Call::post(&["api", "v1", "agents", &options.one.agent, "invoke"], &body)?;
+    let mut call = Call::post(&["api", "v1", "agents", &options.one.agent, "invoke"], &body)?;
+    if let Some(key) = options.idempotency_key {
+        call = call.header("idempotency-key", key);
+    }
     let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
     let (message, content) = (contents::parse(&answer)?, contents::of(&answer)?);
     let said = text(&message["performative"]);

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use crate::agents_node::{Team, host, one_more, settings};
 use crate::commands::Person;
 use crate::filesystem::SmallDisk;
-use crate::node::{ADMIN_KEY, Spec};
+use crate::node::{ADMIN_KEY, Node, Spec};
 use crate::site::{TestSite, until};
 
 /// Messages that are sent at the same time.
@@ -262,4 +262,220 @@ pub(crate) async fn what_is_too_much_ends_where_its_limit_is(site: Arc<TestSite>
     node.until_said("Endless chain of messages cut").await;
     until(async || host(&node).await["mailboxes"]["messages"] == 0).await;
     assert_eq!(handled().await, 1 + CHAIN_MAX + 1);
+}
+
+async fn restarted(mut node: Node, team: &mut Team, is_killed: bool) -> Node {
+    if is_killed {
+        node.kill();
+    } else {
+        node.terminate();
+        assert!(node.ended().await.success());
+    }
+    let node = node.again().await;
+    *team = team.at(&node);
+    node
+}
+
+async fn deploy_relay(team: &Team, name: &str, to: &str, mailbox: u32) {
+    let manifest = json!({ "environment": { "TO": to }, "resources": { "mailbox": mailbox } });
+    team.deploy("relay", name, json!({ "manifest": manifest })).await;
+}
+
+async fn queued(team: &Team, name: &str) -> u64 {
+    team.agent(name).await["mailbox"]["messages"].as_u64().unwrap()
+}
+
+async fn dead_letters(team: &Team, agent: &str) -> u64 {
+    let page = team.api.get(&format!("/api/v1/agent-letters?limit=100&agent={agent}")).await.json();
+    assert!(page["next"].is_null());
+    let letters = page["data"].as_array().unwrap().iter();
+    letters.filter(|letter| letter["sender"] != "router" && letter["content"].is_null()).count() as u64
+}
+
+/// Durable messages acknowledged = handled + queued + dead letters, whatever happens to the receiver and the node.
+pub(crate) async fn durable_messages_are_conserved(site: Arc<TestSite>) {
+    const BATCH: u64 = 5;
+    let seed: u64 = std::env::var("BOWLINE_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut steps =
+        ["suspend", "resume", "upgrade", "rollback", "quarantine", "stop", "shutdown", "kill"].repeat(2);
+    let mut random = seed;
+    steps.sort_by_cached_key(|_| {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        random
+    });
+    let mut node = site.node("data").config(&settings(&json!({}))).start().await;
+    let mut team = Team::on(&node);
+    let small = json!({ "manifest": { "resources": { "mailbox": 3 } } });
+    team.deploy("counter", "counter", small.clone()).await;
+    deploy_relay(&team, "relay", "counter", 1_000).await;
+    for step in &steps {
+        let batch: Vec<_> = (0..BATCH).map(|_| one_more("relay", "exactly_once")).collect();
+        match *step {
+            "upgrade" | "rollback" => {
+                let ((), deployed) =
+                    tokio::join!(send_all(&team, &batch), team.deploy("counter", "counter", small.clone()));
+                assert_eq!(deployed["state"], "completed", "{deployed}");
+                if *step == "rollback" {
+                    team.change("agents/counter/rollback", json!({})).await;
+                }
+            }
+            "shutdown" | "kill" => {
+                send_all(&team, &batch).await;
+                node = restarted(node, &mut team, *step == "kill").await;
+            }
+            "quarantine" => {
+                quarantine_counter(&team, &small).await;
+                send_all(&team, &batch).await;
+            }
+            verb => {
+                let changed = team.api.post(&format!("/api/v1/agents/counter/{verb}"), "{}".to_owned()).await;
+                assert!(matches!(changed.status, 200 | 409), "{}", changed.text);
+                send_all(&team, &batch).await;
+            }
+        }
+    }
+    // Everything still queued is handled now, so the other two terms must add up.
+    team.change("agents/counter/resume", json!({})).await;
+    team.until_idle("relay").await;
+    team.until_idle("counter").await;
+    let _node = restarted(node, &mut team, false).await;
+    let [_, handled] = team.counted("counter").await;
+    let dead = dead_letters(&team, "counter").await + dead_letters(&team, "relay").await;
+    assert_eq!(handled + dead, BATCH * steps.len() as u64, "seed {seed}: {steps:?}");
+    assert!(handled > 0 && dead > 0, "{handled} handled, {dead} dead");
+}
+
+/// Gives the counter too little memory for a large message, and sends that until the counter is quarantined.
+async fn quarantine_counter(team: &Team, deployment: &Value) {
+    let mut strict = deployment.clone();
+    strict["manifest"]["supervision"] = json!({ "failures_max": 1 });
+    strict["manifest"]["resources"]["memory_mib"] = json!(1);
+    team.deploy("counter", "counter", strict).await;
+    team.change("agents/counter/resume", json!({})).await;
+    let poison = json!({ "content": "x".repeat(1 << 20) });
+    until(async || team.invoke("counter", &poison).await.status == 409).await;
+}
+
+pub(crate) async fn forwards_overflow_a_full_mailbox(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&json!({}))).start().await;
+    let mut team = Team::on(&node);
+    team.deploy("counter", "counter", json!({})).await;
+    deploy_relay(&team, "relay", "counter", 2_000).await;
+    team.change("agents/counter/suspend", json!({})).await;
+    // A clean shutdown also keeps messages that are only in memory, even under one id.
+    send_all(&team, &vec![one_more("counter", "at_most_once"); 3]).await;
+    let messages: Vec<_> = (0..1_500).map(|_| one_more("relay", "exactly_once")).collect();
+    send_all(&team, &messages).await;
+    team.until_idle("relay").await;
+    let node = restarted(node, &mut team, false).await;
+    assert_eq!(queued(&team, "counter").await, 1_503);
+    team.change("agents/counter/resume", json!({})).await;
+    team.until_idle("counter").await;
+    let _node = restarted(node, &mut team, false).await;
+    assert_eq!(team.counted("counter").await, [1_503; 2]);
+}
+
+pub(crate) async fn undeliverable_messages_can_be_replayed(site: Arc<TestSite>) {
+    let limits = json!({ "chain_max": 10, "letters_max": 6, "mailboxes_mib": 1 });
+    let node = site.node("data").config(&settings(&limits)).start().await;
+    let (team, noisy) = (Team::on(&node), Team::on(&node));
+    deploy_relay(&team, "relay", "counter", 100).await;
+    send_all(&team, &[one_more("relay", "exactly_once")]).await;
+    until(async || host(&node).await["letters"] == 1).await;
+
+    // A cycle through a mailbox of one slot runs until it is cut. Its dead letters evict only its own tenant's.
+    deploy_relay(&noisy, "left", "right", 100).await;
+    deploy_relay(&noisy, "right", "left", 1).await;
+    send_all(&noisy, &[(); 8].map(|()| one_more("left", "exactly_once"))).await;
+    until(async || host(&node).await["store"]["letters_evicted"] == 3).await;
+    Person::with_key(&site, &node, ADMIN_KEY).types("doctor --check agents_letters").await.must(2);
+
+    team.deploy("counter", "counter", json!({ "manifest": { "resources": { "mailbox": 1 } } })).await;
+    team.change("agents/counter/suspend", json!({})).await;
+    assert_eq!(team.change("agent-letters/replay", json!({ "agent": "counter" })).await["count"], 1);
+    // Clients are rejected before the overflow reaches its quota.
+    let large = json!({ "to": "relay", "performative": "inform", "delivery": "exactly_once", "content": "x".repeat(100_000) });
+    for status in [202, 202, 202, 202, 202, 202, 503] {
+        assert_eq!(team.send(&large).await.status, status);
+        team.until_idle("relay").await;
+    }
+    team.change("agents/counter/resume", json!({})).await;
+    team.until_idle("counter").await;
+    assert_eq!(team.counted("counter").await, [7, 7]);
+}
+
+pub(crate) async fn a_repeated_invocation_has_one_effect(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&json!({}))).start().await;
+    let mut team = Team::on(&node);
+    team.deploy("counter", "counter", json!({})).await;
+    let keyed = Team { api: team.api.and("idempotency-key", "order-7") };
+    let (first, second) =
+        tokio::join!(keyed.ask("counter", &Value::Null), keyed.ask("counter", &Value::Null));
+    assert_eq!(first, second);
+    let typed = Person::with_key(&site, &node, ADMIN_KEY)
+        .asks("agent invoke counter --idempotency-key order-7")
+        .await;
+    assert_eq!(typed, first);
+    assert!(keyed.invoke("counter", &json!({ "mode": "stream" })).await.text.contains(r#""total":1"#));
+    keyed.invoke("counter", &json!({ "content": 2 })).await.refused(409, "ALREADY_EXISTS");
+    assert_eq!(keyed.invoke("counter", &json!({ "delivery": "at_most_once" })).await.status, 400);
+
+    let job = json!({ "message_id": uuid::Uuid::new_v4(), "mode": "job" });
+    assert_eq!(team.invoke("counter", &job).await.status, 202);
+    let _node = restarted(node, &mut team, true).await;
+    assert_eq!(team.counted("counter").await[1], 2);
+    team.invoke("counter", &job).await.refused(409, "ALREADY_EXISTS");
+    assert_eq!(team.counted("counter").await[1], 2);
+}
+
+pub(crate) async fn poison_messages_are_isolated_and_traced(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&json!({}))).start().await;
+    let team = Team::on(&node);
+    team.deploy("crasher", "crasher", json!({ "manifest": { "resources": { "gas": 10_000_000 } } })).await;
+    deploy_relay(&team, "inner", "crasher", 10).await;
+    deploy_relay(&team, "outer", "inner", 10).await;
+    for how in ["panic", "loop", "error"] {
+        team.ask("crasher", &json!({ "how": how })).await;
+    }
+    let found = team.api.get("/api/v1/agent-traces/analysis?pattern=timeout%7Cerror").await.json();
+    assert_eq!(found["by_reason"], json!({ "handler_failed": 2, "resource_exhausted": 1 }));
+    team.ask("outer", &json!({ "how": "error" })).await;
+    let cascade = &team.api.get("/api/v1/agent-traces/cascades").await.json()["data"][0];
+    assert_eq!((&cascade["agents"], &cascade["count"]), (&json!(["crasher", "inner", "outer"]), &json!(2)));
+
+    let poison = |delivery| json!({ "to": "crasher", "performative": "inform", "delivery": delivery, "content": { "how": "panic" } });
+    send_all(&team, &["exactly_once", "at_least_once", "at_most_once", "at_most_once"].map(poison)).await;
+    assert_eq!(team.ask("outer", &json!(7)).await["content"], 7);
+    until(async || host(&node).await["letters"] == 8).await;
+}
+
+pub(crate) async fn a_canary_shares_the_state(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&json!({}))).start().await;
+    let team = Team::on(&node);
+    team.deploy("counter", "counter", json!({})).await;
+    let mut calls = 0;
+    for (module, secs, end) in
+        [("counter", 2, "completed"), ("counter", 600, "rolled_back"), ("echo", 600, "rolled_back")]
+    {
+        let canary = json!({ "canary": { "stages": [{ "percent": 50, "secs": secs }] } });
+        let begun = team.deploy(module, "counter", json!({ "strategy": canary })).await;
+        let path = format!("/api/v1/agent-deployments/{}", begun["deployment_id"].as_str().unwrap());
+        for _ in 0..50 {
+            calls += 1;
+            assert_eq!(team.ask("counter", &Value::Null).await["content"]["count"], calls);
+        }
+        until(async || {
+            assert_eq!(team.counted("counter").await, [calls; 2]);
+            let deployment = team.api.get(&path).await.json();
+            if secs == 600
+                && deployment["state"] == "running"
+                && deployment["candidate"]["handled"].as_u64() > Some(0)
+            {
+                team.change("agents/counter/rollback", json!({})).await;
+            }
+            deployment["state"] == end
+        })
+        .await;
+        assert_eq!(team.counted("counter").await, [calls; 2]);
+    }
 }

@@ -55,7 +55,7 @@ pub(super) enum Command {
         yes: bool,
     },
     /// Take an agent's open deployment back, or go back to its version before the present one
-    Rollback(One),
+    Rollback(acts::RollbackOptions),
     /// List deployments, show one, or undo it
     Deployments(deploy::ListOptions),
     /// Work that agents bid for
@@ -95,6 +95,9 @@ pub(super) struct RestartOptions {
     /// All agents with calls slower than this
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     slow_threshold: Option<Duration>,
+    /// Start without the exported state; keys and timers stay
+    #[arg(long)]
+    discard_state: bool,
 }
 
 pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
@@ -123,7 +126,7 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
             agreed_at_terminal(&question, yes).await?;
             acts::delete_now(api, options).await
         }
-        Command::Rollback(One { agent }) => acts::change(api, &agent, "rollback", json!({})).await,
+        Command::Rollback(options) => acts::rollback(api, options).await,
         Command::Deployments(options) => deploy::list(api, options).await,
         Command::Tasks(what) => tasks::run(api, what).await,
         Command::Capabilities => capabilities(site).await,
@@ -203,7 +206,11 @@ async fn restart(site: &Site<'_>, options: RestartOptions) -> Outcome {
         output::talk("no agent is that slow");
     }
     for agent in agents {
-        acts::change(&site.api, &agent, "restart", json!({})).await?;
+        acts::restart(
+            &site.api,
+            acts::RestartOptions { one: One { agent }, discard_state: options.discard_state },
+        )
+        .await?;
     }
     Ok(Exit::Done)
 }
