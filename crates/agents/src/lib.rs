@@ -30,12 +30,12 @@ mod traces;
 mod workbench;
 
 pub use config::Config;
-pub use deployments::deployment_hash;
+pub use deployments::{MODULE_BYTES_MAX, deployment_hash};
 pub use model::{
     AgentName, AgentState, CONTENT_BYTES_MAX, Capability, Content, ConversationId, Delivery, Draft,
-    FailureReason, Manifest, ManifestError, Message, MessageId, MessagePriority, NameError, Party,
-    Performative, Priority, Recipient, Resources, Scaling, Selection, SendError, Supervision,
+    FailureReason, Manifest, ManifestError, McpExposure, Message, MessageId, MessagePriority, NameError,
+    Party, Performative, Priority, Recipient, Resources, Scaling, Selection, SendError, Supervision,
     SupervisionStrategy, ToolAccess, ToolKind,
 };
 pub use part::AgentPart;
-pub use workbench::{Handled, Workbench, WorkbenchError};
+pub use workbench::{Handled, PendingToolCall, Workbench, WorkbenchError};

@@ -1,19 +1,27 @@
 //! Runs an agent's module without a node, for tests of agents and of the ABI.
 //!
 //! A call has the limits of the manifest, as on a node. Its messages are returned to the caller and not delivered;
-//! timers and tools need a node. A failed call has sent nothing.
+//! the caller supplies tool results and advances the clock. A failed call has sent nothing.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
-use bowline_runtime::SystemClock;
-use bowline_types::{AgentId, TenantId};
+use bowline_runtime::{Clock, SystemClock};
+use bowline_types::{AgentId, TenantId, Timestamp};
 
 use crate::config::Config;
-use crate::model::{AgentName, ConversationId, Draft, Manifest, Message, MessageId, Party};
-use crate::sandbox::{AgentKeys, AgentModule, CallReport, Event, Identity, Resident, Sandbox};
+use crate::model::{
+    AgentName, Content, ConversationId, Draft, Manifest, Message, MessageId, Party, Performative,
+};
+use crate::sandbox::{
+    AgentKeys, AgentModule, CallReport, Event, Identity, Resident, Sandbox, TimerChange, raise_default_limits,
+};
 
 /// The sender as the module sees it.
 const SENDER: &str = "client:workbench";
+
+/// Timers that may fire in one [`Workbench::advance`], so that a timer without a delay cannot loop forever.
+const FIRINGS_MAX: usize = 10_000;
 
 /// One agent on its own.
 #[derive(Debug)]
@@ -22,6 +30,36 @@ pub struct Workbench {
     identity: Identity,
     keys: AgentKeys,
     resident: Option<Resident>,
+    clock: Arc<OffsetClock>,
+    /// The clock offset at which each timer is due, and its id, in the order of creation.
+    timers: Vec<(i64, u64)>,
+    /// The ids of the timers that the last start set.
+    start_timers: Vec<u64>,
+    tool_calls: Vec<PendingToolCall>,
+}
+
+/// A tool call that has no result yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PendingToolCall {
+    /// The id that the agent received.
+    pub id: String,
+    /// The tool's name in the manifest.
+    pub tool: String,
+    /// The call's arguments.
+    pub arguments: Content,
+    /// The conversation of the message that caused it.
+    pub conversation_id: Option<ConversationId>,
+}
+
+/// The system clock plus an offset in microseconds.
+#[derive(Debug, Default)]
+struct OffsetClock(AtomicI64);
+
+impl Clock for OffsetClock {
+    fn now(&self) -> Timestamp {
+        Timestamp::from_micros(SystemClock.now().micros().saturating_add(self.0.load(Ordering::Relaxed)))
+    }
 }
 
 /// The effects of a call for a message.
@@ -47,54 +85,152 @@ impl Workbench {
     ///
     /// # Errors
     /// A node would refuse the module or the manifest, or this machine can't run modules.
-    pub fn new(name: AgentName, code: &[u8], manifest: Manifest) -> Result<Self, WorkbenchError> {
+    pub fn new(name: AgentName, code: &[u8], mut manifest: Manifest) -> Result<Self, WorkbenchError> {
+        raise_default_limits(code, &mut manifest.resources);
         if let Some(problem) = manifest.problems().first() {
             return Err(WorkbenchError(problem.to_string()));
         }
         let config = Config { agents_max: 1, ..Config::default() };
         let sandbox = Sandbox::new(&config, None).map_err(|error| WorkbenchError(error.to_string()))?;
         let module = sandbox.module(code).map_err(|error| WorkbenchError(error.to_string()))?;
+        let clock = Arc::new(OffsetClock::default());
         let identity = Identity {
             id: AgentId::random(),
             name,
             tenant_id: TenantId::random(),
             manifest: Arc::new(manifest),
-            clock: Arc::new(SystemClock),
+            clock: clock.clone(),
         };
-        Ok(Self { module, identity, keys: AgentKeys::default(), resident: None })
+        Ok(Self {
+            module,
+            identity,
+            keys: AgentKeys::default(),
+            resident: None,
+            clock,
+            timers: Vec::new(),
+            start_timers: Vec::new(),
+            tool_calls: Vec::new(),
+        })
     }
 
     /// Lets the agent handle a message; its receiver does not matter. After a trap the agent begins anew, with its
     /// keys.
     pub fn handle(&mut self, draft: Draft) -> Handled {
-        let Self { module, identity, keys, resident } = self;
-        let mut handled = Handled::default();
-        if resident.as_ref().is_none_or(Resident::is_broken) {
-            let (report, started) = Resident::start(module, identity, keys, None);
-            handled.add(report);
-            *resident = started;
+        self.handle_from(SENDER, draft)
+    }
+
+    /// Like [`Workbench::handle`], with the `sender` that the agent sees.
+    pub fn handle_from(&mut self, sender: &str, draft: Draft) -> Handled {
+        let mut handled = self.start(None);
+        let message = &received(draft, &self.identity);
+        self.call(Event::Message { message, sender, deployment_version: 1 }, &mut handled);
+        handled
+    }
+
+    /// Delivers a result or a failure for the oldest pending call of a tool. `None` if there is no such call.
+    pub fn complete_tool_call(&mut self, tool: &str, outcome: Result<Content, Content>) -> Option<Handled> {
+        let call = self.tool_calls.remove(self.tool_calls.iter().position(|call| call.tool == tool)?);
+        let draft = match outcome {
+            Ok(result) => Draft::to("", Performative::Inform, result),
+            Err(failure) => Draft::to("", Performative::Failure, failure),
+        };
+        let draft = Draft { in_reply_to: Some(call.id), conversation_id: call.conversation_id, ..draft };
+        Some(self.handle_from(&format!("tool:{tool}"), draft))
+    }
+
+    /// Advances the clock and fires the timers that become due, in order. Stops at the first failure.
+    pub fn advance(&mut self, milliseconds: u64) -> Handled {
+        let (mut handled, end) = (self.start(None), self.offset_after(milliseconds));
+        for _ in 0..=FIRINGS_MAX {
+            if handled.problem.is_some() {
+                return handled;
+            }
+            let next = self.timers.iter().copied().filter(|(due, _)| *due <= end).min_by_key(|(due, _)| *due);
+            self.clock.0.store(next.map_or(end, |(due, _)| due), Ordering::Relaxed);
+            let Some((_, id)) = next else { return handled };
+            self.timers.retain(|(_, other)| *other != id);
+            self.call(Event::Timer(id), &mut handled);
         }
-        if let Some(resident) = resident {
-            let message = &received(draft, identity);
-            let event = Event::Message { message, sender: SENDER, deployment_version: 1 };
-            handled.add(resident.call(event, keys));
+        Handled { problem: Some(format!("more than {FIRINGS_MAX} timers fired")), ..handled }
+    }
+
+    /// Replaces the instance with a new one that has its exported state and its keys.
+    pub fn restart(&mut self) -> Handled {
+        let resident = self.resident.take().filter(|resident| !resident.is_broken());
+        match resident.map_or(Ok(None), |mut resident| resident.export_state()) {
+            Ok(state) => self.start(state.as_deref()),
+            Err(failure) => {
+                Handled { problem: Some(format!("cannot export the state: {failure}")), ..Handled::default() }
+            }
+        }
+    }
+
+    /// Drops the agent's memory, keys, timers and tool calls: the next message starts it anew.
+    pub fn forget(&mut self) {
+        (self.resident, self.keys) = (None, AgentKeys::default());
+        self.timers.clear();
+        self.start_timers.clear();
+        self.tool_calls.clear();
+        self.clock.0.store(0, Ordering::Relaxed);
+    }
+
+    /// The tool calls that await a result, oldest first.
+    pub fn tool_calls(&self) -> &[PendingToolCall] {
+        &self.tool_calls
+    }
+
+    /// The value of one of the agent's keys.
+    pub fn key(&self, key: &str) -> Option<&[u8]> {
+        self.keys.get(key.as_bytes()).map(|value| &**value)
+    }
+
+    /// Starts an instance unless a working one exists. Timers that an earlier start set are not duplicated.
+    fn start(&mut self, state: Option<&[u8]>) -> Handled {
+        let mut handled = Handled::default();
+        if self.resident.as_ref().is_none_or(Resident::is_broken) {
+            let ids = (0..).zip(self.start_timers.iter().copied()).collect();
+            let (report, started) =
+                Resident::start_with_timers(&self.module, &self.identity, &mut self.keys, state, ids);
+            let set = report.effects.timers.iter().filter_map(|change| match change {
+                TimerChange::Set { id, .. } => Some(*id),
+                TimerChange::Cancel { .. } => None,
+            });
+            (self.resident, self.start_timers) = (started, set.collect());
+            self.record(report, None, &mut handled);
         }
         handled
     }
 
-    /// Drops the agent's memory and keys: the next message starts it anew.
-    pub fn forget(&mut self) {
-        (self.resident, self.keys) = (None, AgentKeys::default());
+    fn call(&mut self, event: Event<'_>, handled: &mut Handled) {
+        let Some(resident) = &mut self.resident else { return };
+        let report = resident.call(event, &mut self.keys);
+        let cause = if let Event::Message { message, .. } = event { Some(message) } else { None };
+        self.record(report, cause, handled);
     }
-}
 
-impl Handled {
-    fn add(&mut self, report: CallReport) {
+    fn record(&mut self, report: CallReport, cause: Option<&Message>, handled: &mut Handled) {
         let CallReport { result, effects, gas_used, .. } = report;
-        self.sent.extend(effects.sends.into_iter().map(|send| send.draft));
-        self.log.extend(effects.logs.into_iter().map(|line| line.text));
-        self.gas_used = self.gas_used.saturating_add(gas_used);
-        self.problem = result.err().map(|failure| failure.to_string());
+        for change in effects.timers {
+            match change {
+                TimerChange::Set { id, .. } if self.timers.iter().any(|(_, other)| *other == id) => {}
+                TimerChange::Set { id, delay_ms } => self.timers.push((self.offset_after(delay_ms), id)),
+                TimerChange::Cancel { id } => self.timers.retain(|(_, other)| *other != id),
+            }
+        }
+        self.tool_calls.extend(effects.tool_calls.into_iter().map(|call| PendingToolCall {
+            id: call.id,
+            tool: call.tool,
+            arguments: call.arguments,
+            conversation_id: cause.map(|message| message.conversation_id.clone()),
+        }));
+        handled.sent.extend(effects.sends.into_iter().map(|send| send.draft));
+        handled.log.extend(effects.logs.into_iter().map(|line| line.text));
+        handled.gas_used = handled.gas_used.saturating_add(gas_used);
+        handled.problem = result.err().map(|failure| failure.to_string());
+    }
+
+    fn offset_after(&self, milliseconds: u64) -> i64 {
+        self.clock.0.load(Ordering::Relaxed).saturating_add_unsigned(milliseconds.saturating_mul(1_000))
     }
 }
 

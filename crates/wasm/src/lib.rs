@@ -34,3 +34,10 @@ pub mod backend {
     pub use crate::meter::{DEPTH, GAS, MEMORY, START};
     pub use crate::session::{Counters, Session, Stopped, counter, used};
 }
+
+/// For hosts that also run unaudited, nondeterministic code on a Wasmtime engine of their own.
+pub mod embedding {
+    pub use crate::engine::{BACKTRACE_FRAMES_MAX, backtrace_lines, trap_of};
+    #[cfg(feature = "components")]
+    pub use crate::engine::{CodeCache, CompiledCode};
+}

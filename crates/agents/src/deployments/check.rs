@@ -9,7 +9,9 @@ use super::turns::CompileTurn;
 use super::{DeployRequest, instances, rules, signature};
 use crate::host::{Agent, Host, HostError};
 use crate::model::Manifest;
-use crate::sandbox::{AgentKeys, AgentModule, Identity, ModuleRefused, Resident};
+use crate::sandbox::{AgentKeys, AgentModule, Identity, LogLevel, ModuleRefused, Resident};
+
+const LOG_LINES_SHOWN: usize = 40;
 
 /// Checks everything but the module, and names the deployer who signed it.
 ///
@@ -69,8 +71,12 @@ pub(super) async fn module(
         let mut keys = AgentKeys::from_records(host.store().keys(identity.id)?, bytes_max);
         let (report, resident) = Resident::start(&module, &identity, &mut keys, None);
         drop(resident);
-        let failed = |failure| ModuleRefused::Invalid(format!("the module does not start: {failure}"));
-        report.result.map_err(failed)?;
+        if let Err(failure) = report.result {
+            // The agent has no log yet, so the error carries the traceback or the exceeded limit.
+            let lines = report.effects.logs.iter().filter(|line| line.level >= LogLevel::Warn);
+            let log: String = lines.take(LOG_LINES_SHOWN).flat_map(|line| ["\n", &line.text]).collect();
+            return Err(ModuleRefused::Invalid(format!("the module does not start: {failure}{log}")).into());
+        }
         host.store().put_code(&code)?;
         Ok(module)
     };

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Capability;
+use super::{Capability, McpExposure, ToolAccess};
 
 /// MiB of memory that an agent may have.
-const MEMORY_MIB_MAX: u64 = 64;
+const MEMORY_MIB_MAX: u64 = 512;
 
 /// Milliseconds that one call may take: a thread is busy for that long, and nothing ends the call before.
 pub(crate) const CALL_MS_MAX: u64 = 30_000;
@@ -56,6 +56,9 @@ pub struct Manifest {
     pub scaling: Scaling,
     /// Whether its messages are events on the line, so that its conversations can be proven.
     pub audit: bool,
+    /// Offers the agent as a tool of the node's MCP server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mcp: Option<McpExposure>,
 }
 
 /// The importance of an agent.
@@ -79,7 +82,7 @@ pub enum Priority {
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentResources)]
 pub struct Resources {
-    /// MiB of memory, 1 to 64. Memory that the module never touches costs nothing.
+    /// MiB of memory, 1 to 512. Memory that the module never touches costs nothing.
     pub memory_mib: u64,
     /// Gas of one call; a unit is about one instruction.
     pub gas: u64,
@@ -110,38 +113,6 @@ impl Default for Resources {
             log_lines: 100,
         }
     }
-}
-
-/// A tool that an agent may call. Its answer comes as a message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = AgentTool)]
-pub struct ToolAccess {
-    /// The protocol.
-    pub kind: ToolKind,
-    /// The server's address. Private addresses are refused unless the node's settings allow them.
-    pub url: String,
-    /// The name of the server's tool, for MCP; the agent's own name for it if absent.
-    #[serde(default)]
-    pub tool: Option<String>,
-    /// Milliseconds until the call counts as failed.
-    #[serde(default = "tool_timeout_ms")]
-    pub timeout_ms: u64,
-}
-
-const fn tool_timeout_ms() -> u64 {
-    30_000
-}
-
-/// The protocol of a tool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[schema(as = AgentToolKind)]
-pub enum ToolKind {
-    /// A POST with the arguments as JSON; the answer's body is the result.
-    Http,
-    /// A tool of an MCP server.
-    Mcp,
 }
 
 /// Which agents start again when one of a group fails.
@@ -213,7 +184,7 @@ impl Manifest {
         let Supervision { failures_max, period_secs, .. } = self.supervision;
         let entries = |count: usize| (1..=ENTRIES_MAX + 1).contains(&(count + 1));
         let checks = [
-            ((1..=MEMORY_MIB_MAX).contains(&memory_mib), "resources.memory_mib", "take 1 to 64"),
+            ((1..=MEMORY_MIB_MAX).contains(&memory_mib), "resources.memory_mib", "take 1 to 512"),
             ((10_000..=100_000_000_000).contains(&gas), "resources.gas", "take 10,000 to 100,000,000,000"),
             ((1..=CALL_MS_MAX).contains(&call_ms), "resources.call_ms", "take 1 to 30,000"),
             ((1..=MAILBOX_MAX).contains(&mailbox), "resources.mailbox", "take 1 to 1,000,000"),
@@ -229,7 +200,16 @@ impl Manifest {
             ((1..=PERIOD_SECS_MAX).contains(&period_secs), "supervision.period_secs", "take 1 to 86,400"),
         ];
         let found = checks.into_iter().filter(|(holds, ..)| !holds);
-        found.map(|(_, field, problem)| ManifestError { field, problem: problem.to_owned() }).collect()
+        let found = found.map(|(_, field, problem)| ManifestError { field, problem: problem.to_owned() });
+        found.chain(self.mcp.as_ref().and_then(McpExposure::problem)).collect()
+    }
+
+    /// The manifest with masks in place of its tools' secrets.
+    #[must_use]
+    pub fn masked(&self) -> Self {
+        let mut manifest = self.clone();
+        manifest.tools.values_mut().for_each(ToolAccess::mask);
+        manifest
     }
 }
 
@@ -242,7 +222,7 @@ mod tests {
         let manifest: Manifest = serde_json::from_str("{}").unwrap();
         assert_eq!(manifest.problems(), []);
         let odd = Manifest { resources: Resources { memory_mib: 0, ..Resources::default() }, ..manifest };
-        assert_eq!(odd.problems()[0].to_string(), "resources.memory_mib: take 1 to 64");
+        assert_eq!(odd.problems()[0].to_string(), "resources.memory_mib: take 1 to 512");
         let resources = Resources { call_ms: CALL_MS_MAX + 1, ..Resources::default() };
         let slow = Manifest { resources, ..Manifest::default() };
         assert_eq!(slow.problems()[0].to_string(), "resources.call_ms: take 1 to 30,000");

@@ -1,4 +1,7 @@
-//! The engine that all agents share, and the modules that it has accepted.
+//! The engines that all agents share, and the modules that they have accepted.
+//!
+//! A module that passes the audit of `bowline-wasm` runs on its metered engine, which has the cheapest instances.
+//! Any other module, and every component, runs on the general engine.
 //!
 //! An instance reserves 4 GiB of addresses, but uses only the memory that it has touched: some tens of KiB while it is
 //! idle. This file refuses to keep a module's code; the store has it.
@@ -11,12 +14,14 @@ use bowline_wasm::{
     CacheFigures, Engine, EngineError, EngineSettings, Limits, Module, ModuleError, ValueType,
 };
 
-use super::abi::{ABI, EXPORTS, PRICES};
+use super::abi::{ABI, EXPORTS, Export, PRICES};
+#[cfg(feature = "components")]
+use super::general::{self, GeneralEngine, GeneralModule};
 use super::ticker::Ticker;
 use crate::config::Config;
+use crate::model::Resources;
 
-/// The limits of a module. Each agent's manifest limits its memory; the limit here is twice the largest one of a
-/// manifest, so the agent's own limit always comes first.
+/// The limits of a module on the metered engine. Each agent's manifest limits its memory further.
 const LIMITS: Limits = Limits {
     module_bytes_max: 8 << 20,
     pages_max: 2_048,
@@ -30,7 +35,7 @@ const LIMITS: Limits = Limits {
 
 /// Bytes of compiled modules on the disk. The least recently used ones make room, and are compiled again when they are
 /// needed.
-const COMPILED_BYTES_MAX: u64 = 1 << 30;
+pub(super) const COMPILED_BYTES_MAX: u64 = 1 << 30;
 
 /// Instances beside one for each agent: new versions that start while the former ones still work, and candidates.
 const SPARE_INSTANCES: (u32, u32) = (16, 1_000);
@@ -39,14 +44,24 @@ const SPARE_INSTANCES: (u32, u32) = (16, 1_000);
 #[derive(Debug, Clone)]
 pub(crate) struct Sandbox {
     engine: Engine,
+    #[cfg(feature = "components")]
+    general: Arc<GeneralEngine>,
     ticker: Arc<Ticker>,
 }
 
 /// A compiled module that is accepted for agents. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentModule {
-    pub(super) module: Module,
+    pub(super) code: Code,
     pub(super) ticker: Arc<Ticker>,
+}
+
+/// Compiled code, by the engine that runs it.
+#[derive(Debug, Clone)]
+pub(super) enum Code {
+    Metered(Module),
+    #[cfg(feature = "components")]
+    General(Arc<GeneralModule>),
 }
 
 /// Why a module is refused.
@@ -85,7 +100,7 @@ impl Sandbox {
     pub(crate) fn new(config: &Config, dir: Option<&Path>) -> Result<Self, EngineError> {
         let (spare_min, spare_max) = SPARE_INSTANCES;
         let spare = (config.agents_max / 10).clamp(spare_min, spare_max);
-        let engine = Engine::new(EngineSettings {
+        let engine = Engine::with_backtraces(EngineSettings {
             abi: &ABI,
             limits: LIMITS,
             schedule: &PRICES,
@@ -94,10 +109,23 @@ impl Sandbox {
             cache_disk_bytes_max: COMPILED_BYTES_MAX,
             instances_max: config.agents_max.saturating_add(spare),
         })?;
+        #[cfg(feature = "components")]
+        let general = Arc::new(GeneralEngine::new(dir)?);
+        #[cfg(feature = "components")]
+        let general_ticking = Arc::clone(&general);
         let ticking = engine.clone();
-        let ticker = Ticker::start(move || ticking.tick())
-            .map_err(|error| EngineError::Engine(format!("no thread for deadlines: {error}")))?;
-        Ok(Self { engine, ticker: Arc::new(ticker) })
+        let ticker = Ticker::start(move || {
+            ticking.tick();
+            #[cfg(feature = "components")]
+            general_ticking.tick();
+        })
+        .map_err(|error| EngineError::Engine(format!("no thread for deadlines: {error}")))?;
+        Ok(Self {
+            engine,
+            #[cfg(feature = "components")]
+            general,
+            ticker: Arc::new(ticker),
+        })
     }
 
     /// Audits and compiles a module, or finds it compiled. It blocks its thread, for seconds if the module is large
@@ -106,37 +134,96 @@ impl Sandbox {
     /// # Errors
     /// The module is refused.
     pub(crate) fn module(&self, code: &[u8]) -> Result<AgentModule, ModuleRefused> {
-        let module = self.engine.module(code).map_err(|error| match error {
-            ModuleError::Audit(error) => ModuleRefused::Invalid(error.to_string()),
-            ModuleError::Engine(_) => ModuleRefused::Fault(error.to_string()),
-        })?;
-        for export in &EXPORTS {
-            let (name, signature) = (export.name, export.signature);
-            let is_there = module.exports(name);
-            if export.is_needed && !is_there {
-                return Err(ModuleRefused::Missing { name, signature });
+        let code = match self.engine.module(code) {
+            Ok(module) => {
+                check_exports(|Export { name, parameters, .. }| {
+                    module.exports(name).then(|| module.has_function(name, parameters, Some(ValueType::I32)))
+                })?;
+                Code::Metered(module)
             }
-            if is_there && !module.has_function(name, export.parameters, Some(ValueType::I32)) {
-                return Err(ModuleRefused::OtherType { name, signature });
+            #[cfg(feature = "components")]
+            Err(ModuleError::Audit(_)) if code.starts_with(b"\0asm") => {
+                Code::General(self.general.module(code)?)
             }
+            Err(ModuleError::Audit(error)) if cfg!(feature = "components") => {
+                return Err(ModuleRefused::Invalid(error.to_string()));
+            }
+            Err(ModuleError::Audit(error)) => {
+                let hint = "floats, WASI and components need a build with the Cargo feature `components`";
+                return Err(ModuleRefused::Invalid(format!("{error} ({hint})")));
+            }
+            Err(error @ ModuleError::Engine(_)) => return Err(ModuleRefused::Fault(error.to_string())),
+        };
+        Ok(AgentModule { code, ticker: Arc::clone(&self.ticker) })
+    }
+
+    /// Whether the code is already compiled, in memory or on disk.
+    pub(crate) fn is_cached(&self, code_hash: &Hash) -> bool {
+        #[cfg(feature = "components")]
+        if self.general.is_cached(code_hash) {
+            return true;
         }
-        Ok(AgentModule { module, ticker: Arc::clone(&self.ticker) })
+        self.engine.is_cached(code_hash)
     }
 
     /// The figures of the caches of compiled modules.
     pub(crate) fn figures(&self) -> CacheFigures {
-        self.engine.cache_figures()
+        let figures = self.engine.cache_figures();
+        #[cfg(feature = "components")]
+        let figures = self.general.add_figures(figures);
+        figures
     }
 }
 
 impl AgentModule {
     /// The SHA-256 value of the code as it was deployed.
     pub(crate) fn code_hash(&self) -> Hash {
-        self.module.code_hash()
+        match &self.code {
+            Code::Metered(module) => module.code_hash(),
+            #[cfg(feature = "components")]
+            Code::General(module) => module.code_hash,
+        }
     }
 
     /// Whether the module has a function of this name for the host.
     pub(crate) fn exports(&self, name: &str) -> bool {
-        self.module.exports(name)
+        match &self.code {
+            Code::Metered(module) => module.exports(name),
+            #[cfg(feature = "components")]
+            Code::General(module) => module.exports.contains(&name),
+        }
+    }
+}
+
+/// Checks a core module's exports and returns those that it has. `has_type` is `None` for an absent function.
+pub(super) fn check_exports(
+    has_type: impl Fn(&Export) -> Option<bool>,
+) -> Result<Vec<&'static str>, ModuleRefused> {
+    let mut names = Vec::new();
+    for export in &EXPORTS {
+        let (name, signature) = (export.name, export.signature);
+        match has_type(export) {
+            Some(true) => names.push(name),
+            Some(false) => return Err(ModuleRefused::OtherType { name, signature }),
+            None if export.is_needed => return Err(ModuleRefused::Missing { name, signature }),
+            None => {}
+        }
+    }
+    Ok(names)
+}
+
+/// Gives a component or WASI module room for its interpreter or garbage collector, where the manifest has the
+/// default. The defaults themselves cannot change, because deployment signatures cover them.
+#[cfg_attr(not(feature = "components"), expect(unused_variables, reason = "such modules are rejected"))]
+pub(crate) fn raise_default_limits(code: &[u8], resources: &mut Resources) {
+    #[cfg(feature = "components")]
+    if general::has_runtime(code) {
+        let defaults = Resources::default();
+        if resources.memory_mib == defaults.memory_mib {
+            resources.memory_mib = general::DEFAULT_MEMORY_MIB;
+        }
+        if resources.gas == defaults.gas {
+            resources.gas = general::DEFAULT_GAS;
+        }
     }
 }

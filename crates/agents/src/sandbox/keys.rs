@@ -12,7 +12,7 @@ use super::KeyChange;
 const ENTRY_BYTES: u64 = 64;
 
 /// The keys of one agent.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct AgentKeys {
     entries: BTreeMap<Vec<u8>, Arc<[u8]>>,
     bytes: u64,

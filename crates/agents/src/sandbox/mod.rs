@@ -6,7 +6,10 @@
 mod abi;
 mod engine;
 mod envelope;
+#[cfg(feature = "components")]
+mod general;
 mod host;
+mod instance;
 mod keys;
 mod resident;
 #[cfg(test)]
@@ -22,7 +25,7 @@ use bowline_wasm::Trap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use self::engine::{AgentModule, ModuleRefused, Sandbox};
+pub(crate) use self::engine::{AgentModule, ModuleRefused, Sandbox, raise_default_limits};
 pub(crate) use self::keys::AgentKeys;
 pub(crate) use self::resident::Resident;
 use crate::model::{AgentName, Content, Draft, FailureReason, Manifest, Message};
@@ -72,7 +75,7 @@ pub(crate) enum CallFailure {
     #[error(transparent)]
     Trap(#[from] Trap),
     /// The module answered with an error code of its own. The instance goes on.
-    #[error("the module answered with the error code {0}")]
+    #[error("the module answered with the error code {0}; see the agent's log")]
     Refused(i32),
 }
 
@@ -124,6 +127,8 @@ pub(crate) struct Send {
     pub(crate) draft: Draft,
     /// A reply names no receiver: it goes to the sender of the message in hand.
     pub(crate) is_reply: bool,
+    /// Whether the module set `delivery` itself.
+    pub(crate) has_delivery: bool,
 }
 
 /// A key's new value, or none if it is deleted.

@@ -3,21 +3,23 @@
 //! The agent's keys are with the instance during a call only. After a trap an instance can't be called again, and its
 //! owner makes another one. This file refuses to retry.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::{Duration, Instant};
 
-use bowline_wasm::{Instance, Trap, Value};
+use bowline_wasm::Trap;
 
-use super::abi::{ALLOC, EXPORT_STATE, HANDLE_MESSAGE, HANDLE_TIMER, IMPORT_STATE, INIT, SHUTDOWN};
-use super::engine::AgentModule;
+use super::abi::{EXPORT_STATE, HANDLE_TIMER, IMPORT_STATE, INIT, SHUTDOWN};
+use super::engine::{AgentModule, Code};
 use super::envelope;
 use super::host::{AgentHost, Phase};
+use super::instance::{self, AgentInstance, Call};
 use super::ticker::ticks_in;
 use super::{AgentKeys, CallFailure, CallReport, Effects, Event, Identity, LogLevel};
 use crate::model::{CALL_MS_MAX, Resources};
 
-/// Bytes of the buffer into which a module writes a pointer and a length.
-const SPAN_BYTES: u32 = 8;
+/// A state grows over many calls, so transferring it may take the gas of this many.
+const STATE_GAS_FACTOR: u64 = 100;
 
 /// Less gas than this takes microseconds, which no tick shows, so the clock is not read for it.
 const TIMELESS_GAS: u64 = 1_000;
@@ -38,12 +40,28 @@ impl Resident {
         keys: &mut AgentKeys,
         state: Option<&[u8]>,
     ) -> (CallReport, Option<Self>) {
+        Self::start_with_timers(module, identity, keys, state, BTreeMap::new())
+    }
+
+    /// Like [`Resident::start`], but the n-th timer set during the start gets the id `timer_ids[n]`, if there is one.
+    pub(crate) fn start_with_timers(
+        module: &AgentModule,
+        identity: &Identity,
+        keys: &mut AgentKeys,
+        state: Option<&[u8]>,
+        timer_ids: BTreeMap<u16, u64>,
+    ) -> (CallReport, Option<Self>) {
         let _running = module.ticker.running();
         let resources = &identity.manifest.resources;
-        let mut budget = CallBudget::new(resources);
-        let host = AgentHost::new(identity.clone(), module.exports(HANDLE_TIMER));
-        let memory_bytes_max = usize::try_from(resources.memory_mib << 20).unwrap_or(usize::MAX);
-        let made = module.module.limited_instance(host, budget.ticks(), budget.gas, memory_bytes_max);
+        let mut budget =
+            if state.is_some() { CallBudget::for_state(resources) } else { CallBudget::new(resources) };
+        let mut host = AgentHost::new(identity.clone(), module.exports(HANDLE_TIMER));
+        host.timer_ids = timer_ids;
+        let made = match &module.code {
+            Code::Metered(module) => instance::metered(module, host, resources, &mut budget),
+            #[cfg(feature = "components")]
+            Code::General(module) => module.instantiate(host, identity),
+        };
         let instance = match made {
             Ok(instance) => instance,
             Err(trap) => {
@@ -53,9 +71,9 @@ impl Resident {
                 return (budget.report(Err(trap.into()), Effects::default(), 0), None);
             }
         };
-        budget.spend(instance.gas_used());
         let mut live = Live { instance, resources: resources.clone(), is_broken: false };
         let report = live.run(Phase::Event, keys, budget, |live, budget| live.begin(module, state, budget));
+        live.instance.host().timer_ids.clear();
         let resident = report.result.is_ok().then(|| Self { module: module.clone(), live });
         (report, resident)
     }
@@ -70,14 +88,15 @@ impl Resident {
             Event::Message { message, sender, deployment_version } => {
                 live.run(Phase::Message, keys, budget, |live, budget| {
                     let head = envelope::head(message, sender, deployment_version)?;
-                    let text = [head.as_slice(), message.content.as_str().as_bytes(), envelope::END];
-                    let arguments = live.pass(&text, budget)?;
-                    live.ask(HANDLE_MESSAGE, &arguments, budget)
+                    live.instance.call(
+                        Call::Message(&[&head, message.content.as_str().as_bytes(), envelope::END]),
+                        budget,
+                    )
                 })
             }
             Event::Timer(id) => live.run(Phase::Event, keys, budget, |live, budget| {
                 if module.exports(HANDLE_TIMER) {
-                    return live.ask(HANDLE_TIMER, &[Value::I64(id.cast_signed())], budget);
+                    return live.instance.call(Call::Timer(id), budget);
                 }
                 // A former version has set the timer.
                 let problem =
@@ -86,7 +105,7 @@ impl Resident {
                 Ok(())
             }),
             Event::Shutdown => live.run(Phase::Event, keys, budget, |live, budget| {
-                if module.exports(SHUTDOWN) { live.ask(SHUTDOWN, &[], budget) } else { Ok(()) }
+                if module.exports(SHUTDOWN) { live.instance.call(Call::Shutdown, budget) } else { Ok(()) }
             }),
         }
     }
@@ -98,11 +117,10 @@ impl Resident {
             return Ok(None);
         }
         let _running = module.ticker.running();
-        let budget = CallBudget::new(&live.resources);
+        let budget = CallBudget::for_state(&live.resources);
         let mut state = Vec::new();
         let report = live.run(Phase::Export, &mut AgentKeys::default(), budget, |live, budget| {
-            state = live.export(budget)?;
-            Ok(())
+            live.instance.call(Call::ExportState(&mut state), budget)
         });
         report.result.map(|()| Some(state))
     }
@@ -121,7 +139,7 @@ impl Resident {
 /// The instance, apart from the other parts that its calls need.
 #[derive(Debug)]
 struct Live {
-    instance: Instance<AgentHost>,
+    instance: Box<dyn AgentInstance>,
     resources: Resources,
     is_broken: bool,
 }
@@ -138,7 +156,11 @@ impl Live {
         // Two versions of an agent may work with the same keys, each under its own manifest.
         keys.allow(self.resources.storage_kib.saturating_mul(1 << 10));
         self.instance.host().begin(phase, mem::take(keys));
-        let result = act(self, &mut budget);
+        let result = if self.is_broken {
+            Err(Trap::Forbidden("a call of an instance that has trapped").into())
+        } else {
+            act(self, &mut budget)
+        };
         let (returned, effects, host_calls) = self.instance.host().end(result.is_ok());
         *keys = returned;
         self.is_broken |= matches!(result, Err(CallFailure::Trap(_)));
@@ -151,77 +173,27 @@ impl Live {
         state: Option<&[u8]>,
         budget: &mut CallBudget,
     ) -> Result<(), CallFailure> {
+        self.instance.prepare(budget)?;
         if module.exports(INIT) {
-            self.ask(INIT, &[], budget)?;
+            self.instance.call(Call::Init, budget)?;
         }
         let Some(state) = state else { return Ok(()) };
-        if !module.exports(IMPORT_STATE) {
+        // Metered modules have always started without the state. For the others, the missing export is an error.
+        if !module.exports(IMPORT_STATE) && matches!(module.code, Code::Metered(_)) {
             let problem =
                 format!("the former state is dropped: the module exports no function `{IMPORT_STATE}`");
             self.instance.host().log(LogLevel::Warn, problem);
             return Ok(());
         }
-        let arguments = self.pass(&[state], budget)?;
-        self.ask(IMPORT_STATE, &arguments, budget)
-    }
-
-    fn export(&mut self, budget: &mut CallBudget) -> Result<Vec<u8>, CallFailure> {
-        let place = self.allocate(SPAN_BYTES, budget)?;
-        self.ask(EXPORT_STATE, &[Value::I32(place.cast_signed())], budget)?;
-        let (pointer, length) = (self.word(place)?, self.word(place.saturating_add(4))?);
-        Ok(self.instance.read(pointer, length)?)
-    }
-
-    fn word(&self, place: u32) -> Result<u32, Trap> {
-        let bytes = self.instance.read(place, 4)?;
-        bytes.try_into().map(u32::from_le_bytes).map_err(|_| Trap::BadPointer)
-    }
-
-    /// Copies pieces of bytes, one after the other, into memory that the module allocates. Returns its address and
-    /// length.
-    fn pass(&mut self, pieces: &[&[u8]], budget: &mut CallBudget) -> Result<[Value; 2], CallFailure> {
-        let length = pieces.iter().map(|piece| piece.len()).sum::<usize>();
-        let length = i32::try_from(length).map_err(|_| Trap::Memory)?;
-        let place = self.allocate(length.cast_unsigned(), budget)?;
-        let mut at = place;
-        for piece in pieces {
-            self.instance.write(at, piece)?;
-            // All pieces together have fewer than 2^31 bytes, and a memory is far smaller than that.
-            at = at.saturating_add(piece.len() as u32);
-        }
-        Ok([Value::I32(place.cast_signed()), Value::I32(length)])
-    }
-
-    fn allocate(&mut self, length: u32, budget: &mut CallBudget) -> Result<u32, CallFailure> {
-        match self.invoke(ALLOC, &[Value::I32(length.cast_signed())], budget)? {
-            0 => Err(Trap::Memory.into()),
-            place => Ok(place.cast_unsigned()),
-        }
-    }
-
-    /// Calls a function whose answer is 0 for success, or an error code.
-    fn ask(&mut self, export: &str, arguments: &[Value], budget: &mut CallBudget) -> Result<(), CallFailure> {
-        match self.invoke(export, arguments, budget)? {
-            0 => Ok(()),
-            code => Err(CallFailure::Refused(code)),
-        }
-    }
-
-    fn invoke(&mut self, export: &str, arguments: &[Value], budget: &mut CallBudget) -> Result<i32, Trap> {
-        let outcome = self.instance.call(export, arguments, budget.gas, Some(budget.ticks()));
-        budget.spend(outcome.gas_used);
-        match outcome.result? {
-            Some(Value::I32(answer)) => Ok(answer),
-            _ => Err(Trap::Host(format!("{export} answered with a value of another type"))),
-        }
+        self.instance.call(Call::ImportState(state), budget)
     }
 }
 
 /// The gas and the time of one event, for all function calls that it needs.
 #[derive(Debug)]
-struct CallBudget {
+pub(super) struct CallBudget {
     gas_max: u64,
-    gas: u64,
+    pub(super) gas: u64,
     time_max: Duration,
     began: Instant,
 }
@@ -233,15 +205,24 @@ impl CallBudget {
         Self { gas_max: resources.gas, gas: resources.gas, time_max, began: Instant::now() }
     }
 
-    fn spend(&mut self, gas: u64) {
+    fn for_state(resources: &Resources) -> Self {
+        Self::new(&Resources { gas: resources.gas.saturating_mul(STATE_GAS_FACTOR), ..resources.clone() })
+    }
+
+    pub(super) fn spend(&mut self, gas: u64) {
         self.gas = self.gas.saturating_sub(gas);
     }
 
     /// Ticks until the deadline.
-    fn ticks(&self) -> u64 {
+    pub(super) fn ticks(&self) -> u64 {
         let spent =
             if self.gas_max - self.gas < TIMELESS_GAS { Duration::ZERO } else { self.began.elapsed() };
         ticks_in(self.time_max.saturating_sub(spent))
+    }
+
+    #[cfg(feature = "components")]
+    pub(super) fn is_overdue(&self) -> bool {
+        self.began.elapsed() >= self.time_max
     }
 
     fn report(&self, result: Result<(), CallFailure>, effects: Effects, host_calls: u32) -> CallReport {

@@ -19,7 +19,7 @@ use super::{
 use crate::config::Config;
 use crate::model::{
     CONTENT_BYTES_MAX, Content, Delivery, Draft, FailureReason, Manifest, Message, MessageId,
-    MessagePriority, Party, Performative, ToolAccess, ToolKind,
+    MessagePriority, Party, Performative,
 };
 
 /// Gas that no test uses up within its deadline.
@@ -160,8 +160,7 @@ fn a_handler_sees_the_message_and_its_effects_come_back() {
         texts.data
     );
     let mut agent = started(&Rig::new().module(&functions), |manifest| {
-        let url = "http://tools.example".to_owned();
-        let access = ToolAccess { kind: ToolKind::Http, url, tool: None, timeout_ms: 1_000 };
+        let access = serde_json::from_value(json!({"kind": "http", "url": "http://tools.example"})).unwrap();
         manifest.tools.insert("search".to_owned(), access);
     });
     let message = message(Content::of(&json!({"a": 1})).unwrap());
@@ -182,7 +181,7 @@ fn a_handler_sees_the_message_and_its_effects_come_back() {
     let sent = &effects.sends[0].draft;
     assert_eq!((sent.to.as_deref(), sent.content.as_str()), (Some("b"), "[1, 2]"));
     let agree = Draft { to: None, ..Draft::to("", Performative::Agree, Content::null()) };
-    assert_eq!(effects.sends[1..], [Send { draft: agree, is_reply: true }]);
+    assert_eq!(effects.sends[1..], [Send { draft: agree, is_reply: true, has_delivery: false }]);
     let visits = KeyChange { key: b"visits".to_vec(), value: Some(b"one".as_slice().into()) };
     assert_eq!(effects.keys, [visits]);
     assert_eq!(keys.get(b"visits").map(|value| value.to_vec()), Some(b"one".to_vec()));
@@ -375,4 +374,34 @@ fn a_message_may_have_the_largest_content_and_no_larger_one() {
         ask(&mut host, &mut draft, Function::Send, &[0, length])
     };
     assert_eq!((send(CONTENT_BYTES_MAX), send(CONTENT_BYTES_MAX + 1)), (0, -3));
+}
+
+#[test]
+fn only_a_top_level_member_counts_as_an_explicit_delivery() {
+    for (members, expected) in [
+        (r#""delivery":"at_most_once""#, true),
+        (r#""d\u0065livery":"at_most_once""#, true),
+        (r#""delivery":"exactly_once""#, true),
+        (r#""content":{"delivery":"at_most_once"}"#, false),
+    ] {
+        let mut host = AgentHost::new(identity(|_| ()), false);
+        let mut draft = format!(r#"{{"to":"b","performative":"inform",{members}}}"#).into_bytes();
+        let length = i32::try_from(draft.len()).unwrap();
+        ask(&mut host, &mut draft, Function::Send, &[0, length]);
+        assert_eq!(host.end(true).1.sends[0].has_delivery, expected, "{members}");
+    }
+}
+
+#[test]
+fn a_state_transfer_may_use_more_gas_than_a_message() {
+    let work = "(result i32) (local $n i32) (loop (br_if 0 (i32.lt_u
+        (local.tee $n (i32.add (local.get $n) (i32.const 1))) (i32.const 10000)))) (i32.const 0)";
+    let module = Rig::new().module(&format!(
+        r#"(func (export "handle_message") (export "import_state") (param i32 i32) {work})
+        (func (export "export_state") (param i32) {work})"#
+    ));
+    let identity = identity(|manifest| manifest.resources.gas = 10_000);
+    let mut agent = Resident::start(&module, &identity, &mut AgentKeys::default(), Some(b"state")).1.unwrap();
+    assert_eq!(agent.export_state(), Ok(Some(Vec::new())));
+    assert_eq!(ended(&mut agent).result, Err(CallFailure::Trap(Trap::OutOfGas)));
 }

@@ -13,6 +13,9 @@ const HASH_BYTES: usize = 32;
 /// A file with a right hash.
 pub(super) struct Artifact(Vec<u8>);
 
+/// Wasmtime's `Module::deserialize` or `Component::deserialize`.
+type Deserialize<'a, T> = unsafe fn(&wasmtime::Engine, &'a [u8]) -> wasmtime::Result<T>;
+
 impl Artifact {
     /// The content of a file, if it is as it was written.
     pub(super) fn open(file: Vec<u8>) -> Option<Self> {
@@ -28,9 +31,26 @@ impl Artifact {
 
     /// The module, if this compiler with these settings made the artifact.
     pub(super) fn load(&self, engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::Module> {
-        // SAFETY: the bytes are those that `Module::serialize` returned, since only `seal` writes such files and the hash in
-        // them is right; the compiler refuses artifacts of other versions and processors itself.
-        unsafe { wasmtime::Module::deserialize(engine, self.compiled()) }
+        self.deserialize(engine, wasmtime::Module::deserialize)
+    }
+
+    /// The same for a component.
+    #[cfg(feature = "components")]
+    pub(super) fn load_component(
+        &self,
+        engine: &wasmtime::Engine,
+    ) -> wasmtime::Result<wasmtime::component::Component> {
+        self.deserialize(engine, wasmtime::component::Component::deserialize)
+    }
+
+    fn deserialize<'a, T>(
+        &'a self,
+        engine: &wasmtime::Engine,
+        deserialize: Deserialize<'a, T>,
+    ) -> wasmtime::Result<T> {
+        // SAFETY: the bytes are those that `serialize` returned, since only `seal` writes such files and the hash in
+        // them is right; the compiler refuses artifacts of other kinds, versions and processors itself.
+        unsafe { deserialize(engine, self.compiled()) }
     }
 }
 

@@ -99,6 +99,10 @@ impl Disk {
         }
     }
 
+    pub(super) fn contains(&self, code_hash: &Hash) -> bool {
+        self.files().by_name.contains_key(&self.name_of(code_hash))
+    }
+
     /// Forgets a file that turned out to be of no use.
     pub(super) fn forget(&self, code_hash: &Hash) {
         self.remove(&self.name_of(code_hash));

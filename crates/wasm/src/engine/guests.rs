@@ -26,6 +26,8 @@ pub(super) struct State {
     /// Nothing until there is an instance.
     handles: Option<Handles>,
     growth: Growth,
+    /// The backtrace of the last trap.
+    backtrace: Vec<String>,
 }
 
 /// The parts of an instance that the host reads and writes.
@@ -127,7 +129,7 @@ impl Live {
     pub(super) fn new<H: Host>(module: &Module, host: H, memory_bytes_max: usize) -> Self {
         let session = Session::new(host, module.schedule());
         let growth = Growth { bytes_max: memory_bytes_max, has_refused: false };
-        let state = State { session, handles: None, growth };
+        let state = State { session, handles: None, growth, backtrace: Vec::new() };
         let mut store = Store::new(module.engine(), state);
         store.limiter(|state| &mut state.growth);
         // Memory is filled while the instance is made, before any call sets its own deadline.
@@ -186,6 +188,10 @@ impl Live {
         self.store.data_mut().session.host()
     }
 
+    pub(super) fn take_backtrace(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.store.data_mut().backtrace)
+    }
+
     pub(super) fn into_host<H: Host>(self) -> H {
         self.store.into_data().session.into_host()
     }
@@ -242,6 +248,7 @@ fn run(store: &mut Store<State>, function: &Export, arguments: &[Value], limits:
     let left = handles.counters(store, called.is_err());
     let result = called.map_err(|error| {
         let state = store.data_mut();
+        state.backtrace = super::backtrace_lines(&error);
         let trap = match trap_of(&error) {
             // Most languages end a call like this when they get no memory.
             Trap::Unreachable if state.growth.has_refused => Trap::Memory,
@@ -339,7 +346,8 @@ fn from_engine(value: &Val) -> Option<Value> {
     }
 }
 
-fn trap_of(error: &wasmtime::Error) -> Trap {
+/// Translates an error of Wasmtime.
+pub fn trap_of(error: &wasmtime::Error) -> Trap {
     match error.downcast_ref::<wasmtime::Trap>() {
         Some(wasmtime::Trap::UnreachableCodeReached) => Trap::Unreachable,
         Some(wasmtime::Trap::MemoryOutOfBounds | wasmtime::Trap::TableOutOfBounds) => Trap::OutOfBounds,

@@ -58,6 +58,11 @@ impl<H: Host> Instance<H> {
         self.live.host()
     }
 
+    /// The frames of the last trap, if the engine records backtraces and the module has function names.
+    pub fn take_backtrace(&mut self) -> Vec<String> {
+        self.live.take_backtrace()
+    }
+
     /// A copy of a piece of the memory.
     pub fn read(&self, pointer: u32, length: u32) -> Result<Vec<u8>, Trap> {
         let range = range_of(pointer, u64::from(length))?;

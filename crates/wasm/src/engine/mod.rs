@@ -8,6 +8,9 @@
 //! compiler's version and the processor's features.
 
 mod artifact;
+mod backtrace;
+#[cfg(feature = "components")]
+mod code_cache;
 mod disk;
 mod guests;
 mod instance;
@@ -27,7 +30,11 @@ use sha2::{Digest, Sha256};
 use tracing::warn;
 use wasmtime::{Config, Linker, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails};
 
+pub use self::backtrace::{BACKTRACE_FRAMES_MAX, backtrace_lines};
+#[cfg(feature = "components")]
+pub use self::code_cache::{CodeCache, CompiledCode};
 use self::disk::Disk;
+pub use self::guests::trap_of;
 use self::guests::{State, define};
 pub use self::instance::Instance;
 pub use self::module::Module;
@@ -154,6 +161,7 @@ pub struct Engine {
 
 struct Inner {
     settings: EngineSettings,
+    has_backtraces: bool,
     engine: wasmtime::Engine,
     linker: Linker<State>,
     modules: Cache<Hash, Module, ByBytes>,
@@ -175,6 +183,15 @@ impl Weighter<Hash, Module> for ByBytes {
 impl Engine {
     /// Reserves the instances' addresses and opens the cache.
     pub fn new(settings: EngineSettings) -> Result<Self, EngineError> {
+        Self::build(settings, false)
+    }
+
+    /// Like [`Engine::new`], and traps also record a backtrace for [`Instance::take_backtrace`].
+    pub fn with_backtraces(settings: EngineSettings) -> Result<Self, EngineError> {
+        Self::build(settings, true)
+    }
+
+    fn build(settings: EngineSettings, has_backtraces: bool) -> Result<Self, EngineError> {
         if !(1..=INSTANCES_MAX).contains(&settings.instances_max) {
             return Err(EngineError::Settings("instances_max is from 1 to 15,000"));
         }
@@ -182,7 +199,7 @@ impl Engine {
             return Err(EngineError::Settings("pages_max is from 1 to 65,536"));
         }
         let refuse = |error: wasmtime::Error| EngineError::Engine(format!("{error:#}"));
-        let engine = wasmtime::Engine::new(&config(&settings)).map_err(|error| {
+        let engine = wasmtime::Engine::new(&config(&settings, has_backtraces)).map_err(|error| {
             let instances = settings.instances_max;
             EngineError::Engine(format!(
                 "{error:#}; it reserves 4 GiB of addresses for each of {instances} instances, so limit the process's memory with a \
@@ -207,6 +224,7 @@ impl Engine {
         let inner = Inner {
             disk: disk.transpose()?,
             settings,
+            has_backtraces,
             engine,
             linker,
             modules,
@@ -242,6 +260,12 @@ impl Engine {
         let module = self.inner.load(code_hash)?;
         self.inner.modules.insert(*code_hash, module.clone());
         Some(module)
+    }
+
+    /// Whether the module is in memory or on disk. Does not load it.
+    pub fn is_cached(&self, code_hash: &Hash) -> bool {
+        self.inner.modules.contains_key(code_hash)
+            || self.inner.disk.as_ref().is_some_and(|disk| disk.contains(code_hash))
     }
 
     /// The caches' sizes, and their hits since the start.
@@ -291,7 +315,10 @@ impl Inner {
     }
 
     fn compile(&self, code: &[u8], code_hash: Hash) -> Result<Module, ModuleError> {
-        let metered = meter(code, self.settings.abi, &self.settings.limits, self.settings.schedule)?;
+        let mut metered = meter(code, self.settings.abi, &self.settings.limits, self.settings.schedule)?;
+        if self.has_backtraces {
+            backtrace::copy_names(code, &mut metered);
+        }
         let compiled = wasmtime::Module::from_binary(&self.engine, &metered).map_err(failed)?;
         self.compiled.fetch_add(1, Ordering::Relaxed);
         if let Some(disk) = &self.disk {
@@ -305,7 +332,7 @@ fn failed(error: wasmtime::Error) -> ModuleError {
     ModuleError::Engine(format!("{error:#}"))
 }
 
-fn config(settings: &EngineSettings) -> Config {
+fn config(settings: &EngineSettings, has_backtraces: bool) -> Config {
     let memory_bytes_max = u64::from(settings.limits.pages_max) * PAGE_BYTES;
     // Whole pages of the guest; none where instances are many, since those live long.
     let resident_pages = RESIDENT_BYTES_MAX / u64::from(settings.instances_max) / PAGE_BYTES;
@@ -319,6 +346,12 @@ fn config(settings: &EngineSettings) -> Config {
         .table_elements(settings.limits.table_max.max(1) as usize)
         .max_memory_size(usize::try_from(memory_bytes_max).unwrap_or(usize::MAX));
     let mut config = Config::new();
+    // These Cargo features are for other engines, and must not affect this one.
+    #[cfg(feature = "components")]
+    {
+        pool.total_stacks(0);
+        config.parallel_compilation(false);
+    }
     config
         .allocation_strategy(pool)
         .cranelift_opt_level(OptLevel::None)
@@ -327,9 +360,8 @@ fn config(settings: &EngineSettings) -> Config {
         // Every memory begins as an image, however far apart its segments are, so that no instance copies any.
         .memory_init_cow(true)
         .memory_guaranteed_dense_image_size(memory_bytes_max)
-        // Guests' backtraces are never read.
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
-        .wasm_backtrace_max_frames(None)
+        .wasm_backtrace_max_frames(BACKTRACE_FRAMES_MAX.filter(|_| has_backtraces))
         .generate_address_map(false)
         .native_unwind_info(false);
     config

@@ -9,6 +9,7 @@ mod requests;
 mod storage;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,7 @@ const RANDOM_BYTES_MAX: u32 = 64 << 10;
 const LINE_BYTES_MAX: u32 = 4 << 10;
 
 /// Log lines of one call: as many as an agent's log has.
-const LINES_MAX: usize = 1_000;
+pub(super) const LINES_MAX: usize = 1_000;
 
 /// The kind of a call, which decides what the module may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +55,8 @@ pub(super) struct AgentHost {
     request_bytes: usize,
     host_calls: u32,
     line_rate: LineRate,
+    /// Ids to reuse for the timers that the first call sets, by their order in that call.
+    pub(super) timer_ids: BTreeMap<u16, u64>,
 }
 
 impl AgentHost {
@@ -66,6 +69,7 @@ impl AgentHost {
             effects: Effects::default(),
             request_bytes: 0,
             host_calls: 0,
+            timer_ids: BTreeMap::new(),
             line_rate: LineRate { since: Instant::now(), lines: 0 },
         }
     }
@@ -100,6 +104,11 @@ impl AgentHost {
             self.effects.logs_dropped = self.effects.logs_dropped.saturating_add(1);
         }
         is_admitted
+    }
+
+    /// Logs a line of any length, truncating it.
+    pub(super) fn log_truncated(&mut self, level: LogLevel, text: &str) {
+        self.log(level, &text[..text.floor_char_boundary(LINE_BYTES_MAX as usize)]);
     }
 
     fn answer(&mut self, function: Function, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::border::{Answer, Refusal, Span, Stop, fill, read};
 use super::{AgentHost, no_randomness};
-use crate::model::{CONTENT_BYTES_MAX, Content, Draft};
+use crate::model::{CONTENT_BYTES_MAX, Content, Delivery, Draft};
 use crate::sandbox::{LogLevel, Send, TimerChange, ToolCall};
 
 /// Bytes of a draft or of a tool's call as JSON text: the content, and the fields beside it.
@@ -65,7 +65,8 @@ impl AgentHost {
             return Err(Refusal::TooLarge.into());
         }
         self.take_room(text.len())?;
-        self.effects.sends.push(Send { draft, is_reply });
+        let has_delivery = draft.delivery != Delivery::default() || names_delivery(text);
+        self.effects.sends.push(Send { draft, is_reply, has_delivery });
         Ok(0)
     }
 
@@ -80,7 +81,13 @@ impl AgentHost {
         }
         // Random, since timers outlive the instance that set them. Positive, since modules see errors as negative
         // numbers.
-        let id = (getrandom::u64().map_err(no_randomness)? >> 1).max(1);
+        let random_id = (getrandom::u64().map_err(no_randomness)? >> 1).max(1);
+        let position =
+            self.effects.timers.iter().filter(|change| matches!(change, TimerChange::Set { .. })).count();
+        let id = u16::try_from(position)
+            .ok()
+            .and_then(|position| self.timer_ids.remove(&position))
+            .unwrap_or(random_id);
         self.change_timer(TimerChange::Set { id, delay_ms })?;
         Ok(id.cast_signed())
     }
@@ -137,4 +144,14 @@ impl AgentHost {
         self.log(LogLevel::Warn, problem);
         refusal.into()
     }
+}
+
+/// Whether a valid draft has a `delivery` member. Only a text that could spell the name is parsed again.
+fn names_delivery(draft: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Members {
+        delivery: Option<Delivery>,
+    }
+    str::from_utf8(draft).is_ok_and(|text| text.contains("delivery") || text.contains("\\u"))
+        && serde_json::from_slice(draft).is_ok_and(|members: Members| members.delivery.is_some())
 }

@@ -1,0 +1,119 @@
+//! The compilation budget, checked in one pass before the compiler starts.
+//!
+//! A compilation cannot be interrupted, so the budget limits what its time and memory grow with: code size, functions,
+//! local variables times branches, and branches times nesting. Validation is left to the compiler.
+
+use wasmparser::{ComponentInstance, FunctionBody, Operator, Parser, Payload};
+
+use super::{ModuleRefused, invalid};
+use crate::MODULE_BYTES_MAX;
+
+/// The largest sparse memory that is compiled into a copy-on-write image.
+pub(super) const IMAGE_BYTES_MAX: u64 = 64 << 20;
+
+const CODE_BYTES_MAX: u64 = 32 << 20;
+const FUNCTIONS_MAX: u64 = 100_000;
+const FUNCTION_BYTES_MAX: u64 = 1 << 20;
+// The highest values among Go, JavaScript and Python agents, in millions: joins 0.5 per function and 6.3 in total,
+// nesting 4.3 and 15.
+const FUNCTION_JOINS_MAX: u64 = 4_000_000;
+const JOINS_MAX: u64 = 40_000_000;
+const FUNCTION_NESTING_MAX: u64 = 12_000_000;
+const NESTING_MAX: u64 = 120_000_000;
+const MODULES_MAX: u64 = 256;
+/// The compiler inlines each instantiation of a nested component, so their cost multiplies.
+const NESTED_INSTANCES_MAX: u64 = 16;
+
+#[derive(Default)]
+struct Cost {
+    code_bytes: u64,
+    functions: u64,
+    joins: u64,
+    nesting: u64,
+    modules: u64,
+    memories: u64,
+    nested_instances: u64,
+}
+
+/// Rejects code that exceeds a limit, naming the limit.
+pub(super) fn check(code: &[u8]) -> Result<(), ModuleRefused> {
+    within("bytes", code.len() as u64, MODULE_BYTES_MAX as u64)?;
+    let mut cost = Cost::default();
+    for payload in Parser::new(0).parse_all(code) {
+        match payload.map_err(invalid)? {
+            Payload::CodeSectionStart { count, size, .. } => {
+                add("functions", &mut cost.functions, count.into(), FUNCTIONS_MAX)?;
+                add("bytes of code", &mut cost.code_bytes, size.into(), CODE_BYTES_MAX)?;
+            }
+            Payload::CodeSectionEntry(body) => {
+                within("bytes in one function", body.range().len() as u64, FUNCTION_BYTES_MAX)?;
+                let (joins, nesting) = complexity(&body).map_err(invalid)?;
+                within("variables times branches in one function", joins, FUNCTION_JOINS_MAX)?;
+                within("branches times nesting in one function", nesting, FUNCTION_NESTING_MAX)?;
+                add("variables times branches", &mut cost.joins, joins, JOINS_MAX)?;
+                add("branches times nesting", &mut cost.nesting, nesting, NESTING_MAX)?;
+            }
+            Payload::MemorySection(section) => {
+                add(
+                    "memories",
+                    &mut cost.memories,
+                    section.count().into(),
+                    super::INSTANCE_MEMORIES_MAX.into(),
+                )?;
+            }
+            Payload::ModuleSection { .. } | Payload::ComponentSection { .. } => {
+                add("nested modules and components", &mut cost.modules, 1, MODULES_MAX)?;
+            }
+            Payload::ComponentInstanceSection(section) => {
+                for instance in section {
+                    if let ComponentInstance::Instantiate { .. } = instance.map_err(invalid)? {
+                        add(
+                            "instances of nested components",
+                            &mut cost.nested_instances,
+                            1,
+                            NESTED_INSTANCES_MAX,
+                        )?;
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn within(unit: &str, found: u64, limit: u64) -> Result<(), ModuleRefused> {
+    if found > limit {
+        return Err(invalid(format_args!("the module has at least {found} {unit}; the limit is {limit}")));
+    }
+    Ok(())
+}
+
+fn add(unit: &str, total: &mut u64, amount: u64, limit: u64) -> Result<(), ModuleRefused> {
+    *total += amount;
+    within(unit, *total, limit)
+}
+
+/// A function's variables times branches, and the sum of its branches' nesting depths.
+fn complexity(body: &FunctionBody<'_>) -> wasmparser::Result<(u64, u64)> {
+    let (mut locals, mut branches, mut depth, mut nesting) = (0_u64, 1_u64, 1_u64, 0_u64);
+    for group in body.get_locals_reader()? {
+        locals += u64::from(group?.0);
+    }
+    for operator in body.get_operators_reader()? {
+        let (added, depth_change) = match operator? {
+            Operator::Block { .. } => (0, 1),
+            Operator::If { .. } => (1, 1),
+            // The checks of fuel and deadline add branches to each loop.
+            Operator::Loop { .. } => (4, 1),
+            Operator::End => (0, -1),
+            Operator::Br { .. } | Operator::BrIf { .. } => (1, 0),
+            Operator::BrTable { targets } => (u64::from(targets.len()) + 1, 0),
+            _ => continue,
+        };
+        branches += added;
+        nesting += added * depth;
+        depth = depth.saturating_add_signed(depth_change);
+    }
+    Ok((locals.saturating_mul(branches), nesting))
+}

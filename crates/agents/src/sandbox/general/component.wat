@@ -1,0 +1,66 @@
+;; A test agent. Its timer logs the value of "key"; its state is the text "key", which it logs on import.
+(component
+  (import "bowline:agent/host@1.0.0" (instance $host
+    (type $code' (enum "not-found" "invalid" "too-large" "limit-reached" "not-allowed"))
+    (export "error-code" (type $code (eq $code')))
+    (type $failure (variant (case "failed" string) (case "not-understood" string)))
+    (export "failure" (type (eq $failure)))
+    (export "store" (func (param "key" string) (param "value" (list u8)) (result (result (error $code)))))
+    (export "load" (func (param "key" string) (result (result (list u8) (error $code)))))
+    (export "timer-set" (func (param "delay-ms" u64) (result (result u64 (error $code)))))
+    (export "log" (func (param "level" u8) (param "line" string)))))
+  (alias export $host "failure" (type $failure))
+  (import "wasi:io/poll@0.2.0" (instance $poll
+    (export "pollable" (type $pollable (sub resource)))
+    (export "[method]pollable.block" (func (param "self" (borrow $pollable))))))
+  (alias export $poll "pollable" (type $pollable))
+  (import "wasi:clocks/monotonic-clock@0.2.0" (instance $clock
+    (export "pollable" (type $own (eq $pollable)))
+    (export "subscribe-duration" (func (param "when" u64) (result (own $own))))))
+
+  (core module $heap
+    (memory (export "memory") 1)
+    (func (export "realloc") (param i32 i32 i32 i32) (result i32) (i32.const 1024)))
+  (core instance $heap (instantiate $heap))
+  (alias core export $heap "memory" (core memory $memory))
+  (alias core export $heap "realloc" (core func $realloc))
+  (core func $store (canon lower (func $host "store") (memory $memory)))
+  (core func $load (canon lower (func $host "load") (memory $memory) (realloc $realloc)))
+  (core func $timer (canon lower (func $host "timer-set") (memory $memory)))
+  (core func $log (canon lower (func $host "log") (memory $memory)))
+  (core func $subscribe (canon lower (func $clock "subscribe-duration")))
+  (core func $block (canon lower (func $poll "[method]pollable.block")))
+
+  (core module $main
+    (import "heap" "memory" (memory 1))
+    (import "host" "store" (func $store (param i32 i32 i32 i32 i32)))
+    (import "host" "load" (func $load (param i32 i32 i32)))
+    (import "host" "timer" (func $timer (param i64 i32)))
+    (import "host" "log" (func $log (param i32 i32 i32)))
+    (import "host" "subscribe" (func $subscribe (param i64) (result i32)))
+    (import "host" "block" (func $block (param i32)))
+    (data (i32.const 4) "\20\00\00\00\03")
+    (data (i32.const 16) "\01\00\00\00\01\00\00\00\20\00\00\00\03\00\00\00key")
+    (func $recurse (call $recurse))
+    (func $sleep (param i64) (result i32) (call $block (call $subscribe (local.get 0))) (i32.const 0))
+    (func $handler (export "message") (param i32 i32) (result i32) (; body ;))
+    (func (export "timer") (param i64) (result i32)
+      (call $load (i32.const 32) (i32.const 3) (i32.const 64))
+      (call $log (i32.const 1) (i32.load (i32.const 68)) (i32.load (i32.const 72)))
+      (i32.const 0))
+    (func (export "export") (result i32) (i32.const 0))
+    (func (export "import") (param i32 i32) (result i32) (call $log (i32.const 1) (local.get 0) (local.get 1)) (i32.const 0)))
+  (core instance $main (instantiate $main
+    (with "heap" (instance $heap))
+    (with "host" (instance
+      (export "store" (func $store)) (export "load" (func $load)) (export "timer" (func $timer))
+      (export "log" (func $log)) (export "subscribe" (func $subscribe)) (export "block" (func $block))))))
+
+  (func (export "handle-message") (param "message" string) (result (result (error $failure)))
+    (canon lift (core func $main "message") (memory $memory) (realloc $realloc)))
+  (func (export "handle-timer") (param "id" u64) (result (result (error $failure)))
+    (canon lift (core func $main "timer") (memory $memory) (realloc $realloc)))
+  (func (export "export-state") (result (result (list u8) (error $failure)))
+    (canon lift (core func $main "export") (memory $memory) (realloc $realloc)))
+  (func (export "import-state") (param "state" (list u8)) (result (result (error $failure)))
+    (canon lift (core func $main "import") (memory $memory) (realloc $realloc))))

@@ -1,0 +1,182 @@
+//! One instance's Wasmtime store: its limits, and how a call is driven to its end.
+//!
+//! Guests run as futures that are polled on the calling thread. One is pending only while it sleeps in WASI, and
+//! dropping it at the deadline ends the call. Epochs interrupt guests that compute.
+
+use std::pin::pin;
+use std::sync::LazyLock;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use std::{io, thread};
+
+use bowline_wasm::embedding::{backtrace_lines, trap_of};
+use bowline_wasm::{Guest, Host as _, Trap, Value};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::OwnedSemaphorePermit;
+use wasmtime::{Engine, Memory, ResourceLimiter, Store};
+use wasmtime_wasi::{WasiCtxView, WasiView};
+
+use super::wasi::Wasi;
+use crate::sandbox::abi::PRICES;
+use crate::sandbox::host::AgentHost;
+use crate::sandbox::resident::CallBudget;
+use crate::sandbox::{Identity, LogLevel};
+
+/// Elements in all tables of an instance.
+const TABLE_ELEMENTS_MAX: usize = 200_000;
+
+/// Core instances in a component.
+const CORE_INSTANCES_MAX: usize = 512;
+
+const SLEEP_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Drives WASI's timers. The calling thread may have no runtime, or may be blocking its own.
+static TIMERS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(1).thread_name("agents-wasi").enable_all().build()
+});
+
+pub(super) struct GuestStore(pub(super) Store<GuestState>);
+
+pub(super) struct GuestState {
+    pub(super) host: AgentHost,
+    pub(super) wasi: Wasi,
+    /// The exported memory of a core module, once it is instantiated.
+    pub(super) memory: Option<Memory>,
+    limiter: Limiter,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Limits the sum of an instance's memories, and of its tables.
+struct Limiter {
+    memory_bytes: usize,
+    memory_bytes_max: usize,
+    table_elements: usize,
+    /// The size that was denied during the current call.
+    denied_bytes: Option<usize>,
+}
+
+impl GuestStore {
+    pub(super) fn new(
+        engine: &Engine,
+        host: AgentHost,
+        identity: &Identity,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        let memory_bytes_max =
+            usize::try_from(identity.manifest.resources.memory_mib << 20).unwrap_or(usize::MAX);
+        let limiter = Limiter { memory_bytes: 0, memory_bytes_max, table_elements: 0, denied_bytes: None };
+        let state = GuestState { host, wasi: Wasi::new(identity), memory: None, limiter, _permit: permit };
+        let mut store = Store::new(engine, state);
+        store.limiter(|state| &mut state.limiter);
+        Self(store)
+    }
+
+    /// Runs guest code within the budget. Its output, and the backtrace of a trap, go to the agent's log.
+    pub(super) fn run<T>(
+        &mut self,
+        budget: &mut CallBudget,
+        call: impl AsyncFnOnce(&mut Store<GuestState>) -> wasmtime::Result<T>,
+    ) -> Result<T, Trap> {
+        let store = &mut self.0;
+        store.set_epoch_deadline(budget.ticks());
+        store.data_mut().limiter.denied_bytes = None;
+        let result = store.set_fuel(budget.gas).and_then(|()| drive(call(store), budget));
+        budget.gas = store.get_fuel().unwrap_or(0);
+        let state = store.data_mut();
+        state.wasi.flush(&mut state.host);
+        if let Some(bytes) = state.limiter.denied_bytes {
+            let (needed, limit) = (bytes.div_ceil(1 << 20), state.limiter.memory_bytes_max >> 20);
+            let line = format!("the agent needs {needed} MiB of memory, but resources.memory_mib is {limit}");
+            state.host.log(LogLevel::Error, line);
+        }
+        result.map_err(|error| state.trap(&error))
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.0.data().limiter.memory_bytes
+    }
+}
+
+fn drive<T>(call: impl Future<Output = wasmtime::Result<T>>, budget: &CallBudget) -> wasmtime::Result<T> {
+    let _runtime = TIMERS.as_ref().map_err(|error| Trap::Host(error.to_string()))?.enter();
+    let mut call = pin!(tokio::task::unconstrained(call));
+    loop {
+        match call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => return result,
+            Poll::Pending if budget.is_overdue() => return Err(Trap::Deadline.into()),
+            Poll::Pending => thread::sleep(SLEEP_POLL_INTERVAL),
+        }
+    }
+}
+
+impl GuestState {
+    /// Calls a host function by its position in the ABI, at the prices of the metered engine.
+    pub(super) fn call_host(
+        &mut self,
+        function: usize,
+        arguments: &[Value],
+        guest: &mut Guest<'_>,
+    ) -> Result<i64, Trap> {
+        guest.charge(PRICES.host_call)?;
+        Ok(match self.host.call(function, arguments, guest)? {
+            Some(Value::I32(number)) => number.into(),
+            Some(Value::I64(number)) => number,
+            None => 0,
+        })
+    }
+
+    fn trap(&mut self, error: &wasmtime::Error) -> Trap {
+        for frame in backtrace_lines(error) {
+            self.host.log_truncated(LogLevel::Error, &frame);
+        }
+        if let Some(trap) = error.downcast_ref::<Trap>() {
+            return trap.clone();
+        }
+        match (error.downcast_ref::<wasmtime::Trap>(), trap_of(error)) {
+            (Some(wasmtime::Trap::OutOfFuel), _) => Trap::OutOfGas,
+            (Some(wasmtime::Trap::StackOverflow), _) => Trap::Depth,
+            // Runtimes abort or exit when an allocation fails.
+            (_, Trap::Unreachable | Trap::Host(_)) if self.limiter.denied_bytes.is_some() => Trap::Memory,
+            (_, Trap::Host(_)) => Trap::Abort(error.root_cause().to_string()),
+            (_, trap) => trap,
+        }
+    }
+}
+
+impl WasiView for GuestState {
+    fn ctx(&mut self) -> WasiCtxView<'_> {
+        self.wasi.context.ctx()
+    }
+}
+
+impl ResourceLimiter for Limiter {
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        if maximum.is_some_and(|maximum| desired > maximum) {
+            return Ok(false);
+        }
+        let total = self.memory_bytes.saturating_add(desired.saturating_sub(current));
+        if total > self.memory_bytes_max {
+            self.denied_bytes = Some(total);
+            return Ok(false);
+        }
+        self.memory_bytes = total;
+        Ok(true)
+    }
+
+    fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+        self.table_elements = self.table_elements.saturating_add(desired.saturating_sub(current));
+        if self.table_elements > TABLE_ELEMENTS_MAX {
+            wasmtime::bail!("tables are limited to {TABLE_ELEMENTS_MAX} elements");
+        }
+        Ok(true)
+    }
+
+    fn instances(&self) -> usize {
+        CORE_INSTANCES_MAX
+    }
+}
