@@ -2,10 +2,13 @@
 //!
 //! A call that needs more memory than the agent may have ends here, as a failure of which the host knows the reason.
 
+#[cfg(target_arch = "wasm32")]
 use core::arch::wasm32::unreachable;
 use core::fmt;
 use core::ops::Deref;
 use core::ptr::NonNull;
+#[cfg(not(target_arch = "wasm32"))]
+use std::process::abort as unreachable;
 
 use crate::failure::Error;
 use crate::heap;

@@ -3,7 +3,7 @@
 //! Either way the host drops what the call did, and a sender that waits for an answer gets a `failure`.
 
 use core::fmt;
-#[cfg(target_arch = "wasm32")]
+#[cfg(all(target_arch = "wasm32", not(feature = "std")))]
 use core::panic::PanicInfo;
 
 /// Whether a call has succeeded.
@@ -54,8 +54,11 @@ impl fmt::Display for Error {
     }
 }
 
+#[cfg(feature = "std")]
+impl std::error::Error for Error {}
+
 /// The agent's log has the message and the line.
-#[cfg(target_arch = "wasm32")]
+#[cfg(all(target_arch = "wasm32", not(feature = "std")))]
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
     crate::host::abort(&crate::buffer::Text::from(format_args!("{}", info)))

@@ -6,8 +6,10 @@
 //!
 //! An agent is one instance with a memory of its own, and handles one call after the other. What a call sends, stores
 //! and sets happens when the call has succeeded, all of it or nothing. An [`Error`] takes it back and keeps the
-//! instance; a panic takes it back, and the agent starts anew. There are no floats. With Rust 1.68 or newer the crate
+//! instance; a panic takes it back, and the agent starts anew. With Rust 1.68 or newer the crate
 //! `alloc` works, too: the memory is freed as usual.
+//!
+//! The feature `std` adds the standard library, serde (`Json::parse`, `storage::parse`, `Serde`) and the module `testing`.
 //!
 //! ```text
 //! #![no_std]
@@ -25,24 +27,34 @@
 //!
 //! agent!(Echo);
 //! ```
-#![no_std]
+#![cfg_attr(not(feature = "std"), no_std)]
 #![warn(missing_docs)]
+// Native tests replace the host and the heap, which leaves parts of `buffer` unused.
+#![cfg_attr(not(target_arch = "wasm32"), allow(dead_code, unused_unsafe))]
 
-#[cfg(not(target_arch = "wasm32"))]
-compile_error!("an agent runs as WebAssembly only: compile it with `--target wasm32v1-none`");
+#[cfg(not(any(target_arch = "wasm32", feature = "std")))]
+compile_error!(
+    "an agent runs as WebAssembly only: compile it with `--target wasm32v1-none`, or enable `std`"
+);
 
 mod buffer;
 pub mod context;
 mod draft;
 mod failure;
+#[cfg(target_arch = "wasm32")]
 mod heap;
+#[cfg(target_arch = "wasm32")]
 mod host;
 pub mod json;
 pub mod log;
 mod message;
 mod module;
 mod performative;
+#[cfg(feature = "std")]
+mod serde_support;
 pub mod storage;
+#[cfg(all(feature = "std", not(target_arch = "wasm32")))]
+pub mod testing;
 pub mod timer;
 pub mod tool;
 
@@ -55,3 +67,7 @@ pub use message::{Asker, Message};
 pub use module::{room, Kept};
 pub use module::{Agent, State};
 pub use performative::Performative;
+#[cfg(feature = "std")]
+pub use serde_support::Serde;
+#[cfg(all(feature = "std", not(target_arch = "wasm32")))]
+use testing::{host, host as heap};

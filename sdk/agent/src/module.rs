@@ -145,6 +145,8 @@ impl<T> Kept<T> {
 impl<A: Agent> Kept<A> {
     /// See [`Agent::start`].
     pub fn start(&self) -> i32 {
+        #[cfg(all(feature = "std", target_arch = "wasm32"))]
+        std::panic::set_hook(Box::new(|info| crate::host::abort(&info.to_string())));
         code(self.value().start())
     }
 

@@ -14,6 +14,15 @@ pub fn get<T: FromJson>(key: &str) -> Option<T> {
     Json::of(core::str::from_utf8(value.as_bytes()).ok()?).read()
 }
 
+/// Deserializes the value under a key. A value of another type is logged, and is an error.
+#[cfg(feature = "std")]
+pub fn parse<T: serde::de::DeserializeOwned>(key: &str) -> Result<Option<T>, crate::Error> {
+    load(key).map(|value| serde_json::from_slice(value.as_bytes())).transpose().map_err(|error| {
+        crate::log::error(format_args!("cannot read the key {key}: {error}"));
+        crate::Error::Failed
+    })
+}
+
 /// Puts a value in the place of the former one.
 pub fn set(key: &str, value: &dyn ToJson) -> Outcome {
     store(key, json::write(value).as_bytes())

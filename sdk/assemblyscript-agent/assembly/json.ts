@@ -32,18 +32,20 @@ export class Json {
     return this.text.startsWith("\"") ? unescaped(this.text.substring(1, this.text.length - 1)) : otherwise;
   }
 
-  /** A whole number of at most 18 digits. It may be given as a text. */
+  /** An integer, or `otherwise` if it does not fit an i64. It may be given as a text. */
   toI64(otherwise: i64 = 0): i64 {
     const digits = this.toText(this.text);
     const start = digits.startsWith("-") ? 1 : 0;
-    if (digits.length == start || digits.length > start + 18) return otherwise;
-    let number: i64 = 0;
+    if (digits.length == start) return otherwise;
+    // The smallest i64 has a magnitude one greater than the largest.
+    const limit = <u64>i64.MAX_VALUE + <u64>start;
+    let number: u64 = 0;
     for (let at = start; at < digits.length; at++) {
       const digit = digits.charCodeAt(at) - 0x30;
-      if (digit < 0 || digit > 9) return otherwise;
-      number = number * 10 + <i64>digit;
+      if (digit < 0 || digit > 9 || number > (limit - <u64>digit) / 10) return otherwise;
+      number = number * 10 + <u64>digit;
     }
-    return start == 1 ? -number : number;
+    return start == 1 ? -<i64>number : <i64>number;
   }
 
   /** Whether the value is `true`. */

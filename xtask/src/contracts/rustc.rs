@@ -63,6 +63,11 @@ impl Rustc {
         command
     }
 
+    /// The folder that has this toolchain's `rustc` and `cargo`.
+    pub(crate) fn bin(&self) -> PathBuf {
+        self.sysroot.join("bin")
+    }
+
     /// The version as `rustc --version` prints it.
     pub(super) fn version(&self) -> &str {
         self.verbose_version.lines().next().unwrap_or_default()
