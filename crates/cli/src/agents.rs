@@ -20,7 +20,6 @@ mod units;
 
 use bowline_types::TenantId;
 use clap::{Args, Subcommand};
-use serde_json::json;
 
 use self::acts::One;
 use self::api::{Api, OrganizationArgs};
@@ -43,6 +42,10 @@ enum Command {
     /// Make a folder with a first agent
     #[command(visible_alias = "new")]
     Create(project::Options),
+    /// Compile an agent project to build/agent.wasm
+    Build(project::build::Options),
+    /// Build an agent project and run its scenarios, without a node
+    Test(project::test::Options),
     /// Deploy an agent, or its next version
     Deploy(deploy::Options),
     /// List the agents
@@ -58,7 +61,7 @@ enum Command {
     /// Resume suspended and disabled agents, and those that failed too often
     Resume(acts::Chosen),
     /// Restart an agent, even one that failed too often
-    Restart(One),
+    Restart(acts::RestartOptions),
     /// Stop an agent: messages to it are refused until it is resumed
     #[command(visible_alias = "stop")]
     Disable(acts::DisableOptions),
@@ -70,7 +73,7 @@ enum Command {
         sure: YesArgs,
     },
     /// Take an agent's open deployment back, or go back to its version before the present one
-    Rollback(One),
+    Rollback(acts::RollbackOptions),
     /// List deployments, show one, or undo it
     Deployments(deploy::ListOptions),
     /// Messages that no agent handled
@@ -99,6 +102,8 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let api = &Api::new(context, options.organization)?;
     match options.command {
         Command::Create(options) => project::run(context, &options),
+        Command::Build(options) => project::build::run(context, &options),
+        Command::Test(options) => project::test::run(context, &options),
         Command::Deploy(options) => Box::pin(deploy::run(api, options)).await,
         Command::List(options) => show::list(api, options).await,
         Command::Show(one) => show::show(api, one).await,
@@ -106,10 +111,10 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         Command::Invoke(options) => acts::invoke(api, options).await,
         Command::Suspend(chosen) => acts::switch(api, chosen, "suspend").await,
         Command::Resume(chosen) => acts::switch(api, chosen, "resume").await,
-        Command::Restart(One { agent }) => acts::change(api, &agent, "restart", json!({})).await,
+        Command::Restart(options) => acts::restart(api, options).await,
         Command::Disable(options) => acts::disable(api, options).await,
         Command::Delete { options, sure } => acts::delete(api, options, sure).await,
-        Command::Rollback(One { agent }) => acts::change(api, &agent, "rollback", json!({})).await,
+        Command::Rollback(options) => acts::rollback(api, options).await,
         Command::Deployments(options) => deploy::list(api, options).await,
         Command::Letters(what) => letters::run(api, what).await,
         Command::Slow(options) => show::slow(api, options).await,

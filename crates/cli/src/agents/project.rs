@@ -3,13 +3,17 @@
 //! The folder includes the SDK, so it builds without this repository. This file refuses to write into a folder that is
 //! not empty.
 
+pub(super) mod build;
+mod scenario;
+pub(super) mod test;
+
 use std::path::{Path, PathBuf};
 
 use bowline_agents::AgentName;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::templates::{ASSEMBLYSCRIPT, File, RUST};
+use super::templates::{ASSEMBLYSCRIPT, COMMON, File, PYTHON, RUST, TYPESCRIPT};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -34,6 +38,9 @@ pub(super) struct Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Language {
     Rust,
+    Python,
+    #[value(name = "typescript")]
+    TypeScript,
     #[value(name = "assemblyscript")]
     AssemblyScript,
 }
@@ -43,8 +50,11 @@ pub(super) fn run(context: &Context, options: &Options) -> Outcome {
     let folder = options.folder.clone().unwrap_or_else(|| PathBuf::from(options.name.as_str()));
     let template = match options.language {
         Language::Rust => RUST,
+        Language::Python => PYTHON,
+        Language::TypeScript => TYPESCRIPT,
         Language::AssemblyScript => ASSEMBLYSCRIPT,
     };
+    let template = &[COMMON, template].concat();
     write(&folder, template, &options.name)?;
     if context.is_json() {
         let files: Vec<&str> = template.iter().map(|(path, _)| *path).collect();
@@ -53,7 +63,9 @@ pub(super) fn run(context: &Context, options: &Options) -> Outcome {
     }
     let shown = folder.display();
     output::line(&format!("{shown} has an agent that answers what it is asked"))?;
-    output::talk(&format!("next: {shown}/README.md says how to build and deploy it"));
+    output::talk(&format!(
+        "next: `bowline agent test {shown}` builds and tests it; its README.md explains how to deploy it"
+    ));
     Ok(Exit::Done)
 }
 
@@ -84,6 +96,7 @@ mod tests {
         let site = tempfile::tempdir().unwrap();
         let name: AgentName = "greeter".parse().unwrap();
         for (language, template) in [("rust", RUST), ("assemblyscript", ASSEMBLYSCRIPT)] {
+            let template = &[COMMON, template].concat();
             let folder = site.path().join(language);
             write(&folder, template, &name).unwrap();
             let readme = std::fs::read_to_string(folder.join("README.md")).unwrap();

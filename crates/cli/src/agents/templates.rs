@@ -13,12 +13,41 @@ macro_rules! sdk {
     };
 }
 
+/// The files of every project.
+pub(super) const COMMON: &[File] = &[
+    ("README.md", include_str!("templates/README.md")),
+    (".gitignore", "/.venv\n/build\n/node_modules\n/target\n__pycache__\n"),
+    ("manifest.json", include_str!("templates/manifest.json")),
+    ("tests/greeting.json", include_str!("templates/greeting.json")),
+];
+
+/// An agent in Python.
+pub(super) const PYTHON: &[File] = &[
+    ("app.py", include_str!("../../../../sdk/python-agent/app.py")),
+    ("requirements.txt", "componentize-py==0.25.1\n"),
+    sdk!("python-agent", "caxton.py"),
+    sdk!("python-agent", "caxton_component.py"),
+    sdk!("wit", "agent.wit"),
+];
+
+/// An agent in TypeScript.
+pub(super) const TYPESCRIPT: &[File] = &[
+    ("package.json", include_str!("templates/typescript/package.json")),
+    (
+        "bundle.config.js",
+        "export default { external: [/^bowline:/], resolve: { mainFields: [\"module\", \"main\"] } };\n",
+    ),
+    ("tsconfig.json", include_str!("templates/typescript/tsconfig.json")),
+    ("src/agent.ts", include_str!("../../../../sdk/typescript-agent/src/agent.ts")),
+    sdk!("typescript-agent/caxton-agent", "component.ts"),
+    sdk!("typescript-agent/caxton-agent", "host.d.ts"),
+    sdk!("typescript-agent/caxton-agent", "index.ts"),
+    sdk!("wit", "agent.wit"),
+];
+
 /// An agent in Rust.
 pub(super) const RUST: &[File] = &[
-    ("README.md", include_str!("templates/rust/README.md")),
     ("Cargo.toml", include_str!("templates/rust/package.toml")),
-    (".cargo/config.toml", include_str!("../../../../sdk/.cargo/config.toml")),
-    ("manifest.json", include_str!("templates/manifest.json")),
     ("src/lib.rs", include_str!("templates/rust/lib.rs")),
     sdk!("agent", "Cargo.toml"),
     sdk!("agent", "src/buffer.rs"),
@@ -34,16 +63,17 @@ pub(super) const RUST: &[File] = &[
     sdk!("agent", "src/message.rs"),
     sdk!("agent", "src/module.rs"),
     sdk!("agent", "src/performative.rs"),
+    sdk!("agent", "src/serde_support.rs"),
     sdk!("agent", "src/storage.rs"),
+    sdk!("agent", "src/testing.rs"),
+    sdk!("agent", "src/testing/host.rs"),
     sdk!("agent", "src/timer.rs"),
     sdk!("agent", "src/tool.rs"),
 ];
 
 /// An agent in AssemblyScript.
 pub(super) const ASSEMBLYSCRIPT: &[File] = &[
-    ("README.md", include_str!("templates/assemblyscript/README.md")),
     ("package.json", include_str!("templates/assemblyscript/package.json")),
-    ("manifest.json", include_str!("templates/manifest.json")),
     ("assembly/index.ts", include_str!("templates/assemblyscript/index.ts")),
     sdk!("assemblyscript-agent", "package.json"),
     sdk!("assemblyscript-agent", "assembly/failure.ts"),
@@ -66,6 +96,7 @@ mod tests {
         let folders = [
             (RUST, "agent", "src"),
             (RUST, "agent", "src/json"),
+            (RUST, "agent", "src/testing"),
             (ASSEMBLYSCRIPT, "assemblyscript-agent", "assembly"),
         ];
         for (files, name, folder) in folders {
