@@ -30,6 +30,7 @@ mod size;
 mod soak;
 mod test;
 mod tidy;
+mod toolchains;
 mod workspace;
 
 use std::process::ExitCode;

@@ -17,9 +17,9 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::new_subsystem;
 use crate::test::{self, Soak};
 use crate::workspace::Workspace;
+use crate::{new_subsystem, toolchains};
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -67,6 +67,8 @@ const CASPER_NODE_TEST: &str = "a_sidecar_says_what_its_casper_node_says";
 const CASPER_NODE: &str = "CASPER_NODE_BIN";
 /// The experiment that is no test of the workspace.
 const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
+/// Builds and tests agents with the real toolchain of each language.
+const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
 const TARGETS: [&str; 9] = [
     "agent_abi",
@@ -100,7 +102,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let binary =
         options.binary.as_ref().map(fs::canonicalize).transpose().context("there is no such binary")?;
     let wanted = options.filter.as_deref().unwrap_or_default();
-    let all = || TESTS.into_iter().chain([NEW_SUBSYSTEM]);
+    let all = || TESTS.into_iter().chain([NEW_SUBSYSTEM, TOOLCHAINS]);
     let tests: Vec<&str> = all().filter(|test| test.contains(wanted)).collect();
     if tests.is_empty() {
         bail!("no experiment is called {wanted:?}; there are {}", all().collect::<Vec<_>>().join(", "));
@@ -111,6 +113,15 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         if filter == CASPER_NODE_TEST && std::env::var_os(CASPER_NODE).is_none() {
             lines.push(format!(
                 "{filter}: not run: {CASPER_NODE} names no casper-node 2.0.3, so none was looked at"
+            ));
+            continue;
+        }
+        if filter == TOOLCHAINS {
+            let result = toolchains::check(workspace, binary.as_deref());
+            all_passed &= result.is_ok();
+            lines.push(result.map_or_else(
+                |error| format!("{filter}: failed: {error:#}"),
+                |()| format!("{filter}: passed"),
             ));
             continue;
         }

@@ -6,6 +6,7 @@
 mod burst;
 mod crowd;
 mod load;
+mod module;
 mod nats;
 mod site;
 
@@ -30,6 +31,8 @@ pub(crate) enum Measurement {
     Crowd(crowd::Options),
     /// A burst after a calm: the lost messages, and the time until none waits
     Burst(burst::Options),
+    /// Message rate, cold start and memory per instance of one module
+    Module(module::Options),
     /// Messages a second through a NATS server, in memory and durable with JetStream
     Nats(nats::Options),
 }
@@ -39,6 +42,7 @@ pub(crate) fn run(settings: &Settings, measurement: Measurement) -> Result<()> {
         Measurement::Load(options) => block_on(load::run(settings, options)),
         Measurement::Crowd(options) => block_on(crowd::run(settings, options)),
         Measurement::Burst(options) => block_on(burst::run(settings, options)),
+        Measurement::Module(options) => block_on(module::run(settings, options)),
         Measurement::Nats(options) => block_on(nats::run(settings, options)),
     }
 }

@@ -4,6 +4,8 @@
 //! The load generator starts the nodes and the server, and measures; this file sets the sizes, and writes the report.
 //! Every part of it has a process of its own, one after another.
 
+mod languages;
+
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, bail};
@@ -50,6 +52,10 @@ pub(crate) struct AgentsOptions {
     /// Seconds of half load [default: 1800, or 10 with --quick]
     #[arg(long, value_name = "SECS", value_parser = clap::value_parser!(u64).range(1..=7_000))]
     even_secs: Option<u64>,
+
+    /// Only compare the languages
+    #[arg(long, conflicts_with = "even_secs")]
+    languages: bool,
 }
 
 #[derive(Deserialize)]
@@ -103,13 +109,17 @@ struct Measured {
 
 /// Measures and writes the report; `false` if an aim is missed in a whole run.
 pub(super) fn run(workspace: &Workspace, options: &AgentsOptions) -> Result<bool> {
-    let AgentsOptions { common: options, even_secs } = options;
+    let AgentsOptions { common: options, even_secs, languages: only_languages } = options;
     if options.is_comparison() {
         bail!("`bench agents` compares no builds; run it with the --binary of each");
     }
     let size = if options.quick { QUICK } else { FULL };
-    let nats = packages::program("nats-server")?;
     let build = build(workspace, options)?;
+    let languages_hold = languages::run(workspace, options, &build, size.seconds)?;
+    if *only_languages {
+        return Ok(languages_hold || options.quick);
+    }
+    let nats = packages::program("nats-server")?;
     let binary = build.node.to_str().context("the node's path is not UTF-8")?;
     let server = nats.to_str().context("the path of nats-server is not UTF-8")?;
     let [seconds, even, durable] =
@@ -128,7 +138,7 @@ pub(super) fn run(workspace: &Workspace, options: &AgentsOptions) -> Result<bool
     let mut words = options_words(options);
     words.extend(even_secs.map(|secs| format!(" --even-secs {secs}")));
     publish(workspace, options, "agents", &markdown(&words, &measured, &judged)?)?;
-    Ok(bars::all_hold(&judged) || options.quick)
+    Ok((languages_hold && bars::all_hold(&judged)) || options.quick)
 }
 
 /// Runs one part of the generator's command `agents`.

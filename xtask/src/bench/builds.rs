@@ -58,7 +58,7 @@ pub(crate) struct Build {
 
 impl Build {
     /// The working tree in its present state, built in release.
-    pub(super) fn of_tree(workspace: &Workspace) -> Result<Build> {
+    pub(crate) fn of_tree(workspace: &Workspace) -> Result<Build> {
         Build::with_features(workspace, &[])
     }
 
