@@ -16,6 +16,7 @@ use bowline_types::Secret;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -38,6 +39,9 @@ const SETTING: &str = "agents.tools_allow";
 const HTTP_RESPONSE_KIB_MAX: u32 = 8_192;
 const MCP_RESPONSE_KIB_MAX: u32 = 4_096;
 
+/// How long a shutdown waits for calls in flight.
+const DRAIN_TIME: Duration = Duration::from_secs(10);
+
 /// Calls tools for agents; cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Tools(Arc<Inner>);
@@ -51,7 +55,10 @@ struct Inner {
     queue: CallQueue,
     secrets: ToolSecrets,
     calls: TaskTracker,
+    /// No further call starts.
     stop: CancellationToken,
+    /// Calls in flight are abandoned.
+    abort: CancellationToken,
 }
 
 /// The content of a message about a call without a result.
@@ -80,9 +87,9 @@ impl Tools {
         let client = ToolClient::new(&config.tools_allow, SETTING);
         let client = client.map_err(|problem| format!("{SETTING}: {problem}"))?;
         let runtime = Handle::try_current().map_err(|error| error.to_string())?;
-        let (calls, stop) = (TaskTracker::new(), CancellationToken::new());
+        let (calls, stop, abort) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
         let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
-        Ok(Self(Arc::new(Inner { host, client, runtime, queue, secrets, calls, stop })))
+        Ok(Self(Arc::new(Inner { host, client, runtime, queue, secrets, calls, stop, abort })))
     }
 
     pub(crate) fn secrets(&self) -> &ToolSecrets {
@@ -144,11 +151,23 @@ impl Tools {
         self.0.calls.spawn_on(work, &self.0.runtime);
     }
 
-    /// Ends the calls under way, and waits until their agents have been told.
-    pub(crate) async fn close(&self) {
+    /// Fails the queued calls at once. The future drains the calls in flight, and ends when every call has an outcome.
+    pub(crate) fn close(&self) -> impl Future<Output = ()> {
         self.0.stop.cancel();
         self.0.calls.close();
-        self.0.calls.wait().await;
+        let deadline = Instant::now() + DRAIN_TIME;
+        async move {
+            if timeout_at(deadline, self.0.calls.wait()).await.is_err() {
+                let calls = self.0.calls.len();
+                tracing::warn!(
+                    component = "agents",
+                    calls,
+                    "Tool calls were abandoned with an unknown outcome"
+                );
+                self.0.abort.cancel();
+                self.0.calls.wait().await;
+            }
+        }
     }
 
     async fn ask(
@@ -158,7 +177,7 @@ impl Tools {
         arguments: &Content,
     ) -> Result<Box<RawValue>, ToolError> {
         if self.0.stop.is_cancelled() {
-            let problem = "the node stops".to_owned();
+            let problem = "the node stopped before the call was sent".to_owned();
             return Err(ToolError { outcome: ToolOutcome::Unreachable, problem });
         }
         let opened = self.0.secrets.open(asked.agent.tenant_id(), &asked.tool, &mut access);
@@ -177,7 +196,7 @@ impl Tools {
         };
         tokio::select! {
             result = self.0.client.call_with(request, options) => result,
-            () = self.0.stop.cancelled() => {
+            () = self.0.abort.cancelled() => {
                 let problem = "the node stopped before the tool answered".to_owned();
                 Err(ToolError { outcome: ToolOutcome::Unknown, problem })
             }
@@ -208,10 +227,10 @@ impl Tools {
             cause: Some(cause),
         };
         let routed = host.router().dispatch(&origin, &draft, &mut changes).unwrap_or_else(|error| {
-let agent_id = agent.id();
+            let agent_id = agent.id();
             tracing::warn!(component = "agents", %agent_id, tool, %error, "A tool result became a dead letter");
-Vec::new()
-});
+            Vec::new()
+        });
         let written = CancellationToken::new();
         let guard = written.clone().drop_guard();
         host.router().commit(routed, changes, move || drop(guard));

@@ -242,6 +242,7 @@ impl ToolClient {
 
 /// A body as JSON: itself, or the text that it is.
 fn as_json(body: &[u8]) -> Result<Box<RawValue>, ToolError> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     if body.is_empty() {
         return Ok(RawValue::NULL.to_owned());
     }

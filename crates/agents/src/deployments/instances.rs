@@ -36,7 +36,7 @@ pub(super) fn beyond(registry: &Registry, first: AgentId, number: u32) -> Vec<Ar
 }
 
 /// The agent whose instance this one is.
-pub(super) fn first_of(registry: &Registry, agent: &Agent) -> Option<AgentName> {
+pub(crate) fn first_of(registry: &Registry, agent: &Agent) -> Option<AgentName> {
     let (first, number) = agent.name().as_str().rsplit_once('-')?;
     let first = registry.find(agent.tenant_id(), first)?;
     let is_instance = instance_id(first.id(), number.parse().ok()?) == agent.id();

@@ -5,6 +5,7 @@
 //! place; messages wait meanwhile, and none is lost. The line has an event of each deployment's begin and end, since a
 //! version that was only tried out has answered real requests, too.
 
+mod admission;
 mod check;
 mod instances;
 mod record;
@@ -19,23 +20,23 @@ use std::thread;
 use std::time::Duration;
 
 use bowline_runtime::Shutdown;
-use bowline_types::{AgentId, TenantId};
+use bowline_types::TenantId;
 use bowline_ves::Hash;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-pub(crate) use self::instances::instances;
+pub(crate) use self::admission::DeployRequest;
+pub use self::admission::MODULE_BYTES_MAX;
+pub(crate) use self::instances::{first_of, instances};
 pub(crate) use self::record::{Deployment, DeploymentRecord, DeploymentState, Strategy};
 use self::registry::{DeploymentRegistry, Halt};
 use self::rollout::{Rollout, Setback, group, switch_all};
 pub use self::signature::deployment_hash;
 use self::turns::CompileTurns;
-use crate::host::{Agent, AgentRegistration, Host, HostError, WeakHost};
-use crate::model::{AgentName, Manifest};
-use crate::sandbox::Identity;
-use crate::store::{Change, VersionRecord};
+use crate::host::{Agent, Host, HostError, WeakHost};
+use crate::store::Change;
 
 /// The longest time that an answer waits for a deployment to end.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
@@ -44,25 +45,6 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 const BEGAN: &str = "agent.deployment_began";
 const DEPLOYED: &str = "agent.deployed";
 const ENDED: &str = "agent.deployment_ended";
-
-/// An agent to be deployed, or its next version.
-#[derive(Debug)]
-pub(crate) struct DeployRequest {
-    pub(crate) tenant_id: TenantId,
-    pub(crate) name: AgentName,
-    /// The module's bytes.
-    pub(crate) code: Vec<u8>,
-    pub(crate) manifest: Manifest,
-    pub(crate) strategy: Strategy,
-    /// Of a deployer, as 128 hex digits.
-    pub(crate) signature: Option<String>,
-    /// The principal that requests it.
-    pub(crate) by: String,
-    /// Is cancelled when the request ends. Its module is not compiled then if it still waits.
-    pub(crate) request_ended: CancellationToken,
-    /// The longest time that the module waits to be compiled.
-    pub(crate) time_max: Duration,
-}
 
 /// The deployments of this node; cheap to clone.
 #[derive(Debug, Clone)]
@@ -79,7 +61,12 @@ struct Inner {
 
 impl Deployments {
     /// The deployments that the store has. The open ones go on once [`Self::run`] is called.
-    pub(crate) fn new(host: WeakHost, found: Vec<DeploymentRecord>) -> Self {
+    pub(crate) fn new(host: WeakHost, mut found: Vec<DeploymentRecord>) -> Self {
+        for record in found.iter_mut().filter(|record| record.state == DeploymentState::Validating) {
+            record.state = DeploymentState::Failed;
+            record.problem =
+                Some("the node stopped while it was compiling the module; deploy it again".to_owned());
+        }
         Self(Arc::new(Inner {
             host,
             registry: Mutex::new(DeploymentRegistry::new(found)),
@@ -93,44 +80,14 @@ impl Deployments {
     pub(crate) async fn run(self, shutdown: Shutdown) {
         if let Some(host) = self.0.host.upgrade() {
             let open = self.registry().open();
-            open.into_iter().for_each(|record| drop(self.begin(&host, record)));
+            open.into_iter()
+                .filter(|record| record.state == DeploymentState::Running)
+                .for_each(|record| drop(self.begin(&host, record)));
         }
         shutdown.begun().await;
         self.0.stop.cancel();
         self.0.tasks.close();
         self.0.tasks.wait().await;
-    }
-
-    /// Deploys an agent, or the next version of one. The answer may show a deployment that still runs. The caller MUST
-    /// await this call to its end, even if its client has gone.
-    ///
-    /// # Errors
-    /// The module, the manifest or the signature is refused, or another deployment of the agent is open. Nothing has
-    /// changed then.
-    pub(crate) async fn deploy(&self, request: DeployRequest) -> Result<Deployment, HostError> {
-        let host = self.host()?;
-        let signer = check::request(&host, &request)?;
-        let record = DeploymentRecord {
-            id: Uuid::new_v4(),
-            tenant_id: request.tenant_id,
-            agent_id: AgentId::random(),
-            agent: request.name.clone(),
-            version: 1,
-            former: None,
-            strategy: request.strategy.clone(),
-            state: DeploymentState::Validating,
-            stage: 0,
-            totals: None,
-            problem: None,
-            by: request.by.clone(),
-            began_at: host.clock().now(),
-            ended_at: None,
-        };
-        let id = record.id;
-        self.registry().begin(record.clone())?;
-        let introduced = Box::pin(self.introduce(&host, record, request, signer)).await;
-        let record = introduced.inspect_err(|_| self.registry().forget(id))?;
-        self.answer(&host, record).await
     }
 
     /// Takes a deployment back: an open one ends, and for one that is done the former version runs again.
@@ -163,7 +120,12 @@ impl Deployments {
     ///
     /// # Errors
     /// There is none.
-    pub(crate) async fn revert(&self, agent: &Arc<Agent>, by: &str) -> Result<Deployment, HostError> {
+    pub(crate) async fn revert(
+        &self,
+        agent: &Arc<Agent>,
+        by: &str,
+        allow_state_loss: bool,
+    ) -> Result<Deployment, HostError> {
         let host = self.host()?;
         check::first(&host, agent)?;
         let open = self.registry().open_of(agent.tenant_id(), agent.name()).map(|open| open.id);
@@ -190,6 +152,7 @@ impl Deployments {
             by: by.to_owned(),
             began_at: host.clock().now(),
             ended_at: None,
+            allow_state_loss,
         };
         self.registry().begin(record.clone())?;
         let began = event(&host, &record, BEGAN, (former.version, Some(former.code_hash)));
@@ -207,58 +170,6 @@ impl Deployments {
     /// The deployments of an organization, or of all, newest first.
     pub(crate) fn list(&self, tenant: Option<TenantId>, limit: usize) -> Vec<Deployment> {
         self.registry().list(tenant, limit)
-    }
-
-    /// Checks the module, and makes the version known to the disk and to the agent, which may be new.
-    async fn introduce(
-        &self,
-        host: &Host,
-        mut record: DeploymentRecord,
-        request: DeployRequest,
-        signer: Option<String>,
-    ) -> Result<DeploymentRecord, HostError> {
-        let present = host.agents().find(record.tenant_id, record.agent.as_str());
-        if let Some(agent) = &present {
-            check::first(host, agent)?;
-            let known = agent.record();
-            let last = known.versions.iter().map(|kept| kept.version).max().unwrap_or(known.current);
-            (record.agent_id, record.version, record.former) = (known.id, last + 1, Some(known.current));
-            self.registry().put(record.clone());
-        }
-        check::names(host, &record, &request.manifest)?;
-        let DeployRequest { tenant_id, name, code, manifest, by, request_ended, time_max, .. } = request;
-        let code_bytes = code.len() as u64;
-        let identity = Identity {
-            id: record.agent_id,
-            name: name.clone(),
-            tenant_id,
-            manifest: Arc::new(manifest.clone()),
-            clock: Arc::clone(host.clock()),
-        };
-        let turn = self.0.turns.next(tenant_id, &request_ended, time_max).await.ok_or(HostError::Busy)?;
-        let module = check::module(host, identity, code, turn).await?;
-        let version = VersionRecord {
-            version: record.version,
-            code_hash: module.code_hash(),
-            code_bytes,
-            manifest,
-            deployed_at: record.began_at,
-            deployed_by: by.clone(),
-            signer,
-            former: record.former,
-        };
-        record.state = DeploymentState::Running;
-        let began = event(host, &record, BEGAN, (version.version, Some(version.code_hash)));
-        let also = vec![Change::Deployment(Box::new(record.clone())), began];
-        match present {
-            Some(agent) => agent.add_version(host, version, also).await?,
-            None => {
-                let id = record.agent_id;
-                host.add(AgentRegistration { id, tenant_id, name, version, module, by }, also).await?;
-            }
-        }
-        self.registry().put(record.clone());
-        Ok(record)
     }
 
     /// Begins the steps of a deployment. They end with the node, too.

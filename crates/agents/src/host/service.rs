@@ -104,7 +104,7 @@ impl Host {
     async fn end(&self, threads: Vec<JoinHandle<()>>) {
         let node = self.node();
         node.gate.end();
-        self.tools().close().await;
+        let tools_drained = self.tools().close();
         for agent in self.agents().of_tenant(None) {
             let is_awake = {
                 let schedule = agent.schedule();
@@ -123,7 +123,10 @@ impl Host {
         if !matches!(ended, Ok(0)) {
             tracing::error!(component = "agents", "A thread that executes agents ended in a panic");
         }
-        if let Err(error) = self.save_mailboxes().await {
+        // Saved before the tools drain too, so that a slow tool cannot cost these messages.
+        let saved = self.save_mailboxes().await;
+        tools_drained.await;
+        if let Err(error) = saved.and(self.save_mailboxes().await) {
             tracing::error!(component = "agents", %error, "Queued at_most_once messages could not be saved");
         }
         self.store().close().await;

@@ -9,12 +9,12 @@ mod message;
 mod names;
 mod performative;
 mod state;
+mod tool;
 
 pub use self::failure::{FailureReason, SendError};
 pub(crate) use self::manifest::CALL_MS_MAX;
 pub use self::manifest::{
-    Manifest, ManifestError, Priority, Resources, Scaling, Supervision, SupervisionStrategy, ToolAccess,
-    ToolKind,
+    Manifest, ManifestError, Priority, Resources, Scaling, Supervision, SupervisionStrategy,
 };
 pub use self::message::{
     CONTENT_BYTES_MAX, Content, Delivery, Draft, Message, MessagePriority, Party, Recipient, Selection,
@@ -22,3 +22,5 @@ pub use self::message::{
 pub use self::names::{AgentName, Capability, ConversationId, MessageId, NameError};
 pub use self::performative::Performative;
 pub use self::state::AgentState;
+pub(crate) use self::tool::TOOL_TIMEOUT_MS_MAX;
+pub use self::tool::{McpExposure, ToolAccess, ToolKind};

@@ -1,26 +1,19 @@
-//! Lists and shows agents, deploys them and their further versions, and removes them.
+//! Lists, shows and removes agents.
 //!
-//! An existing name gets its next version by the strategy of the request, and keeps its manifest unless the request has
-//! one. A deployment goes on even if the client disconnects. This file refuses to judge modules; the sandbox does when
-//! it compiles them.
+//! Responses never contain the secrets of tools.
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bowline_http::{Access, AnswerRoom, ApiError, Member, Params, PathParams, RawBody, limit, parse_json};
+use bowline_http::{AnswerRoom, ApiError, Member, Params, PathParams, limit};
 use bowline_store::Permission;
-use bowline_types::TenantId;
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
 use utoipa::{IntoParams, ToSchema};
 
 use super::answers::{AgentAnswer, Details};
-use super::{AgentRoutes, Open, read, wait_max, whole};
-use crate::deployments::{DeployRequest, Deployment, Strategy};
-use crate::host::{Agent, HostError};
-use crate::model::{AgentName, AgentState, Capability, Manifest};
+use super::{AgentRoutes, whole};
+use crate::host::Agent;
+use crate::model::{AgentState, Capability};
 
 /// Bytes of an agent on a page.
 const AGENT_BYTES: usize = 4 << 10;
@@ -80,99 +73,6 @@ pub(super) async fn list(
     Ok(Json(AgentPage { data: page.iter().map(|agent| AgentAnswer::of(&open.host, agent)).collect(), next }))
 }
 
-/// An agent, or the next version of one.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = AgentDeployRequest)]
-pub(super) struct NewAgent {
-    /// Its name.
-    #[schema(value_type = String)]
-    name: AgentName,
-    /// The WASM module, in base64.
-    module: String,
-    /// Its manifest. If absent, that of the present version, or one with all defaults.
-    manifest: Option<Manifest>,
-    /// How a further version takes over; one instance after another if absent.
-    strategy: Option<Strategy>,
-    /// The signature of a deployer, 128 hex digits, if the node asks for one.
-    signature: Option<String>,
-}
-
-/// Another version of an agent.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = AgentUpdateRequest)]
-pub(super) struct NewVersion {
-    /// The WASM module, in base64; the present one if absent.
-    module: Option<String>,
-    /// Its manifest; the present one if absent.
-    manifest: Option<Manifest>,
-    /// How the version takes over; one instance after another if absent.
-    strategy: Option<Strategy>,
-    /// The signature of a deployer, 128 hex digits, if the node asks for one.
-    signature: Option<String>,
-}
-
-fn decoded(module: &str) -> Result<Vec<u8>, ApiError> {
-    STANDARD
-        .decode(module.trim())
-        .map_err(|error| ApiError::field("module", format!("is no base64: {error}")))
-}
-
-impl Open {
-    async fn deployed(
-        &self,
-        member: &Member,
-        tenant_id: TenantId,
-        request: DeployRequest,
-    ) -> Result<Deployment, ApiError> {
-        // This is dropped with the request, also if the client disconnects.
-        let _request = request.request_ended.clone().drop_guard();
-        let (deployments, name) = (self.host.deployments().clone(), request.name.clone());
-        let deployment = whole(async move { Box::pin(deployments.deploy(request)).await }).await?;
-        self.record(member, tenant_id, "agent.deployed", name).await;
-        Ok(deployment)
-    }
-}
-
-/// Deploy an agent. A name that is there already gets its next version.
-#[utoipa::path(post, path = "/api/v1/agents", operation_id = "deploy_agent", tag = "agents", request_body = NewAgent, responses(
-    (status = 201, description = "The deployment has begun, or is done", body = Deployment),
-    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
-    (status = 409, description = "`TOO_MANY_AGENTS`, or `AGENT_STATE_CONFLICT`: another deployment of it is under way"),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
-    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
-pub(super) async fn deploy(
-    State(state): State<AgentRoutes>,
-    access: Access,
-    member: Member,
-    RawBody(body): RawBody,
-) -> Result<(StatusCode, Json<Deployment>), ApiError> {
-    // A credential for all organizations first learns whether this process hosts agents, and only then must name one.
-    member.any(Permission::Admin)?;
-    let open = state.open()?;
-    let tenant_id = member.one(Permission::Admin)?;
-    let NewAgent { name, module, manifest, strategy, signature } = parse_json(&body)?;
-    drop(body);
-    let present = open.host.agents().find(tenant_id, name.as_str()).map(|agent| agent.manifest());
-    let manifest = manifest.or_else(|| present.map(|manifest| Manifest::clone(&manifest)));
-    let code = decoded(&module)?;
-    // While the deployment waits, the module is in memory once.
-    drop(module);
-    let request = DeployRequest {
-        tenant_id,
-        name,
-        code,
-        manifest: manifest.unwrap_or_default(),
-        strategy: strategy.unwrap_or_default(),
-        signature,
-        by: member.who(),
-        request_ended: CancellationToken::new(),
-        time_max: wait_max(&access),
-    };
-    Ok((StatusCode::CREATED, Json(open.deployed(&member, tenant_id, request).await?)))
-}
-
 /// One agent with its manifest and its versions.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}", operation_id = "get_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), responses(
@@ -190,59 +90,6 @@ pub(super) async fn show(
     room.reserve(DETAILS_BYTES).await?;
     let is_administrator = member.any(Permission::Admin).is_ok();
     Ok(Json(Details::of(&open.host, open.agent(organization, &named)?.as_ref(), is_administrator)))
-}
-
-/// Deploy another version of an agent: another module, another manifest, or both.
-#[utoipa::path(put, path = "/api/v1/agents/{agent_id}", operation_id = "update_agent", tag = "agents",
-    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = NewVersion, responses(
-    (status = 200, description = "The deployment has begun, or is done", body = Deployment),
-    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
-    (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: another deployment of it is under way"),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
-    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
-pub(super) async fn update(
-    State(state): State<AgentRoutes>,
-    access: Access,
-    member: Member,
-    PathParams(named): PathParams<String>,
-    RawBody(body): RawBody,
-) -> Result<Json<Deployment>, ApiError> {
-    let organization = member.any(Permission::Admin)?;
-    let open = state.open()?;
-    let agent = open.agent(organization, &named)?;
-    let NewVersion { module, manifest, strategy, signature } = parse_json(&body)?;
-    drop(body);
-    let code = match module {
-        Some(module) => decoded(&module)?,
-        None => open.present_code(&agent).await?,
-    };
-    let request = DeployRequest {
-        tenant_id: agent.tenant_id(),
-        name: agent.name().clone(),
-        code,
-        manifest: manifest.unwrap_or_else(|| Manifest::clone(&agent.manifest())),
-        strategy: strategy.unwrap_or_default(),
-        signature,
-        by: member.who(),
-        request_ended: CancellationToken::new(),
-        time_max: wait_max(&access),
-    };
-    open.deployed(&member, agent.tenant_id(), request).await.map(Json)
-}
-
-impl Open {
-    /// The module of the version that handles messages.
-    async fn present_code(&self, agent: &Agent) -> Result<Vec<u8>, ApiError> {
-        let record = agent.record();
-        let current = record.versions.iter().find(|version| version.version == record.current);
-        let hash = current.map(|version| version.code_hash).ok_or_else(|| {
-            ApiError::field("module", "is needed: the present version's module is not kept")
-        })?;
-        let store = self.host.store().clone();
-        let code = read(move || store.code(&hash)).await?;
-        code.map_err(|fault| HostError::Store(fault).into())
-    }
 }
 
 /// How to remove an agent.

@@ -53,7 +53,11 @@ impl From<SendError> for ApiError {
             | FailureReason::QueueFull
             | FailureReason::Unavailable => Code::ServiceUnavailable,
         };
-        Self::new(code, problem).with_details(json!({ "reason": reason.as_str() }))
+        let mut details = json!({ "reason": reason.as_str() });
+        if reason == FailureReason::QueueFull {
+            details["fix"] = json!("retry with backoff, or resume the agent if it is suspended");
+        }
+        Self::new(code, problem).with_details(details)
     }
 }
 

@@ -204,13 +204,17 @@ pub(super) async fn invoke(
 }
 
 fn repeated(error: RepeatError, message_id: MessageId) -> ApiError {
-    let reason = match error {
+    let (reason, fix) = match error {
         RepeatError::Send(error) => return error.into(),
-        RepeatError::Duplicate => "duplicate",
-        RepeatError::KeyReused => "key_reused",
+        RepeatError::Duplicate => {
+            ("duplicate", "the first request was accepted; do not send it again under a new key")
+        }
+        RepeatError::KeyReused => {
+            ("key_reused", "repeat the first request byte for byte, or use a new key for a new request")
+        }
     };
     ApiError::new(Code::AlreadyExists, error.to_string())
-        .with_details(json!({ "reason": reason, "message_id": message_id }))
+        .with_details(json!({ "reason": reason, "message_id": message_id, "fix": fix }))
 }
 
 /// The refusal of a request without an answer. If only its time is over, the agent may still handle the message, and

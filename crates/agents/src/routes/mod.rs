@@ -8,6 +8,7 @@
 mod agents;
 mod answers;
 mod conversations;
+mod deploy;
 mod deployments;
 mod errors;
 mod invoke;
@@ -15,6 +16,7 @@ mod jobs;
 mod letters;
 mod lifecycle;
 mod logs;
+mod mcp;
 mod messages;
 mod node;
 mod operators;
@@ -174,8 +176,8 @@ fn wait_max(access: &Access) -> Duration {
 /// The routes and their description, which needs no state.
 pub(crate) fn routes() -> Routes<AgentRoutes> {
     Routes::default()
-        .with(routes!(agents::list, agents::deploy))
-        .with(routes!(agents::show, agents::update, agents::remove))
+        .with(routes!(agents::list, deploy::deploy))
+        .with(routes!(agents::show, deploy::update, agents::remove))
         .with(routes!(lifecycle::suspend))
         .with(routes!(lifecycle::resume))
         .with(routes!(lifecycle::restart))
@@ -209,4 +211,5 @@ pub(crate) fn routes() -> Routes<AgentRoutes> {
         .with(routes!(traces::cascades))
         .with(routes!(traces::analysis))
         .with(routes!(socket::open))
+        .with(routes!(mcp::serve))
 }

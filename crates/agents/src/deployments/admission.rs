@@ -1,0 +1,237 @@
+//! Admits a new version of an agent: validates the request, compiles the module, and stores the version.
+//!
+//! A compilation that outlasts the request continues in the background. The deployment is then stored in the state `validating`
+//! before it is acknowledged, so its outcome can always be queried.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_types::{AgentId, TenantId};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::record::{Deployment, DeploymentRecord, DeploymentState, Strategy};
+use super::{BEGAN, Deployments, check, event};
+use crate::host::{AgentRegistration, Host, HostError};
+use crate::model::{AgentName, Manifest};
+use crate::sandbox::{AgentModule, Identity, raise_default_limits};
+use crate::store::{Change, VersionRecord};
+
+/// The size limit of a module or component.
+pub const MODULE_BYTES_MAX: usize = 64 << 20;
+
+/// How long a deployment may wait for its compilation and its trial start.
+const COMPILE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// How long a request that prefers an asynchronous response waits, so that most invalid modules still get an immediate error.
+const ASYNC_WAIT: Duration = Duration::from_secs(3);
+
+/// An agent to be deployed, or its next version.
+#[derive(Debug)]
+pub(crate) struct DeployRequest {
+    pub(crate) tenant_id: TenantId,
+    pub(crate) name: AgentName,
+    /// The module's bytes.
+    pub(crate) code: Vec<u8>,
+    pub(crate) manifest: Manifest,
+    pub(crate) strategy: Strategy,
+    /// Of a deployer, as 128 hex digits.
+    pub(crate) signature: Option<String>,
+    /// The principal that requests it.
+    pub(crate) by: String,
+    /// Is cancelled when the request ends. Its module is not compiled then if it still waits.
+    pub(crate) request_ended: CancellationToken,
+    /// The longest time that the module waits to be compiled.
+    pub(crate) time_max: Duration,
+    pub(crate) allow_state_loss: bool,
+    /// Whether the client polls the deployment instead of waiting for the compilation.
+    pub(crate) prefers_async: bool,
+    /// The version from which the module or a part of the manifest was taken.
+    pub(crate) base_version: Option<u32>,
+}
+
+/// A version that waits for its module.
+struct PendingVersion {
+    record: DeploymentRecord,
+    manifest: Manifest,
+    code_bytes: u64,
+    signer: Option<String>,
+}
+
+impl Deployments {
+    /// Deploys an agent, or the next version of one. The answer may show a deployment that still runs. The caller MUST
+    /// await this call to its end, even if its client has gone.
+    ///
+    /// # Errors
+    /// The module, the manifest or the signature is refused, or another deployment of the agent is open. Nothing has
+    /// changed then.
+    pub(crate) async fn deploy(&self, request: DeployRequest) -> Result<Deployment, HostError> {
+        let host = self.host()?;
+        let signer = check::request(&host, &request)?;
+        let record = DeploymentRecord {
+            id: Uuid::new_v4(),
+            tenant_id: request.tenant_id,
+            agent_id: AgentId::random(),
+            agent: request.name.clone(),
+            version: 1,
+            former: None,
+            strategy: request.strategy.clone(),
+            state: DeploymentState::Validating,
+            stage: 0,
+            totals: None,
+            problem: None,
+            by: request.by.clone(),
+            began_at: host.clock().now(),
+            ended_at: None,
+            allow_state_loss: request.allow_state_loss,
+        };
+        let id = record.id;
+        self.registry().begin(record.clone())?;
+        let deadline = Instant::now() + request.time_max;
+        let admitted = Box::pin(self.admit(&host, record, request, signer)).await;
+        match admitted.inspect_err(|_| self.registry().forget(id))? {
+            Some(record) => {
+                timeout_at(deadline, self.answer(&host, record)).await.unwrap_or_else(|_| self.known(id))
+            }
+            None => self.known(id),
+        }
+    }
+
+    /// Returns `None` if the compilation continues in the background.
+    async fn admit(
+        &self,
+        host: &Host,
+        mut record: DeploymentRecord,
+        mut request: DeployRequest,
+        signer: Option<String>,
+    ) -> Result<Option<DeploymentRecord>, HostError> {
+        let mut deadline = Instant::now() + request.time_max;
+        // A signed manifest grants exactly the limits that it states.
+        if signer.is_none() {
+            raise_default_limits(&request.code, &mut request.manifest.resources);
+        }
+        self.prepare(host, &mut record, &mut request)?;
+        let DeployRequest { tenant_id, name, code, manifest, request_ended, time_max, prefers_async, .. } =
+            request;
+        let clock = Arc::clone(host.clock());
+        let identity =
+            Identity { id: record.agent_id, name, tenant_id, manifest: Arc::new(manifest.clone()), clock };
+        let pending = PendingVersion { record, manifest, code_bytes: code.len() as u64, signer };
+        let turn = self.0.turns.next(tenant_id, &request_ended, time_max).await.ok_or(HostError::Busy)?;
+        let compiler = host.clone();
+        let mut compilation = Box::pin(async move { check::module(&compiler, identity, code, turn).await });
+        if prefers_async {
+            deadline = deadline.min(Instant::now() + ASYNC_WAIT);
+        }
+        if let Ok(module) = timeout_at(deadline, &mut compilation).await {
+            return self.introduce(host, pending, module?).await.map(Some);
+        }
+        host.store().write(vec![Change::Deployment(Box::new(pending.record.clone()))]).await?;
+        self.finish_in_background(host.clone(), pending, compilation);
+        Ok(None)
+    }
+
+    /// Relates the deployment to the running version, and seals the manifest's secrets.
+    fn prepare(
+        &self,
+        host: &Host,
+        record: &mut DeploymentRecord,
+        request: &mut DeployRequest,
+    ) -> Result<(), HostError> {
+        let present = host.agents().find(record.tenant_id, record.agent.as_str());
+        if let Some(agent) = &present {
+            check::first(host, agent)?;
+            let known = agent.record();
+            let last = known.versions.iter().map(|kept| kept.version).max().unwrap_or(known.current);
+            (record.agent_id, record.version, record.former) = (known.id, last + 1, Some(known.current));
+            self.registry().put(record.clone());
+        }
+        check::names(host, record, &request.manifest)?;
+        if request.base_version.is_some_and(|base| Some(base) != record.former) {
+            return Err(HostError::Failed(
+                "another deployment has just changed the agent; try again".to_owned(),
+            ));
+        }
+        let previous = present.map(|agent| agent.manifest());
+        let sealed =
+            host.tools().secrets().seal(record.tenant_id, &mut request.manifest, previous.as_deref());
+        sealed.map_err(|problem| HostError::Manifest(vec![problem]))
+    }
+
+    fn finish_in_background(
+        &self,
+        host: Host,
+        pending: PendingVersion,
+        compilation: impl Future<Output = Result<AgentModule, HostError>> + Send + 'static,
+    ) {
+        let (deployments, record) = (self.clone(), pending.record.clone());
+        let halt = self.registry().halt(record.id);
+        self.0.tasks.spawn(async move {
+            let late = |_| {
+                Err(HostError::Failed(format!(
+                    "compilation exceeded the limit of {} seconds",
+                    COMPILE_TIME_MAX.as_secs()
+                )))
+            };
+            let module = tokio::select! {
+                compiled = timeout(COMPILE_TIME_MAX, compilation) => compiled.unwrap_or_else(late),
+                reason = halt.asked() => Err(HostError::Failed(reason)),
+                () = deployments.0.stop.cancelled() => return halt.end(),
+            };
+            match Box::pin(async { deployments.introduce(&host, pending, module?).await }).await {
+                Ok(record) => drop(deployments.begin(&host, record)),
+                Err(error) => {
+                    let state = if halt.why().is_some() {
+                        DeploymentState::RolledBack
+                    } else {
+                        DeploymentState::Failed
+                    };
+                    deployments.end(
+                        &host,
+                        DeploymentRecord { state, problem: Some(error.to_string()), ..record },
+                        None,
+                    );
+                    halt.end();
+                }
+            }
+        });
+    }
+
+    /// Stores the version, and adds it to its agent, which may be new.
+    async fn introduce(
+        &self,
+        host: &Host,
+        pending: PendingVersion,
+        module: AgentModule,
+    ) -> Result<DeploymentRecord, HostError> {
+        let PendingVersion { mut record, manifest, code_bytes, signer } = pending;
+        let (tenant_id, name, by) = (record.tenant_id, record.agent.clone(), record.by.clone());
+        let present = record
+            .former
+            .map(|_| host.agents().get(record.agent_id).ok_or(HostError::NoSuchAgent))
+            .transpose()?;
+        let version = VersionRecord {
+            version: record.version,
+            code_hash: module.code_hash(),
+            code_bytes,
+            manifest,
+            deployed_at: record.began_at,
+            deployed_by: by.clone(),
+            signer,
+            former: record.former,
+        };
+        record.state = DeploymentState::Running;
+        let began = event(host, &record, BEGAN, (version.version, Some(version.code_hash)));
+        let also = vec![Change::Deployment(Box::new(record.clone())), began];
+        match present {
+            Some(agent) => agent.add_version(host, version, also).await?,
+            None => {
+                let id = record.agent_id;
+                host.add(AgentRegistration { id, tenant_id, name, version, module, by }, also).await?;
+            }
+        }
+        self.registry().put(record.clone());
+        Ok(record)
+    }
+}

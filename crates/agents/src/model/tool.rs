@@ -1,0 +1,121 @@
+//! Tools in a manifest: those that an agent calls, and the agent itself as a tool.
+//!
+//! Optional members are omitted when they are unset, so that the signatures of existing manifests stay valid.
+
+use std::collections::BTreeMap;
+
+use bowline_deliveries::MASK;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use utoipa::ToSchema;
+
+use super::{Delivery, ManifestError};
+
+/// The longest timeout of a tool call, in either direction: one hour.
+pub(crate) const TOOL_TIMEOUT_MS_MAX: u64 = 3_600_000;
+const EXPOSURE_BYTES_MAX: usize = 32 << 10;
+
+/// A tool that an agent may call. Its answer comes as a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentTool)]
+pub struct ToolAccess {
+    /// The protocol.
+    pub kind: ToolKind,
+    /// The server's address. Private addresses are refused unless the node's settings allow them. The path and the
+    /// query can use the call's arguments, as in `/orders/{{ id }}`.
+    pub url: String,
+    /// The name of the server's tool, for MCP; the agent's own name for it if absent.
+    #[serde(default)]
+    pub tool: Option<String>,
+    /// Milliseconds until the call counts as failed.
+    #[serde(default = "tool_timeout_ms")]
+    pub timeout_ms: u64,
+    /// `GET`, `POST` (the default), `PUT`, `PATCH` or `DELETE`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub method: Option<String>,
+    /// Request headers. The values are sealed, and shown as `********`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
+    /// Constant query parameters, such as an API key. The values are sealed too.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub query: BTreeMap<String, String>,
+    /// A bearer token, also sealed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth_token: Option<String>,
+    /// A template of the request body. By default, the body is the arguments as JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body_template: Option<Value>,
+    /// The size limit of a response in KiB: 4,096 by default, and up to 8,192 for HTTP tools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub response_kib: Option<u32>,
+    /// The encrypted secrets of a stored manifest. Ignored in requests, and absent in responses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed: Option<String>,
+}
+
+impl ToolAccess {
+    /// Each secret, with its path in the tool's configuration.
+    pub(crate) fn secrets_mut(&mut self) -> impl Iterator<Item = (String, &mut String)> {
+        let headers = self.headers.iter_mut().map(|(name, value)| (format!("headers.{name}"), value));
+        let query = self.query.iter_mut().map(|(name, value)| (format!("query.{name}"), value));
+        headers.chain(query).chain(self.auth_token.as_mut().map(|token| ("auth_token".to_owned(), token)))
+    }
+
+    pub(crate) fn mask(&mut self) {
+        self.secrets_mut().for_each(|(_, secret)| MASK.clone_into(secret));
+        self.sealed = None;
+    }
+}
+
+const fn tool_timeout_ms() -> u64 {
+    30_000
+}
+
+/// The protocol of a tool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentToolKind)]
+pub enum ToolKind {
+    /// An HTTP request; the response body is the result.
+    Http,
+    /// A tool of an MCP server.
+    Mcp,
+}
+
+/// How an agent appears to MCP clients. The tool has the agent's name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentMcpTool)]
+pub struct McpExposure {
+    /// What the tool does, for the model that chooses it.
+    pub description: String,
+    /// The JSON Schema of the arguments, for clients. The agent must still validate its input.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_schema: Option<Map<String, Value>>,
+    /// Milliseconds to wait for the agent's reply: 30,000 by default, and up to an hour.
+    #[serde(default = "tool_timeout_ms")]
+    pub timeout_ms: u64,
+    /// The delivery mode of the requests.
+    #[serde(default)]
+    pub delivery: Delivery,
+}
+
+impl McpExposure {
+    pub(super) fn problem(&self) -> Option<ManifestError> {
+        let problem = if !(1..=TOOL_TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
+            format!("timeout_ms must be between 1 and {TOOL_TIMEOUT_MS_MAX}")
+        } else if self
+            .input_schema
+            .as_ref()
+            .is_some_and(|schema| schema.get("type").is_none_or(|kind| kind != "object"))
+        {
+            "input_schema must have the type `object`".to_owned()
+        } else if serde_json::to_vec(self).is_ok_and(|json| json.len() > EXPOSURE_BYTES_MAX) {
+            format!("the description and the schema are limited to {EXPOSURE_BYTES_MAX} bytes")
+        } else {
+            return None;
+        };
+        Some(ManifestError { field: "mcp", problem })
+    }
+}

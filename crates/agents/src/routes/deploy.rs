@@ -1,0 +1,255 @@
+//! Deploys agents and their later versions.
+//!
+//! A request keeps the module and the parts of the manifest that it does not name. The caller is authorized before the body is
+//! read, because the body may exceed the node's usual limit. A deployment continues if the client disconnects.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_http::{Access, ApiError, Member, PathParams, RawBody, parse_json};
+use bowline_store::Permission;
+use bowline_types::{Code, TenantId};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use utoipa::ToSchema;
+
+use super::{AgentRoutes, Open, read, wait_max, whole};
+use crate::deployments::{DeployRequest, Deployment, MODULE_BYTES_MAX, Strategy};
+use crate::host::HostError;
+use crate::model::{AgentName, Manifest};
+use crate::store::VersionRecord;
+
+/// The largest module in base64, and a manifest.
+const BODY_BYTES_MAX: usize = MODULE_BYTES_MAX / 3 * 4 + (1 << 20);
+
+/// An agent, or the next version of one.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentDeployRequest)]
+pub(super) struct NewAgent {
+    /// Its name.
+    #[schema(value_type = String)]
+    name: AgentName,
+    /// The WASM module or component of up to 64 MiB, in base64.
+    #[serde(rename = "module")]
+    _module: String,
+    /// Its manifest. If absent, that of the present version, or one with all defaults.
+    manifest: Option<Manifest>,
+    /// A JSON merge patch (RFC 7396) for the manifest. It changes only what it names, and `null` removes a member.
+    manifest_patch: Option<Map<String, Value>>,
+    /// How a further version takes over; one instance after another if absent.
+    strategy: Option<Strategy>,
+    /// The signature of a deployer, 128 hex digits, if the node asks for one.
+    signature: Option<String>,
+    /// Proceed even if state cannot be carried over, or removed instances hold data.
+    #[serde(default)]
+    allow_state_loss: bool,
+}
+
+/// Another version of an agent.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentUpdateRequest)]
+pub(super) struct NewVersion {
+    /// The WASM module or component of up to 64 MiB, in base64; the present one if absent.
+    #[serde(rename = "module")]
+    _module: Option<String>,
+    /// Its manifest; the present one if absent.
+    manifest: Option<Manifest>,
+    /// A JSON merge patch (RFC 7396) for the manifest. It changes only what it names, and `null` removes a member.
+    manifest_patch: Option<Map<String, Value>>,
+    /// How the version takes over; one instance after another if absent.
+    strategy: Option<Strategy>,
+    /// The signature of a deployer, 128 hex digits, if the node asks for one.
+    signature: Option<String>,
+    /// Proceed even if state cannot be carried over, or removed instances hold data.
+    #[serde(default)]
+    allow_state_loss: bool,
+}
+
+/// Deploy an agent. A name that is there already gets its next version.
+///
+/// A long compilation continues in the background, with the deployment in the state `validating`. With `Prefer: respond-async`,
+/// the response comes after three seconds of compilation.
+#[utoipa::path(post, path = "/api/v1/agents", operation_id = "deploy_agent", tag = "agents", request_body = NewAgent, responses(
+    (status = 201, description = "The deployment has begun, or is done", body = Deployment),
+    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
+    (status = 409, description = "`TOO_MANY_AGENTS`, or `AGENT_STATE_CONFLICT`: another deployment of it is under way"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
+pub(super) async fn deploy(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    request: Request,
+) -> Result<(StatusCode, Json<Deployment>), ApiError> {
+    // A credential for all organizations first learns whether this process hosts agents, and only then must name one.
+    member.any(Permission::Admin)?;
+    // A response that precedes the end of the upload can reach the client as a connection reset.
+    let upload = Upload::read(request, &access).await;
+    let open = state.open()?;
+    let tenant_id = member.one(Permission::Admin)?;
+    let (NewAgent { name, manifest, manifest_patch, strategy, signature, allow_state_loss, .. }, upload) =
+        upload?;
+    let version =
+        NewVersion { _module: None, manifest, manifest_patch, strategy, signature, allow_state_loss };
+    Ok((StatusCode::CREATED, Json(open.deploy(&member, (tenant_id, name), version, upload).await?)))
+}
+
+/// Deploy another version of an agent: another module, another manifest, or both.
+#[utoipa::path(put, path = "/api/v1/agents/{agent_id}", operation_id = "update_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = NewVersion, responses(
+    (status = 200, description = "The deployment has begun, or is done", body = Deployment),
+    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: another deployment of it is under way"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
+pub(super) async fn update(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    PathParams(named): PathParams<String>,
+    request: Request,
+) -> Result<Json<Deployment>, ApiError> {
+    let organization = member.any(Permission::Admin)?;
+    let upload = Upload::read(request, &access).await;
+    let open = state.open()?;
+    let agent = open.agent(organization, &named)?;
+    let (version, upload) = upload?;
+    open.deploy(&member, (agent.tenant_id(), agent.name().clone()), version, upload).await.map(Json)
+}
+
+/// The module of a request, and how long the client waits.
+struct Upload {
+    code: Option<Vec<u8>>,
+    prefers_async: bool,
+    deadline: Instant,
+}
+
+impl Upload {
+    async fn read<T: DeserializeOwned>(request: Request, access: &Access) -> Result<(T, Self), ApiError> {
+        let deadline = Instant::now() + wait_max(access);
+        let preference = request.headers().get("prefer").and_then(|value| value.to_str().ok());
+        let prefers_async = preference.is_some_and(|preference| preference.contains("respond-async"));
+        let body = RawBody::read_up_to(request, BODY_BYTES_MAX).await;
+        let RawBody(body) =
+            body.map_err(|error| if error.code() == Code::PayloadTooLarge { too_large() } else { error })?;
+        let (code, rest) = read(move || split_module(&body)).await??;
+        let rest_max = access.limits().body_bytes_max;
+        if rest.len() > rest_max {
+            return Err(ApiError::new(
+                Code::PayloadTooLarge,
+                format!("the body without its module is larger than {rest_max} bytes"),
+            ));
+        }
+        Ok((parse_json(&rest)?, Self { code, prefers_async, deadline }))
+    }
+}
+
+/// The decoded module, and the body with an empty string in its place. The module does not count as parsed JSON.
+fn split_module(body: &[u8]) -> Result<(Option<Vec<u8>>, Vec<u8>), ApiError> {
+    #[derive(Deserialize)]
+    struct Envelope<'b> {
+        #[serde(borrow)]
+        module: Option<&'b RawValue>,
+    }
+    #[derive(Deserialize)]
+    struct Text<'b>(#[serde(borrow)] Cow<'b, str>);
+
+    let envelope: Envelope<'_> = serde_json::from_slice(body)
+        .map_err(|error| ApiError::new(Code::InvalidRequestBody, format!("the body: {error}")))?;
+    let Some(raw) = envelope.module.map(RawValue::get) else { return Ok((None, body.to_vec())) };
+    let Text(text) = serde_json::from_str(raw)
+        .map_err(|_| ApiError::new(Code::InvalidRequestBody, "module: expected a string"))?;
+    let code = STANDARD
+        .decode(text.trim())
+        .map_err(|error| ApiError::field("module", format!("is not valid base64: {error}")))?;
+    if code.len() > MODULE_BYTES_MAX {
+        return Err(too_large());
+    }
+    let start = raw.as_ptr().addr() - body.as_ptr().addr();
+    Ok((Some(code), [&body[..start], b"\"\"", &body[start + raw.len()..]].concat()))
+}
+
+fn too_large() -> ApiError {
+    ApiError::new(Code::PayloadTooLarge, format!("a module is limited to {} MiB", MODULE_BYTES_MAX >> 20))
+}
+
+impl Open {
+    async fn deploy(
+        self: &Arc<Self>,
+        member: &Member,
+        (tenant_id, name): (TenantId, AgentName),
+        new: NewVersion,
+        upload: Upload,
+    ) -> Result<Deployment, ApiError> {
+        let record = self.host.agents().find(tenant_id, name.as_str()).map(|agent| agent.record());
+        let current = record
+            .as_ref()
+            .and_then(|record| record.versions.iter().find(|kept| kept.version == record.current));
+        let inherits = new.manifest.is_none() || upload.code.is_none();
+        let mut manifest =
+            new.manifest.or_else(|| current.map(|current| current.manifest.masked())).unwrap_or_default();
+        if let Some(patch) = new.manifest_patch {
+            let mut merged = json!(manifest);
+            merge(&mut merged, Value::Object(patch));
+            manifest =
+                serde_json::from_value(merged).map_err(|error| ApiError::field("manifest_patch", error))?;
+        }
+        let request = DeployRequest {
+            tenant_id,
+            name: name.clone(),
+            code: match upload.code {
+                Some(code) => code,
+                None => self.code_of(current).await?,
+            },
+            manifest,
+            strategy: new.strategy.unwrap_or_default(),
+            signature: new.signature,
+            allow_state_loss: new.allow_state_loss,
+            by: member.who(),
+            request_ended: CancellationToken::new(),
+            time_max: upload.deadline.saturating_duration_since(Instant::now()),
+            prefers_async: upload.prefers_async,
+            base_version: current.filter(|_| inherits).map(|current| current.version),
+        };
+        // This is dropped with the request, also if the client disconnects.
+        let _request = request.request_ended.clone().drop_guard();
+        let deployments = self.host.deployments().clone();
+        let deployment = whole(async move { Box::pin(deployments.deploy(request)).await }).await?;
+        self.record(member, tenant_id, "agent.deployed", name).await;
+        Ok(deployment)
+    }
+
+    async fn code_of(&self, version: Option<&VersionRecord>) -> Result<Vec<u8>, ApiError> {
+        let hash = version
+            .ok_or_else(|| ApiError::field("module", "is required: the node has no current module"))?
+            .code_hash;
+        let store = self.host.store().clone();
+        read(move || store.code(&hash)).await?.map_err(|fault| HostError::Store(fault).into())
+    }
+}
+
+/// RFC 7396.
+fn merge(target: &mut Value, patch: Value) {
+    let Value::Object(changes) = patch else { return *target = patch };
+    let mut members = if let Value::Object(members) = target.take() { members } else { Map::new() };
+    for (name, change) in changes {
+        if change.is_null() {
+            members.remove(&name);
+        } else {
+            merge(members.entry(name).or_insert(Value::Null), change);
+        }
+    }
+    *target = Value::Object(members);
+}

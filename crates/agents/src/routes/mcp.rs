@@ -1,0 +1,178 @@
+//! The node as an MCP server over streamable HTTP. Each agent whose manifest has `mcp` is a tool.
+//!
+//! The server keeps no sessions: every request is authorized by its own API key and sees one organization. Listing needs read
+//! permission, and calling needs write permission.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::response::Response;
+use bowline_http::{ApiError, Member, RawBody, parse_json};
+use bowline_store::Permission;
+use bowline_types::{Code, check_json, parse_foreign};
+use rmcp::model::{
+    CallToolRequestParams, CallToolResponse, CallToolResult, ContentBlock, Implementation, JsonObject,
+    ListToolsResult, PaginatedRequestParams, ServerCapabilities, ServerConfig, Tool,
+};
+use rmcp::service::RequestContext;
+use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
+use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
+use rmcp::{ErrorData, RoleServer, ServerHandler};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::{AgentRoutes, Open};
+use crate::deployments::first_of;
+use crate::host::Agent;
+use crate::model::{Content, Draft, McpExposure, Message, Performative};
+use crate::router::Origin;
+
+const PAGE_TOOLS: usize = 100;
+
+/// Exchange a message with the node's MCP server, whose tools are the agents that opt in.
+#[utoipa::path(post, path = "/api/v1/mcp", operation_id = "call_mcp_server", tag = "agents",
+    request_body(content = Object, description = "A JSON-RPC message of the Model Context Protocol"), responses(
+    (status = 200, description = "The JSON-RPC response",
+        content((String = "text/event-stream"), (Object = "application/json"))),
+    (status = 202, description = "The notification was accepted"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn serve(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    parts: Parts,
+    RawBody(body): RawBody,
+) -> Result<Response, ApiError> {
+    member.any(Permission::Read)?;
+    let open = Arc::clone(state.open()?);
+    let origin = Open::client(member.one(Permission::Read)?, &member);
+    // Applies the node's limits on JSON before the library parses the body.
+    parse_json::<IgnoredAny>(&body)?;
+    let server = Server { open, origin, may_call: member.one(Permission::Write).is_ok() };
+    // The credential already protects against DNS rebinding, and the node may have any host name.
+    let mut config = StreamableHttpServerConfig::default().disable_allowed_hosts();
+    (config.legacy_session_mode, config.max_request_body_bytes) = (false, body.len());
+    let service = StreamableHttpService::new(
+        move || Ok(server.clone()),
+        Arc::new(NeverSessionManager::default()),
+        config,
+    );
+    let mut request = Request::new(Body::from(body));
+    (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
+        (parts.method, parts.uri, parts.headers);
+    let response = Box::pin(service.handle(request)).await;
+    if matches!(response.status().as_u16(), 406 | 415) {
+        let problem = "expected a JSON-RPC message with `Content-Type: application/json` and `Accept: application/json, text/event-stream`";
+        return Err(ApiError::new(Code::InvalidRequestBody, problem));
+    }
+    Ok(response.map(Body::new))
+}
+
+#[derive(Clone)]
+struct Server {
+    open: Arc<Open>,
+    origin: Origin,
+    may_call: bool,
+}
+
+impl Server {
+    /// Replicas share the tool of their first instance.
+    fn exposure(&self, agent: &Agent) -> Option<McpExposure> {
+        agent.manifest().mcp.clone().filter(|_| first_of(self.open.host.agents(), agent).is_none())
+    }
+
+    async fn ask(
+        &self,
+        agent: &Arc<Agent>,
+        exposure: &McpExposure,
+        arguments: JsonObject,
+    ) -> Result<Arc<Message>, String> {
+        let _waiting = self
+            .open
+            .waiting
+            .admit(self.origin.tenant_id)
+            .ok_or("too many requests are waiting; nothing was done")?;
+        let content = Content::of(&arguments).map_err(|error| error.to_string())?;
+        let draft = Draft {
+            delivery: exposure.delivery,
+            ..Draft::to(agent.id().to_string(), Performative::Request, content)
+        };
+        let reply = self.open.host.router().ask(
+            self.origin.clone(),
+            draft,
+            Duration::from_millis(exposure.timeout_ms),
+        );
+        reply.await.map_err(|error| error.to_string())
+    }
+}
+
+impl ServerHandler for Server {
+    fn get_info(&self) -> ServerConfig {
+        ServerConfig::new(ServerCapabilities::builder().enable_tools().build())
+            .with_server_info(Implementation::new("bowline", env!("CARGO_PKG_VERSION")))
+    }
+
+    async fn list_tools(
+        &self,
+        page: Option<PaginatedRequestParams>,
+        _: RequestContext<RoleServer>,
+    ) -> Result<ListToolsResult, ErrorData> {
+        let cursor = page.and_then(|page| page.cursor).map(|cursor| cursor.parse::<u64>()).transpose();
+        let from = cursor.map_err(|_| ErrorData::invalid_params("invalid cursor", None))?.unwrap_or_default();
+        let agents = self.open.host.agents().of_tenant(Some(self.origin.tenant_id));
+        let mut exposed = agents
+            .iter()
+            .filter(|agent| agent.position() >= from)
+            .filter_map(|agent| Some((agent, self.exposure(agent)?)));
+        let tools = exposed.by_ref().take(PAGE_TOOLS).map(|(agent, exposure)| {
+            let schema = exposure
+                .input_schema
+                .unwrap_or_else(|| JsonObject::from_iter([("type".to_owned(), "object".into())]));
+            Tool::new(agent.name().to_string(), exposure.description, schema)
+        });
+        let mut page = ListToolsResult::with_all_items(tools.collect());
+        page.next_cursor = exposed.next().map(|(agent, _)| agent.position().to_string());
+        Ok(page)
+    }
+
+    async fn call_tool(
+        &self,
+        call: CallToolRequestParams,
+        context: RequestContext<RoleServer>,
+    ) -> Result<CallToolResponse, ErrorData> {
+        if !self.may_call {
+            return Err(ErrorData::invalid_request(
+                "calling a tool requires an API key with write permission",
+                None,
+            ));
+        }
+        let agent = self.open.host.agents().find(self.origin.tenant_id, &call.name);
+        let (exposure, agent) = agent
+            .and_then(|agent| Some((self.exposure(&agent)?, agent)))
+            .ok_or_else(|| ErrorData::invalid_params(format!("unknown tool `{:.64}`", call.name), None))?;
+        let reply = context
+            .ct
+            .run_until_cancelled(self.ask(&agent, &exposure, call.arguments.unwrap_or_default()))
+            .await;
+        Ok(CallToolResponse::Complete(
+            match reply.unwrap_or_else(|| Err("the call was cancelled".to_owned())) {
+                Ok(reply) => result_of(&reply),
+                Err(problem) => CallToolResult::error(vec![ContentBlock::text(problem)]),
+            },
+        ))
+    }
+}
+
+fn result_of(reply: &Message) -> CallToolResult {
+    let json = reply.content.as_str();
+    let value: Option<Value> =
+        check_json(json.as_bytes()).ok().and_then(|_| parse_foreign(json.as_bytes()).ok());
+    let content = vec![ContentBlock::text(value.as_ref().and_then(Value::as_str).unwrap_or(json))];
+    let is_success = reply.performative == Performative::Inform;
+    let mut result =
+        if is_success { CallToolResult::success(content) } else { CallToolResult::error(content) };
+    result.structured_content = value.filter(Value::is_object);
+    result
+}
