@@ -37,7 +37,7 @@ pub use config::{
     SequencerConfig, StoreConfig, UNSERVED, environment, unread_variables,
 };
 #[cfg(feature = "agents")]
-pub use config::{CaxtonOverrides, Drift, read_tables};
+pub use config::{CaxtonOverrides, Drift, expand_variables, read_tables};
 pub use data::{DataError, DataFolder};
 pub use node::{Assembly, Error, Host, Node};
 pub use parts::{Network, openapi_json, parts, parts_over, schema, schema_of};

@@ -73,7 +73,7 @@ pub(super) struct InvokeOptions {
     /// The purpose of the message, such as request or query-ref
     #[arg(long, value_name = "WORD", default_value = "request", value_parser = performative)]
     performative: Performative,
-    /// How long to wait for the answer, such as 10s
+    /// How long to wait for the answer, such as 10s; up to 28s with the node's default request timeout
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     timeout: Option<Duration>,
     /// The conversation; a new one if left out

@@ -37,7 +37,7 @@ impl Machine {
         let config = site.write("caxton.yaml", &file).display().to_string();
         let unit = text("deploy/systemd/caxton.service");
         let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/caxton ")).unwrap();
-        let start = start.replace("/etc/caxton/config.yaml", &config);
+        let start = start.replace("/etc/caxton/config.yaml", &config) + " --node-id from-flag";
         assert!(start.contains(&config), "{start}");
         let program = site.path("caxton");
         let spec = site.node("data").called(program.clone(), &start.split(' ').collect::<Vec<_>>());
@@ -80,13 +80,20 @@ pub(crate) async fn the_agent_servers_unit_and_settings_start_a_node(site: Arc<T
     for line in ["User=bowline", "Restart=always", "StateDirectoryMode=0700", "TimeoutStopSec=40"] {
         assert!(unit.lines().any(|one| one == line), "{line}");
     }
-    let (machine, mut node) = Machine::start(&site).await;
+    let (mut machine, mut node) = Machine::start(&site).await;
+    // An operator's shell does not have the service's environment.
+    machine.environment.retain(|(name, _)| *name != "BOOTSTRAP_ADMIN_API_KEY");
     assert_eq!(node.api().get("/api/v1/agent-node").await.json()["agents"]["total"], 0);
     assert_eq!(listener(&node, "agents metrics").await.get("/health").await.status, 200);
 
     assert!(machine.prints("config validate caxton.yaml").await.contains("can be used"));
     let compared = machine.prints("config diff --baseline caxton.yaml").await;
     assert!(compared.contains("the node runs with the settings of"), "{compared}");
+    let edited = std::fs::read_to_string(site.path("caxton.yaml"))
+        .unwrap()
+        .replace("metrics_port: 0", "metrics_port: 9");
+    site.write("edited.yaml", edited);
+    assert!(machine.runs("config diff --baseline edited.yaml").await.must(1).stdout.contains("metrics"));
     site.write("odd.yaml", "server: { prot: 81 }\n");
     let refused = machine.runs("config validate odd.yaml").await;
     assert!(refused.must(2).stderr.contains("did you mean `server.port`?"), "{refused:?}");

@@ -6,6 +6,9 @@ on_both! {
     approvals {
         a_purchase_is_approved_and_proven,
     }
+    agents_tools {
+        the_official_mcp_client_calls_agents,
+    }
     approvals_identity {
         openid_works_with_each_algorithm_and_client_authentication,
     }

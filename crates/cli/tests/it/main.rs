@@ -157,6 +157,7 @@ macro_rules! on_both {
 }
 
 mod agents_page;
+mod agents_tools;
 mod external;
 mod of_agents;
 mod of_backups;

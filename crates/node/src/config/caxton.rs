@@ -62,6 +62,16 @@ pub fn read_tables(file: &Path) -> Result<Value, ConfigError> {
     parse(file)
 }
 
+/// Expands `${NAME}` and `${NAME:-default}` as in a settings file. Errors name `setting`.
+///
+/// # Errors
+/// A variable is not set.
+pub fn expand_variables(text: &str, setting: &str) -> Result<String, ConfigError> {
+    let mut value = Value::from(text);
+    expand_within(&mut value, setting, &Process)?;
+    Ok(value.as_str().unwrap_or_default().to_owned())
+}
+
 impl Config {
     /// The settings from such a file, the environment and the command line, and remarks about those without effect.
     ///
@@ -137,6 +147,30 @@ impl Config {
             found: value(&found, setting),
         });
         pairs.filter(|drift| drift.wanted != drift.found).collect()
+    }
+
+    /// The settings whose values come from flags or from this process's environment, and not from `file`.
+    ///
+    /// # Errors
+    /// See [`ConfigError`].
+    pub fn set_outside(&self, file: Option<&Path>) -> Result<BTreeSet<String>, ConfigError> {
+        let [own, without_flags, environment, defaults] = [
+            self,
+            &Self::load_caxton(file, &CaxtonOverrides::default())?.0,
+            &Self::load(None)?,
+            &Self::default(),
+        ]
+        .map(|config| {
+            let mut values = BTreeMap::new();
+            flatten_all(&Value::Object(config.shown()), "", &mut values);
+            values
+        });
+        let outside = own.keys().filter(|name| {
+            let value = own.get(*name);
+            value != without_flags.get(*name)
+                || (value == environment.get(*name) && value != defaults.get(*name))
+        });
+        Ok(outside.cloned().collect())
     }
 
     /// Replaces the names of settings in a text by those of such a file.

@@ -200,7 +200,8 @@ pub(super) fn parse(path: &Path) -> Result<Value, ConfigError> {
     let text =
         std::fs::read_to_string(path).map_err(|cause| ConfigError::Read { path: path.to_owned(), cause })?;
     let syntax = |problem: String| ConfigError::Syntax { path: path.to_owned(), problem };
-    let tree: Value = match path.extension().and_then(|ending| ending.to_str()) {
+    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    let tree: Value = match extension.to_str() {
         Some("yaml" | "yml") if text.trim().is_empty() => Value::Null,
         Some("yaml" | "yml") => serde_saphyr::from_str(&text).map_err(|error| syntax(error.to_string()))?,
         Some("toml") => toml::from_str(&text).map_err(|error| syntax(error.to_string()))?,

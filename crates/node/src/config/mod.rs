@@ -28,7 +28,7 @@ use crate::parts;
 pub use self::accumen::AccumenOverrides;
 pub use self::backup::BackupConfig;
 #[cfg(feature = "agents")]
-pub use self::caxton::{CaxtonOverrides, Drift, read_tables};
+pub use self::caxton::{CaxtonOverrides, Drift, expand_variables, read_tables};
 pub use self::environment::{EnvironmentName, UNSERVED, environment, unread_variables};
 pub use self::load::ConfigError;
 pub use self::roles::Roles;

@@ -5,6 +5,7 @@
 //! it finishes calls under way and saves every agent's state. This file refuses to copy the folder while a process has
 //! it.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -50,10 +51,22 @@ struct Start {
     folder: PathBuf,
     /// The arguments after the program's name.
     words: Vec<String>,
+    /// The settings that came from flags or the environment.
+    #[serde(default)]
+    overrides: BTreeSet<String>,
+}
+
+/// The settings that the node of a data folder took from flags or the environment, if its start was recorded.
+pub(super) fn overrides(data: &Path) -> Option<BTreeSet<String>> {
+    serde_json::from_slice::<Start>(&fs::read(data.join(START_FILE)).ok()?).ok().map(|start| start.overrides)
 }
 
 /// Writes the arguments of the node's start into the data folder, for [`start`].
-pub(super) fn note_start(data: &Path, words: Vec<String>) -> Result<(), Failure> {
+pub(super) fn note_start(
+    data: &Path,
+    words: Vec<String>,
+    overrides: BTreeSet<String>,
+) -> Result<(), Failure> {
     // Another node runs there. It keeps its note, and this one will not start.
     if is_taken(data) {
         return Ok(());
@@ -63,7 +76,7 @@ pub(super) fn note_start(data: &Path, words: Vec<String>) -> Result<(), Failure>
             .next("run as the user that owns it, or name another one with --data-dir")
     };
     let folder = std::env::current_dir().map_err(refuse)?;
-    let start = serde_json::to_vec_pretty(&Start { folder, words }).unwrap_or_default();
+    let start = serde_json::to_vec_pretty(&Start { folder, words, overrides }).unwrap_or_default();
     fs::DirBuilder::new().recursive(true).mode(0o700).create(data).map_err(refuse)?;
     let mut options = OpenOptions::new();
     let file = options.create(true).truncate(true).write(true).mode(0o600).open(data.join(START_FILE));
@@ -152,7 +165,7 @@ fn launch(data: &Path) -> Result<(), Failure> {
             .next("start it with `caxton server start --config FILE`, or with its service manager")
     };
     let noted = fs::read(data.join(START_FILE)).map_err(|error| refuse(&error))?;
-    let Start { folder, words } = serde_json::from_slice(&noted).map_err(|error| refuse(&error))?;
+    let Start { folder, words, .. } = serde_json::from_slice(&noted).map_err(|error| refuse(&error))?;
     let program = std::env::current_exe().map_err(|error| refuse(&error))?;
     let log = OpenOptions::new().create(true).append(true).mode(0o600).open(data.join(LOG_FILE));
     let mut command = Command::new(program);

@@ -136,7 +136,9 @@ pub(super) async fn start(common: &Common, options: StartOptions) -> Outcome {
             "This node is alone: it waits for no other node, and none can join it"
         );
     }
-    process::note_start(&config.data, options.words(file.as_deref(), &config.data))?;
+    // A file that is only valid together with its overrides cannot be a baseline anyway.
+    let overrides = config.set_outside(file.as_deref()).unwrap_or_default();
+    process::note_start(&config.data, options.words(file.as_deref(), &config.data), overrides)?;
     Box::pin(serve::start(config, |error| refused(error, file.as_deref()))).await
 }
 

@@ -1,6 +1,7 @@
 //! `caxton config`: checks a settings file, shows the settings that a node runs with, and compares the two.
 //!
-//! A file is read as by `caxton server start` in the same shell. Secrets are masked on both sides.
+//! A file is read as by `caxton server start` in the same shell. Secrets are masked on both sides. Settings from flags and
+//! the environment are reported as overrides, not as drift.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::form::Form;
 use super::server::settings_file;
-use super::{Common, Site};
+use super::{Common, Site, process};
 use crate::agents::api::entries;
 use crate::agents::units::text;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -84,12 +85,33 @@ async fn diff(site: &Site<'_>, common: &Common, baseline: &Path) -> Outcome {
     let flags = CaxtonOverrides { data: common.data_dir.clone(), ..CaxtonOverrides::default() };
     let loaded = load(common, Some(baseline), flags);
     let (wanted, _) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
-    let drift = wanted.drift(&running(site).await?);
-    let told = drift.iter().map(|Drift { setting, wanted, found }| {
-        let setting = Config::told_for_caxton(setting);
-        json!({ "setting": setting, "baseline": wanted, "running": found })
-    });
-    let answer = json!({ "data": told.collect::<Vec<_>>() });
+    let running = running(site).await?;
+    let mut outside =
+        wanted.set_outside(Some(baseline)).map_err(|error| Failure::usage(error.to_string()))?;
+    let folders = [Path::new(running["data"].as_str().unwrap_or_default()), &wanted.data];
+    let recorded = folders.into_iter().filter(|_| site.api.context.is_local()).find_map(process::overrides);
+    let is_start_known = recorded.is_some();
+    outside.extend(recorded.into_iter().flatten());
+    let (overrides, drift): (Vec<_>, Vec<_>) =
+        wanted.drift(&running).into_iter().partition(|drift| outside.contains(&drift.setting));
+    for Drift { setting, found, .. } in &overrides {
+        output::talk(&format!(
+            "note: {} is {found}; a flag or the environment overrides the file",
+            Config::told_for_caxton(setting)
+        ));
+    }
+    if !is_start_known && !drift.is_empty() {
+        output::talk(
+            "note: without access to the node's data folder, its flags and environment count as differences",
+        );
+    }
+    let describe = |differences: &[Drift]| -> Vec<Value> {
+        let entries = differences.iter().map(|Drift { setting, wanted, found }| {
+            json!({ "setting": Config::told_for_caxton(setting), "baseline": wanted, "running": found })
+        });
+        entries.collect()
+    };
+    let answer = json!({ "data": describe(&drift), "overrides": describe(&overrides) });
     if drift.is_empty() && site.form != Form::Json {
         output::line(&format!("the node runs with the settings of {}", baseline.display()))?;
         return Ok(Exit::Done);

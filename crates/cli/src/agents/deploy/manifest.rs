@@ -1,0 +1,176 @@
+//! The manifest of a deployment, from a file and from flags.
+//!
+//! A file replaces the agent's manifest. Flags alone become a patch, which changes only what they name.
+
+use std::path::{Path, PathBuf};
+
+use bowline_agents::{Capability, Manifest};
+use bowline_types::parse_foreign;
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::terminal::exit::Failure;
+use crate::verify::read_document;
+
+/// The options for an agent's manifest.
+#[derive(Debug, Args)]
+pub(super) struct ManifestArgs {
+    /// The whole manifest, as JSON, YAML or TOML; ${NAME} in a tool's secrets is read from the environment
+    #[arg(long, value_name = "FILE")]
+    manifest: Option<PathBuf>,
+    /// What it can do, for messages to a capability; several with commas
+    #[arg(long, short, alias = "capability", value_name = "NAME", value_delimiter = ',')]
+    capabilities: Vec<Capability>,
+    /// How many instances there are
+    #[arg(long, short, alias = "instances", value_name = "COUNT")]
+    replicas: Option<u32>,
+    /// Its memory, such as memory=16Mi
+    #[arg(long, value_name = "LIMITS", value_parser = parse_limits)]
+    resource_limits: Option<u64>,
+    /// A file with NAME=VALUE lines for the module; `export`, quotes and comments are removed, and nothing is expanded
+    #[arg(long, value_name = "FILE")]
+    env_from: Option<PathBuf>,
+}
+
+/// MiB of `memory=16Mi`, and of the same in MB.
+fn parse_limits(limits: &str) -> Result<u64, String> {
+    let mib = limits.strip_prefix("memory=").and_then(|amount| {
+        let digits = ["MiB", "Mi", "MB"].iter().find_map(|unit| amount.strip_suffix(*unit))?;
+        digits.parse().ok()
+    });
+    mib.ok_or_else(|| {
+        "expected memory=COUNTMi; the other limits are in the manifest's section `resources`".to_owned()
+    })
+}
+
+impl ManifestArgs {
+    /// The parts of `manifest` that the flags name, unless a file replaces all of it.
+    pub(super) fn patch(&self, manifest: &Manifest) -> Option<Value> {
+        let members = [
+            (!self.capabilities.is_empty()).then(|| ("capabilities", json!(manifest.capabilities))),
+            self.replicas.map(|instances| ("scaling", json!({ "instances": instances }))),
+            self.resource_limits.map(|mib| ("resources", json!({ "memory_mib": mib }))),
+            self.env_from.is_some().then(|| ("environment", json!(manifest.environment))),
+        ];
+        self.manifest.is_none().then(|| members.into_iter().flatten().collect())
+    }
+
+    /// The manifest of the options; `None` if no option is about it.
+    pub(super) fn read(&self) -> Result<Option<Manifest>, Failure> {
+        let has_flags = self.replicas.is_some() || self.resource_limits.is_some() || self.env_from.is_some();
+        if self.manifest.is_none() && self.capabilities.is_empty() && !has_flags {
+            return Ok(None);
+        }
+        let mut manifest = self.manifest.as_deref().map(read_manifest).transpose()?.unwrap_or_default();
+        expand_secrets(&mut manifest)?;
+        manifest.capabilities.extend(self.capabilities.iter().cloned());
+        manifest.scaling.instances = self.replicas.unwrap_or(manifest.scaling.instances);
+        manifest.resources.memory_mib = self.resource_limits.unwrap_or(manifest.resources.memory_mib);
+        if let Some(file) = &self.env_from {
+            manifest.environment.extend(read_environment(file)?);
+        }
+        let problems: Vec<String> = manifest.problems().iter().map(ToString::to_string).collect();
+        match problems.is_empty() {
+            true => Ok(Some(manifest)),
+            false => Err(Failure::usage(format!("the manifest can't be: {}", problems.join("; ")))
+                .next("change what is named here")),
+        }
+    }
+}
+
+pub(super) fn unreadable(file: &Path, problem: &dyn std::fmt::Display) -> Failure {
+    Failure::usage(format!("cannot use {}: {problem}", file.display()))
+}
+
+pub(in crate::agents) fn read_manifest(file: &Path) -> Result<Manifest, Failure> {
+    let tree: Value = match file.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) {
+        true => {
+            let read = read_document(file)?;
+            parse_foreign(read.as_bytes()).map_err(|error| unreadable(file, &error))?
+        }
+        false => bowline_node::read_tables(file).map_err(|error| Failure::usage(error.to_string()))?,
+    };
+    serde_path_to_error::deserialize(tree).map_err(|error| unreadable(file, &error))
+}
+
+fn expand_secrets(manifest: &mut Manifest) -> Result<(), Failure> {
+    for (name, tool) in &mut manifest.tools {
+        for secret in tool.headers.values_mut().chain(tool.query.values_mut()).chain(&mut tool.auth_token) {
+            *secret = bowline_node::expand_variables(secret, &format!("tools.{name}"))
+                .map_err(|error| Failure::usage(error.to_string()))?;
+        }
+    }
+    Ok(())
+}
+
+/// The variables of a file with `NAME=VALUE` lines.
+fn read_environment(file: &Path) -> Result<Vec<(String, String)>, Failure> {
+    let read = read_document(file)?;
+    let lines = (1..).zip(read.lines().map(str::trim));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let pairs = lines.map(|(number, line)| {
+        let pair = split_variable(line).map(|(name, value)| (name.to_owned(), value.to_owned()));
+        pair.ok_or_else(|| unreadable(file, &format!("line {number} is not NAME=VALUE with matching quotes")))
+    });
+    pairs.collect()
+}
+
+/// Removes `export`, enclosing quotes and a comment. Unlike with dotenv libraries, `$`, `\` and inner spaces stay literal.
+fn split_variable(line: &str) -> Option<(&str, &str)> {
+    let (name, text) = line.split_once('=')?;
+    let name = name.trim_end();
+    let value = match text.trim_start().split_at_checked(1) {
+        Some((quote @ ("\"" | "'"), quoted)) => {
+            let (value, rest) = quoted.split_once(quote)?;
+            (rest.is_empty() || rest.trim_start().starts_with('#')).then_some(value)?
+        }
+        _ => text.split(" #").next()?.split("\t#").next()?.trim(),
+    };
+    Some((name.strip_prefix("export ").unwrap_or(name).trim_start(), value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_loses_only_its_shell_syntax() {
+        for value in ["", "two words", "é", "pa$$word", r"C:\new", "#fff", "a=b", r#"{"a": 1}"#] {
+            for line in
+                [format!("A={value}"), format!("export A={value}\t# it's"), format!("A = '{value}' # it's")]
+            {
+                assert_eq!(split_variable(&line), Some(("A", value)), "{line}");
+            }
+        }
+        assert_eq!(split_variable(r#"A=" # ""#), Some(("A", " # ")));
+        assert_eq!(["A", "A='open", "A='a'b"].map(split_variable), [None; 3]);
+    }
+
+    #[test]
+    fn a_manifest_is_made_of_a_file_and_options_and_checked() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = |name: &str, content: &str| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, content).unwrap();
+            path
+        };
+        let args = |manifest: Option<PathBuf>, replicas| ManifestArgs {
+            manifest,
+            capabilities: vec!["translate:v2".parse().unwrap()],
+            replicas,
+            resource_limits: Some(16),
+            env_from: Some(file("env", "# of the service\nMODE=fast\n")),
+        };
+        for name in ["agent.json", "agent.toml"] {
+            let content = if name.ends_with("json") { r#"{"audit":true}"# } else { "audit = true" };
+            let manifest = args(Some(file(name, content)), Some(3)).read().unwrap().unwrap();
+            assert!(manifest.audit && manifest.environment["MODE"] == "fast", "{name}");
+            assert_eq!((manifest.scaling.instances, manifest.resources.memory_mib), (3, 16));
+        }
+        let refused = args(None, Some(0)).read().unwrap_err().cause;
+        assert!(refused.contains("scaling.instances"), "{refused}");
+        let odd = args(Some(file("odd.toml", "audits = true")), None).read().unwrap_err().cause;
+        assert!(odd.contains("odd.toml") && odd.contains("audits"), "{odd}");
+        assert_eq!((parse_limits("memory=100Mi"), parse_limits("cpu=1000m").is_err()), (Ok(100), true));
+    }
+}
