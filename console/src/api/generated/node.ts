@@ -952,6 +952,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/mcp": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["call_mcp_server"];
+    delete?: never;
+  };
   "/api/v1/messages": {
     parameters: {
       query?: never;
@@ -1690,7 +1700,11 @@ export interface components {
       total: number;
     };
     AgentDeployRequest: {
+      allow_state_loss?: boolean;
       manifest?: components["schemas"]["AgentManifest"] | null;
+      manifest_patch?: {
+        [key: string]: unknown;
+      } | null;
       module: string;
       name: string;
       signature?: string | null;
@@ -1733,6 +1747,7 @@ export interface components {
     AgentDisk: {
       damaged: number;
       file_bytes: number;
+      letters_evicted: number;
       stuck?: string | null;
     };
     AgentDrainRequest: {
@@ -1747,6 +1762,8 @@ export interface components {
     AgentInvokeRequest: {
       content?: unknown;
       conversation_id?: string | null;
+      delivery?: components["schemas"]["AgentMessageDelivery"] | null;
+      message_id?: string | null;
       mode?: components["schemas"]["AgentInvokeMode"];
       performative?: components["schemas"]["Performative"];
       timeout_ms?: number | null;
@@ -1834,6 +1851,7 @@ export interface components {
       environment?: {
         [key: string]: string;
       };
+      mcp?: components["schemas"]["AgentMcpTool"] | null;
       priority?: components["schemas"]["AgentPriority"];
       resources?: components["schemas"]["AgentResources"];
       scaling?: components["schemas"]["AgentScaling"];
@@ -1842,6 +1860,14 @@ export interface components {
       tools?: {
         [key: string]: components["schemas"]["AgentTool"];
       };
+    };
+    AgentMcpTool: {
+      delivery?: components["schemas"]["AgentMessageDelivery"];
+      description: string;
+      input_schema?: {
+        [key: string]: unknown;
+      } | null;
+      timeout_ms?: number;
     };
     AgentMessage: {
       content: unknown;
@@ -1967,6 +1993,12 @@ export interface components {
       sends?: number;
       storage_kib?: number;
     };
+    AgentRestartRequest: {
+      discard_state?: boolean;
+    };
+    AgentRollbackRequest: {
+      allow_state_loss?: boolean;
+    };
     AgentScaling: {
       instances?: number;
     };
@@ -2023,7 +2055,18 @@ export interface components {
       p99_us: number;
     };
     AgentTool: {
+      auth_token?: string | null;
+      body_template?: unknown;
+      headers?: {
+        [key: string]: string;
+      };
       kind: components["schemas"]["AgentToolKind"];
+      method?: string | null;
+      query?: {
+        [key: string]: string;
+      };
+      response_kib?: number | null;
+      sealed?: string | null;
       timeout_ms?: number;
       tool?: string | null;
       url: string;
@@ -2031,7 +2074,11 @@ export interface components {
     AgentToolKind: "http" | "mcp";
     AgentTrouble: "failed" | "crashing" | "mailbox" | "memory" | "slow";
     AgentUpdateRequest: {
+      allow_state_loss?: boolean;
       manifest?: components["schemas"]["AgentManifest"] | null;
+      manifest_patch?: {
+        [key: string]: unknown;
+      } | null;
       module?: string | null;
       signature?: string | null;
       strategy?: components["schemas"]["AgentDeploymentStrategy"] | null;
@@ -4456,6 +4503,9 @@ export interface operations {
   invoke_agent: {
     parameters: {
       query?: never;
+      header?: {
+        "Idempotency-Key"?: string;
+      };
       path: {
         agent_id: string;
       };
@@ -4603,9 +4653,9 @@ export interface operations {
         agent_id: string;
       };
     };
-    requestBody?: {
+    requestBody: {
       content: {
-        "application/json": components["schemas"]["NoMembers"];
+        "application/json": components["schemas"]["AgentRestartRequest"];
       };
     };
     responses: {
@@ -4643,9 +4693,9 @@ export interface operations {
         agent_id: string;
       };
     };
-    requestBody?: {
+    requestBody: {
       content: {
-        "application/json": components["schemas"]["NoMembers"];
+        "application/json": components["schemas"]["AgentRollbackRequest"];
       };
     };
     responses: {
@@ -5963,6 +6013,28 @@ export interface operations {
         content: {
           "application/json": components["schemas"]["Data_IndexerState"];
         };
+      };
+    };
+  };
+  call_mcp_server: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": Record<string, unknown>;
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "text/event-stream": string;
+          "application/json": Record<string, unknown>;
+        };
+      };
+      202: {
+        content?: never;
       };
     };
   };
