@@ -3193,6 +3193,14 @@ export interface components {
       success: boolean;
       tenantId: string;
     };
+    McpMessage: {
+      error?: unknown;
+      id?: unknown;
+      jsonrpc: string;
+      method?: string | null;
+      params?: unknown;
+      result?: unknown;
+    };
     Mode: "sequencer" | "follower";
     NewConsumerRequest: {
       entity_id?: string | null;
@@ -6023,14 +6031,14 @@ export interface operations {
     };
     requestBody: {
       content: {
-        "application/json": Record<string, unknown>;
+        "application/json": components["schemas"]["McpMessage"];
       };
     };
     responses: {
       200: {
         content: {
           "text/event-stream": string;
-          "application/json": Record<string, unknown>;
+          "application/json": components["schemas"]["McpMessage"];
         };
       };
       202: {

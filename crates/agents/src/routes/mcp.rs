@@ -23,6 +23,7 @@ use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
 use rmcp::{ErrorData, RoleServer, ServerHandler};
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use utoipa::ToSchema;
 
 use super::{AgentRoutes, Open};
 use crate::deployments::first_of;
@@ -32,11 +33,29 @@ use crate::router::Origin;
 
 const PAGE_TOOLS: usize = 100;
 
+/// A JSON-RPC request, notification or response.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "it describes the messages that rmcp parses")]
+struct McpMessage {
+    /// Always `2.0`.
+    jsonrpc: String,
+    /// The request's id, a string or a number. A notification has none.
+    id: Option<Value>,
+    /// For example `initialize`, `tools/list` or `tools/call`.
+    method: Option<String>,
+    /// The method's parameters.
+    params: Option<Value>,
+    /// The result of a successful request.
+    result: Option<Value>,
+    /// The `code` and `message` of a failed request.
+    error: Option<Value>,
+}
+
 /// Exchange a message with the node's MCP server, whose tools are the agents that opt in.
 #[utoipa::path(post, path = "/api/v1/mcp", operation_id = "call_mcp_server", tag = "agents",
-    request_body(content = Object, description = "A JSON-RPC message of the Model Context Protocol"), responses(
+    request_body(content = McpMessage, description = "A JSON-RPC message of the Model Context Protocol"), responses(
     (status = 200, description = "The JSON-RPC response",
-        content((String = "text/event-stream"), (Object = "application/json"))),
+        content((String = "text/event-stream"), (McpMessage = "application/json"))),
     (status = 202, description = "The notification was accepted"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn serve(
