@@ -273,7 +273,9 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
 
     browser.open(&format!("#/approvals?tenant_id={tenant_id}&show=APPROVED"), "Approvals").await;
     browser.until_told("A printer").await;
-    browser.open(&format!("#/approval?tenant_id={tenant_id}&id={id}"), "A printer Bought").await;
+    browser
+        .open(&format!("#/approval?tenant_id={tenant_id}&id={id}"), "A printer approved in state Bought")
+        .await;
     browser.until_told("decided for `Bought`").await;
 
     // The node has kept its rates since it began, and a page shows them at once.

@@ -113,7 +113,7 @@ fn a_component_keeps_keys_timers_and_state_unless_its_call_fails() {
 
     let mut failing = agent(&component(&format!("{work} (i32.const 16)")), json!({})).unwrap();
     let failed = failing.handle(request());
-    assert!(failed.problem.unwrap().ends_with("-2") && failed.log == ["key"]);
+    assert!(failed.problem.unwrap().contains("code -2") && failed.log == ["key"]);
     assert!(failing.key("key").is_none() && failing.advance(500).log.is_empty());
 }
 
