@@ -83,7 +83,7 @@ pub(super) struct NewVersion {
 #[utoipa::path(post, path = "/api/v1/agents", operation_id = "deploy_agent", tag = "agents", request_body = NewAgent, responses(
     (status = 201, description = "The deployment has begun, or is done", body = Deployment),
     (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
-    (status = 409, description = "`TOO_MANY_AGENTS`, or `AGENT_STATE_CONFLICT`: another deployment of it is under way"),
+    (status = 409, description = "`TOO_MANY_AGENTS`, or `AGENT_STATE_CONFLICT`: another deployment is in progress"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
     (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
 pub(super) async fn deploy(
@@ -111,7 +111,7 @@ pub(super) async fn deploy(
     (status = 200, description = "The deployment has begun, or is done", body = Deployment),
     (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: another deployment of it is under way"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: another deployment is in progress"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
     (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
 pub(super) async fn update(

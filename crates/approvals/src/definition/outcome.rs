@@ -125,7 +125,7 @@ impl Definition {
         let inferred = self.inferred_outcomes();
         for state in self.states.iter_mut().filter(|state| state.outcome == Outcome::Undetermined) {
             if !state.is_terminal {
-                // The stored format requires this placeholder.
+                // The stored format has an outcome for every state; only those of terminal states count.
                 state.outcome = Outcome::Approved;
             } else if let Some(inferred) = inferred.iter().find(|inferred| inferred.state == state.id) {
                 state.outcome = inferred.outcome;

@@ -24,7 +24,7 @@ pub struct Vote {
     pub people: BTreeSet<AgentId>,
     /// The voter's name.
     pub name: String,
-    /// The number of its event in the stream, by which it is taken back.
+    /// The number of its event in the stream, by which it is withdrawn.
     #[serde(default)]
     pub number: u64,
     /// The indexes of the workflow's transitions toward whose quorum it counts.

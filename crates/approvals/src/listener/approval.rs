@@ -109,7 +109,7 @@ struct OpenVote {
     to_state: u8,
     /// The person's name.
     by: String,
-    /// The number of its event, by which it is taken back.
+    /// The number of its event, by which it is withdrawn.
     number: u64,
 }
 

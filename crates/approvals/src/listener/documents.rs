@@ -90,7 +90,7 @@ struct Named {
     name: Option<String>,
 }
 
-/// Add a document, whose bytes are the body or the one file of a form. Open decisions are taken back, since they did not cover it.
+/// Add a document, whose bytes are the body or the one file of a form. Open decisions are withdrawn, since they did not cover it.
 #[utoipa::path(post, path = "/{id}/documents", operation_id = "add_approval_document", tag = "approvals",
     request_body(content((Content = "application/octet-stream"), (DocumentForm = "multipart/form-data"))),
     params(("id" = Uuid, Path, description = "The approval"), Named), responses(

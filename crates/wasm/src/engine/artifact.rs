@@ -13,7 +13,7 @@ const HASH_BYTES: usize = 32;
 /// A file with a right hash.
 pub(super) struct Artifact(Vec<u8>);
 
-/// Wasmtime's `Module::deserialize` or `Component::deserialize`.
+/// Wasmtime's `Module::deserialize` or `Component::deserialize`. It has no safe way to load cached code.
 type Deserialize<'a, T> = unsafe fn(&wasmtime::Engine, &'a [u8]) -> wasmtime::Result<T>;
 
 impl Artifact {
