@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use bowline_http::{Access, AccessConfig, EventStreamLimits, EventStreams};
+use bowline_http::{Access, AccessConfig, EventStreamLimits, EventStreams, KeyRegistry};
 use bowline_line::explain::{ChapterSource, LineChapters};
 use bowline_line::{Handle, SharedStreams};
 use bowline_part::{Examiner, FactSource, Neighbour, TraceKeeper};
@@ -88,6 +88,8 @@ pub struct Parts {
     pub examiner: Option<Arc<dyn Examiner>>,
     /// Notes of the traces in which events come.
     pub traces: Option<Arc<dyn TraceKeeper>>,
+    /// Replicates API keys; `None` on an unclustered node.
+    pub key_registry: Option<Arc<dyn KeyRegistry>>,
     /// The node's backups; none if its settings name no place for them.
     pub backups: Option<Arc<dyn BackupKeeper>>,
     /// The node's settings in force, with secrets and the credentials of addresses masked.
@@ -120,6 +122,7 @@ pub(crate) struct Inner {
     pub(crate) history: History,
     pub(crate) examination: Examination,
     pub(crate) traces: Option<Arc<dyn TraceKeeper>>,
+    pub(crate) key_registry: Option<Arc<dyn KeyRegistry>>,
     pub(crate) backups: Option<Arc<dyn BackupKeeper>>,
     pub(crate) settings: Map<String, Value>,
     pub(crate) started: Instant,
@@ -141,7 +144,13 @@ impl Api {
         let description = parts.description.unwrap_or_else(|| Description::of(Vec::new()));
         let without_query = description.without_query.clone();
         let access = AccessConfig { without_query, ..config.access(vital_paths()) };
-        let access = Access::new(&access, limits.clone(), Arc::clone(&store), clock);
+        let access = Access::with_registry(
+            &access,
+            limits.clone(),
+            Arc::clone(&store),
+            clock,
+            parts.key_registry.clone(),
+        );
         let streams = EventStreamLimits {
             open_max: limits.stream_connections_max,
             heartbeat: Duration::from_secs(config.heartbeat_secs.max(1)),
@@ -167,6 +176,7 @@ impl Api {
             history: History::default(),
             examination: Examination::new(parts.examiner),
             traces: parts.traces,
+            key_registry: parts.key_registry,
             backups: parts.backups,
             settings: parts.settings,
             started: Instant::now(),

@@ -15,7 +15,7 @@ use bowline_store::{BudgetStore, ChangeKind, LineStore, Permission};
 use bowline_types::{Code, Limits};
 use tokio::sync::{Semaphore, watch};
 
-use crate::auth::{Authenticator, BegunSession, Networks, Origins, Principal};
+use crate::auth::{Authenticator, BegunSession, KeyRegistry, Networks, Origins, Principal};
 use crate::bodiless::refuse_body;
 use crate::bulk::BulkTurns;
 use crate::config::{AuthConfig, RateLimitConfig};
@@ -83,7 +83,19 @@ impl Access {
         store: Arc<dyn LineStore>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let authenticator = Authenticator::new(&config.auth, Arc::clone(&store), Arc::clone(&clock));
+        Self::with_registry(config, limits, store, clock, None)
+    }
+
+    /// Like [`Self::new`], for a node that may be a cluster member.
+    pub fn with_registry(
+        config: &AccessConfig,
+        limits: Limits,
+        store: Arc<dyn LineStore>,
+        clock: Arc<dyn Clock>,
+        registry: Option<Arc<dyn KeyRegistry>>,
+    ) -> Self {
+        let authenticator =
+            Authenticator::new(&config.auth, Arc::clone(&store), Arc::clone(&clock), registry);
         let origins = Origins::new(config.administrators.clone(), config.proxies.clone());
         let budgets: Arc<dyn BudgetStore> = Arc::clone(&store) as _;
         let limiter = Limiter::new(config.rate_limits, budgets, clock);

@@ -45,7 +45,9 @@ mod waiting;
 pub use access::{Access, AccessConfig, ClientAddress};
 pub use answer_room::AnswerRoom;
 pub use audit_log::Action;
-pub use auth::{ApiKeySecret, BegunSession, Networks, PageCookie, Principal, TokenClaims, sign_token};
+pub use auth::{
+    ApiKeySecret, BegunSession, KeyRegistry, Networks, PageCookie, Principal, TokenClaims, sign_token,
+};
 #[doc(hidden)]
 pub use bowline_route_macros::endpoint;
 pub use bulk::BulkTurn;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
+use bowline_http::KeyRegistry;
 use bowline_line::explain::ChapterSource;
 use bowline_runtime::{MetricsHandle, Tasks, TraceContext};
 use bowline_store::StoreError;
@@ -102,6 +103,8 @@ pub struct Built {
     pub neighbours: Vec<Arc<dyn Neighbour>>,
     /// Its notes of the traces in which events come.
     pub traces: Option<Arc<dyn TraceKeeper>>,
+    /// Replicates API keys to the other members of a cluster.
+    pub key_registry: Option<Arc<dyn KeyRegistry>>,
     /// How long what is under way may take to end.
     pub grace: Duration,
     /// Starts its tasks; the node calls it in a process of the part's role.
@@ -118,6 +121,7 @@ impl Default for Built {
             store_figures: Vec::new(),
             neighbours: Vec::new(),
             traces: None,
+            key_registry: None,
             grace: Duration::ZERO,
             start: Box::new(|_| {}),
         }

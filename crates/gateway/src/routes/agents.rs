@@ -279,7 +279,11 @@ pub(super) async fn create_api_key(
         makers,
         created_at: api.line.clock.now(),
     };
-    api.line.store.put_api_key(record).await.map_err(|error| ApiError::from(error).for_agents())?;
+    let stored = match &api.key_registry {
+        Some(registry) => registry.create(record).await,
+        None => api.line.store.put_api_key(record).await.map_err(ApiError::from),
+    };
+    stored.map_err(ApiError::for_agents)?;
     api.record(&principal, tenant_id, "api_key.created", prefix(key.hash())).await;
     Ok(Json(MadeApiKey {
         success: true,

@@ -258,8 +258,14 @@ async fn revoke(
         return Err(ApiError::field("keep_made", problem).for_agents());
     }
     let made_with_it = if keep_made { MadeKeys::Keep } else { MadeKeys::Revoke };
-    let revoked = api.line.store.revoke_api_key(found.key_hash, made_with_it, api.line.clock.now()).await;
-    let revoked = revoked.map_err(|error| ApiError::from(error).for_agents())?;
+    let now = api.line.clock.now();
+    let revoked = match &api.key_registry {
+        Some(registry) => registry.revoke(&found, made_with_it).await,
+        None => {
+            api.line.store.revoke_api_key(found.key_hash, made_with_it, now).await.map_err(ApiError::from)
+        }
+    };
+    let revoked = revoked.map_err(ApiError::for_agents)?;
     let RevokedApiKey { key, made_revoked } = revoked.ok_or_else(|| missing().for_agents())?;
     api.record(principal, key.tenant_id, "api_key.revoked", prefix(key.key_hash)).await;
     let mut message =

@@ -7,6 +7,7 @@ mod cookie;
 mod keys;
 mod origin;
 mod pages;
+mod registry;
 mod sessions;
 mod token;
 
@@ -26,6 +27,7 @@ pub use self::cookie::PageCookie;
 pub use self::keys::ApiKeySecret;
 pub use self::origin::Networks;
 pub(crate) use self::origin::Origins;
+pub use self::registry::KeyRegistry;
 pub use self::sessions::BegunSession;
 use self::sessions::Sessions;
 pub use self::token::{TokenClaims, sign_token};
@@ -179,6 +181,7 @@ struct Cached {
 pub(crate) struct Authenticator {
     mode: AuthMode,
     bootstrap: Option<Hash>,
+    registry: Option<Arc<dyn KeyRegistry>>,
     tokens: Option<token::Verifier>,
     sessions: Sessions,
     store: Arc<dyn LineStore>,
@@ -189,7 +192,12 @@ pub(crate) struct Authenticator {
 }
 
 impl Authenticator {
-    pub(crate) fn new(config: &AuthConfig, store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(
+        config: &AuthConfig,
+        store: Arc<dyn LineStore>,
+        clock: Arc<dyn Clock>,
+        registry: Option<Arc<dyn KeyRegistry>>,
+    ) -> Self {
         for (name, value) in [("cache_hits_total", 0), ("cache_misses_total", 0)] {
             counter!(name, "cache" => "api_keys").absolute(value);
         }
@@ -199,6 +207,7 @@ impl Authenticator {
         let idle_max = Duration::from_secs(config.session_idle_secs);
         Self {
             mode: config.mode,
+            registry,
             bootstrap: config.bootstrap_admin_api_key.as_ref().map(hash),
             tokens: config.jwt_secret.as_ref().map(|secret| token::Verifier::new(secret, config)),
             sessions: Sessions::new(Arc::clone(&store), Arc::clone(&clock), idle_max),
@@ -238,6 +247,12 @@ impl Authenticator {
                 Some(tokens) => tokens.verify(text, self.clock.now()),
                 None => Err(ApiError::auth(Code::InvalidToken, "invalid_jwt", "this node accepts no tokens")),
             };
+        }
+        if let Some(registry) = &self.registry {
+            registry.catch_up().await?;
+            if registry.is_admin_key(hash) {
+                return Ok(Principal::superuser());
+            }
         }
         self.api_key(hash).await
     }
@@ -280,6 +295,7 @@ impl Authenticator {
         };
         let is_operator = |hash| {
             self.is_bootstrap(hash)
+                || self.registry.as_ref().is_some_and(|registry| registry.is_admin_key(hash))
                 || self.cached(hash).is_some_and(|principal| principal.require_everything().is_ok())
         };
         hash.is_some_and(is_operator)

@@ -224,6 +224,7 @@ fn surface(built: &mut [(Role, Built)]) -> bowline_gateway::Parts {
         surface.facts.append(&mut part.facts);
         surface.neighbours.append(&mut part.neighbours);
         surface.traces = surface.traces.take().or(part.traces.take());
+        surface.key_registry = surface.key_registry.take().or(part.key_registry.take());
     }
     surface
 }

@@ -247,7 +247,7 @@ fn write(transaction: &Transaction<'_>, key: &AgentKeyRecord) -> Result<(), Fail
 }
 
 /// Raises the epoch, commits, and takes note of it.
-fn commit(transaction: Transaction<'_>, heard: &Changes, kind: ChangeKind) -> Result<(), Failure> {
+pub(super) fn commit(transaction: Transaction<'_>, heard: &Changes, kind: ChangeKind) -> Result<(), Failure> {
     let epoch = changes::bump(&transaction, kind)?;
     transaction.commit()?;
     heard.observe(kind, epoch);

@@ -4,6 +4,7 @@
 
 pub(crate) mod ends;
 pub(crate) mod lifecycle;
+mod mirror;
 
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
@@ -105,6 +106,11 @@ pub(crate) fn agent_key_row(row: &Row<'_>) -> rusqlite::Result<AgentKeyRecord> {
 pub(crate) fn put_api_key(connection: &Connection, key: &ApiKeyRecord) -> Result<bool, Failure> {
     let replaced = api_key(connection, key.key_hash)?.is_some();
     let maker = key.makers.last().map(|maker| api_key(connection, maker.key_hash)).transpose()?.flatten();
+    write_api_key(connection, key, key.active && maker.is_none_or(|maker| maker.active))?;
+    Ok(replaced)
+}
+
+fn write_api_key(connection: &Connection, key: &ApiKeyRecord, is_active: bool) -> Result<(), Failure> {
     let sql = format!(
         "INSERT OR REPLACE INTO api_keys ({API_KEY_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)"
     );
@@ -116,7 +122,7 @@ pub(crate) fn put_api_key(connection: &Connection, key: &ApiKeyRecord) -> Result
             key.agent_id.as_ref().map(AgentId::as_bytes),
             join_words(key.permissions.iter().map(|p| p.as_str())),
             join_words(key.store_ids.iter()),
-            key.active && maker.is_none_or(|maker| maker.active),
+            is_active,
             key.created_at.micros(),
             key.expires_at.map(Timestamp::micros),
             key.revoked_at.map(Timestamp::micros),
@@ -124,7 +130,7 @@ pub(crate) fn put_api_key(connection: &Connection, key: &ApiKeyRecord) -> Result
             join_words(key.makers.iter()),
         ),
     )?;
-    Ok(replaced)
+    Ok(())
 }
 
 pub(crate) fn api_key(connection: &Connection, key_hash: Hash) -> Result<Option<ApiKeyRecord>, Failure> {

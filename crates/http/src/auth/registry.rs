@@ -1,0 +1,28 @@
+//! The API keys of a cluster, as authentication and the key routes see them.
+//!
+//! A member authenticates against its own store. The registry keeps that store current, and takes over changes so that they
+//! reach every member. An unclustered node has no registry.
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use bowline_store::{ApiKeyRecord, MadeKeys, RevokedApiKey};
+use bowline_ves::Hash;
+
+use crate::error::ApiError;
+
+/// API keys that several nodes share.
+#[async_trait]
+pub trait KeyRegistry: Debug + Send + Sync {
+    /// Whether this is the hash of a member's admin key.
+    fn is_admin_key(&self, hash: Hash) -> bool;
+
+    /// Waits, for a bounded time, until a node that has just reached the majority has the changes that it missed.
+    async fn catch_up(&self) -> Result<(), ApiError>;
+
+    /// Stores a new key. On return it MUST work on every reachable member.
+    async fn create(&self, key: ApiKeyRecord) -> Result<(), ApiError>;
+
+    /// Revokes a key. On return every reachable member MUST reject it.
+    async fn revoke(&self, key: &ApiKeyRecord, made: MadeKeys) -> Result<Option<RevokedApiKey>, ApiError>;
+}
