@@ -3,7 +3,7 @@
 //! [`AgentPart`] is what the node builds. An agent is one module with a memory, a mailbox and keys of its own; it
 //! handles one message after the other, within its gas, its time and its memory. Durable messages, keys and the
 //! messages that they cause are one write. What happens to agents is on the line, and so are the messages of those
-//! that ask for it. This crate refuses to know where an agent runs: its address is a name or an id.
+//! that ask for it. An agent's address is a name or an id, whichever node of a cluster it runs on.
 
 // Only the unit tests generate OpenAPI documents; the binary embeds their output.
 #[cfg(not(test))]
@@ -12,6 +12,7 @@ extern crate bowline_route_macros as utoipa;
 mod audit;
 mod chapters;
 mod checks;
+mod cluster;
 mod config;
 mod deployments;
 mod host;

@@ -112,8 +112,10 @@ impl AgentMetrics {
         let busy = record_growth(&HANDLING_SECONDS, &figures.handling, before.map(|before| &before.handling));
         let passed = shown.as_ref().map_or(PERIOD, |shown| at - shown.at).max(Duration::from_millis(1));
         let snapshot = self.snapshot(&figures, &store, busy.as_secs_f64() / passed.as_secs_f64() * 100.0);
+        // In a cluster, the coordinator reports the cluster's metrics.
+        let is_replicated = self.0.host.store().is_replicated();
         for Metric { names, value, .. } in metrics_of(&snapshot) {
-            for name in names {
+            for name in names.iter().filter(|name| !(is_replicated && name.starts_with("caxton_cluster_"))) {
                 match value {
                     Value::Count(count) => counter!(*name).absolute(count),
                     Value::Level(level) => gauge!(*name).set(level),

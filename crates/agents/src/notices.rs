@@ -6,7 +6,7 @@
 //! write to the store [`AGENTS`].
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
@@ -21,7 +21,7 @@ use tokio::sync::broadcast;
 use uuid::Uuid;
 
 use crate::model::{Content, Message, MessageId, Party, Performative};
-use crate::store::{Change, NoticeRecord, Store, StoreFault};
+use crate::store::{Change, ClusterChange, NoticeRecord, Store, StoreFault};
 
 /// The store of each organization that has these events.
 pub(crate) const AGENTS: StoreId = StoreId::from_bytes(NAME);
@@ -69,7 +69,7 @@ pub(crate) struct Notices(Arc<Inner>);
 struct Inner {
     line: Line,
     store: Store,
-    key: SecretKey,
+    key: RwLock<Arc<SecretKey>>,
     live: broadcast::Sender<Arc<NoticeRecord>>,
 }
 
@@ -95,9 +95,12 @@ struct ToldMessage<'m> {
 impl Notices {
     /// Notices for that line. The key that signs the events is derived from `secret`.
     pub(crate) fn new(line: Line, store: Store, secret: &Secret) -> Self {
-        let seed = Sha256::digest(format!("bowline agent notices\n{}", secret.reveal().trim()));
         let (live, _) = broadcast::channel(LIVE_MAX);
-        Self(Arc::new(Inner { line, store, key: SecretKey::from_seed(seed.into()), live }))
+        Self(Arc::new(Inner { line, store, key: RwLock::new(signing_key(secret)), live }))
+    }
+
+    pub(crate) fn rekey(&self, secret: &Secret) {
+        *self.0.key.write().unwrap_or_else(PoisonError::into_inner) = signing_key(secret);
     }
 
     /// A notice, to be written together with its change. `entity` is a type and an id.
@@ -140,10 +143,18 @@ impl Notices {
         self.0.live.subscribe()
     }
 
-    fn made(&self, notice: NoticeRecord) -> Change {
+    /// Passes a notice to live readers.
+    pub(crate) fn announce(&self, notice: &NoticeRecord) {
         if self.0.live.receiver_count() > 0 {
             // Without a reader this fails, and has no effect.
             drop(self.0.live.send(Arc::new(notice.clone())));
+        }
+    }
+
+    fn made(&self, notice: NoticeRecord) -> Change {
+        // In a cluster, every node announces a notice when it is committed.
+        if !self.0.store.is_replicated() {
+            self.announce(&notice);
         }
         Change::Notice(Box::new(notice))
     }
@@ -171,6 +182,7 @@ impl Notices {
         let store = self.0.store.clone();
         let waiting = compute(move || store.notices(TOGETHER_MAX)).await??;
         let count = waiting.len();
+        let cursor = waiting.last().map(|(last, _)| last + 1).filter(|_| self.0.store.is_replicated());
         let mut by_tenant: BTreeMap<TenantId, Vec<(u64, NoticeRecord)>> = BTreeMap::new();
         for (number, notice) in waiting {
             by_tenant.entry(notice.tenant_id).or_default().push((number, notice));
@@ -178,7 +190,13 @@ impl Notices {
         for (tenant_id, notices) in by_tenant {
             let (numbers, notices): (Vec<u64>, Vec<NoticeRecord>) = notices.into_iter().unzip();
             self.tell(tenant_id, notices).await?;
-            self.0.store.write(numbers.into_iter().map(Change::NoticeGone).collect()).await?;
+            if cursor.is_none() {
+                self.0.store.write(numbers.into_iter().map(Change::NoticeGone).collect()).await?;
+            }
+        }
+        // Every member writes every notice. On a shared database, the event ids make all but the first a repeat.
+        if let Some(cursor) = cursor {
+            self.0.store.write(vec![Change::Cluster(ClusterChange::NoticesWritten(cursor))]).await?;
         }
         Ok(count)
     }
@@ -186,7 +204,8 @@ impl Notices {
     /// Writes one organization's notices to its line, in their order.
     async fn tell(&self, tenant_id: TenantId, notices: Vec<NoticeRecord>) -> Result<(), Delay> {
         let line = &self.0.line;
-        let public_key = self.0.key.public().to_bytes();
+        let key = Arc::clone(&self.0.key.read().unwrap_or_else(PoisonError::into_inner));
+        let public_key = key.public().to_bytes();
         let key_id = own_key_id(line.store.as_ref(), (tenant_id, SIGNER), public_key, line.clock.now()).await;
         let key_id = match key_id {
             Ok(key_id) => key_id,
@@ -196,9 +215,9 @@ impl Notices {
                 return Ok(());
             }
         };
-        let inner = Arc::clone(&self.0);
+
         let sign = move |notice: NoticeRecord| {
-            let signed = sign_envelope(draft(&notice, key_id), &inner.key);
+            let signed = sign_envelope(draft(&notice, key_id), &key);
             (notice, signed)
         };
         let signed = compute(move || notices.into_iter().map(sign).collect::<Vec<_>>()).await?;
@@ -248,6 +267,11 @@ impl Notices {
         }
         Err(StoreError::Unavailable("agents' keys change all the time".to_owned()))
     }
+}
+
+fn signing_key(secret: &Secret) -> Arc<SecretKey> {
+    let seed = Sha256::digest(format!("bowline agent notices\n{}", secret.reveal().trim()));
+    Arc::new(SecretKey::from_seed(seed.into()))
 }
 
 fn draft(notice: &NoticeRecord, agent_key_id: u32) -> Draft {

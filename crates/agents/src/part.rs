@@ -9,26 +9,28 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use axum::Router;
+use bowline_cluster::{ClusterNode, Settings};
 use bowline_http::openapi::Fragment;
+use bowline_line::Handle as Line;
 use bowline_part::{
-    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, Look, Part, PartError,
+    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError,
     PartTasks, Role,
 };
 use bowline_runtime::{Checked, Shutdown, compute};
 use bowline_store::{Snapshot, StoreError};
-use bowline_types::{StoreId, StreamId};
+use bowline_types::{Secret, StoreId, StreamId};
 use serde_json::{Value, json};
 
 use crate::audit;
 use crate::chapters::AgentChapters;
 use crate::checks::CHECKS;
+use crate::cluster::{ClusterMember, MemberOptions};
 use crate::config::Config;
-use crate::host::Host;
+use crate::host::{Host, OpenError};
 use crate::listener::Listener;
 use crate::metrics::{AgentMetrics, METRICS_READ};
 use crate::notices::AGENTS;
-use crate::routes::{AgentRoutes, routes};
+use crate::routes::AgentRoutes;
 use crate::store::{StoreFault, archive_at_rest, faults};
 
 const NAME: &str = "agents";
@@ -49,12 +51,33 @@ pub struct AgentPart {
     dir: PathBuf,
     /// The host, in the process that runs it.
     host: OnceLock<Host>,
+    cluster: Option<(Settings, Offer<ClusterNode>)>,
+    member: OnceLock<ClusterMember>,
 }
 
 impl AgentPart {
     /// Agents by these settings, with their files in `dir`.
     pub fn new(config: Config, dir: PathBuf) -> Self {
-        Self { config, dir, host: OnceLock::new() }
+        Self { config, dir, host: OnceLock::new(), cluster: None, member: OnceLock::new() }
+    }
+
+    /// Makes the node a member of a cluster. The offer is filled when the part is built in the process that hosts agents.
+    #[must_use]
+    pub fn clustered(self, settings: Settings, offer: Offer<ClusterNode>) -> Self {
+        Self { cluster: Some((settings, offer)), ..self }
+    }
+
+    async fn open(&self, line: Line, secret: Secret) -> Result<Host, OpenError> {
+        let (config, dir) = (self.config.clone(), self.dir.clone());
+        let Some((settings, offer)) = self.cluster.clone() else {
+            return Host::open(config, line, dir, secret).await;
+        };
+        let secret_file = dir.with_file_name(KEY_FILE);
+        let member =
+            Box::pin(ClusterMember::open(MemberOptions { config, settings, line, dir, secret, secret_file }))
+                .await?;
+        offer.give(ClusterNode { cluster: member.cluster().clone(), workload: Arc::new(member.clone()) });
+        Ok(self.member.get_or_init(|| member).host().clone())
     }
 }
 
@@ -122,7 +145,12 @@ impl Part for AgentPart {
         let (dir, folder) = (self.dir.clone(), folder.to_owned());
         let is_there = match self.host.get().cloned() {
             Some(host) => {
-                let pause = host.checkpoint().await.map_err(|fault| ArchiveError(fault.to_string()))?;
+                let pause: Box<dyn Send> = match self.member.get() {
+                    Some(member) => Box::new(member.checkpoint().await.map_err(ArchiveError)?),
+                    None => {
+                        Box::new(host.checkpoint().await.map_err(|fault| ArchiveError(fault.to_string()))?)
+                    }
+                };
                 worked(move || host.store().archive(&folder, || drop(pause)).map(|()| true)).await?
             }
             None => worked(move || archive_at_rest(&dir, &folder)).await?,
@@ -160,10 +188,7 @@ impl Part for AgentPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        let without = |state: AgentRoutes| Built {
-            routes: Some(Router::from(routes()).with_state(state)),
-            ..Built::default()
-        };
+        let without = |state: AgentRoutes| Built { routes: Some(state.into_router()), ..Built::default() };
         if !self.config.enabled {
             return Ok(without(AgentRoutes::Unset));
         }
@@ -171,13 +196,13 @@ impl Part for AgentPart {
             return Ok(without(AgentRoutes::Elsewhere));
         }
         let secret = dependencies.keys.key(KEY_FILE)?;
-        let opening = Host::open(self.config.clone(), dependencies.line.clone(), self.dir.clone(), secret);
+        let opening = self.open(dependencies.line.clone(), secret);
         let host = Box::pin(opening).await.map_err(|error| PartError::Setting(format!("agents: {error}")))?;
         // A part is built once, so this can't fail.
         drop(self.host.set(host.clone()));
         tracing::info!(
             component = "agents",
-            node = self.config.node.as_str(),
+            node = host.config().node.as_str(),
             agents = host.agents().len(),
             "Agents are open"
         );
@@ -187,18 +212,18 @@ impl Part for AgentPart {
             None => None,
         };
         let stopping = Shutdown::new();
-        let routes = Router::from(routes());
+        let member = self.member.get().cloned();
+        let state = AgentRoutes::here(host.clone(), member.clone(), metrics.clone(), stopping.clone());
         Ok(Built {
-            routes: Some(routes.with_state(AgentRoutes::here(
-                host.clone(),
-                metrics.clone(),
-                stopping.clone(),
-            ))),
+            routes: Some(state.into_router()),
             chapters: vec![Arc::new(AgentChapters(host.clone()))],
             facts: vec![Arc::new(Figures(host.clone()))],
             grace: GRACE,
             start: Box::new(move |PartTasks { followers, .. }| {
                 host.start(followers);
+                if let Some(member) = member {
+                    member.start(followers, metrics.clone());
+                }
                 followers.spawn("agents figures", metrics.run(followers.shutdown().clone()));
                 let shutdown = followers.shutdown().clone();
                 followers.spawn("agents clients", async move {
@@ -266,6 +291,9 @@ impl FactSource for Figures {
 mod tests {
     #[test]
     fn the_openapi_is_current() {
-        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+        bowline_conformance::assert_openapi_is_current(
+            "openapi.json",
+            &crate::routes::routes().into_openapi(),
+        );
     }
 }

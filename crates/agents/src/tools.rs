@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_deliveries::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
-use bowline_types::Secret;
+use bowline_types::{AgentId, Secret};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
@@ -41,6 +41,10 @@ const MCP_RESPONSE_KIB_MAX: u32 = 4_096;
 
 /// How long a shutdown waits for calls in flight.
 const DRAIN_TIME: Duration = Duration::from_secs(10);
+
+/// In a cluster, the header with which a tool can reject the calls of an agent's previous owner.
+const EPOCH_HEADER: &str = "bowline-agent-epoch";
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls tools for agents; cheap to clone.
 #[derive(Debug, Clone)]
@@ -94,6 +98,10 @@ impl Tools {
 
     pub(crate) fn secrets(&self) -> &ToolSecrets {
         &self.0.secrets
+    }
+
+    pub(crate) fn is_calling(&self, agent: AgentId) -> bool {
+        self.0.queue.has_calls_of(agent)
     }
 
     /// The problems of the tools that a manifest names.
@@ -170,18 +178,41 @@ impl Tools {
         }
     }
 
+    /// Waits until this node may act for the agent. False if it stops or loses the agent first.
+    async fn may_call(&self, agent: &Agent) -> bool {
+        let cluster = self.0.host.upgrade().and_then(|host| host.store().cluster().cloned());
+        loop {
+            // The lease is read first: that of a new session is valid only after the old placements have ended.
+            let has_lease =
+                cluster.as_ref().is_none_or(|cluster| cluster.has_lease(Instant::now().into_std()));
+            if self.0.stop.is_cancelled() || !agent.is_local() {
+                return false;
+            }
+            if has_lease {
+                return true;
+            }
+            tokio::time::sleep(LEASE_POLL_INTERVAL).await;
+        }
+    }
+
     async fn ask(
         &self,
         mut access: ToolAccess,
         asked: &PendingToolCall,
         arguments: &Content,
     ) -> Result<Box<RawValue>, ToolError> {
-        if self.0.stop.is_cancelled() {
+        if !self.may_call(&asked.agent).await {
             let problem = "the node stopped before the call was sent".to_owned();
             return Err(ToolError { outcome: ToolOutcome::Unreachable, problem });
         }
         let opened = self.0.secrets.open(asked.agent.tenant_id(), &asked.tool, &mut access);
         opened.map_err(|problem| not_called(&problem))?;
+        access.headers.extend(
+            asked
+                .agent
+                .fence()
+                .map(|fence| (EPOCH_HEADER.to_owned(), format!("{}/{}", fence.agent, fence.epoch))),
+        );
         let options = options(&access);
         let mcp_tool = match access.kind {
             ToolKind::Http => None,
@@ -233,7 +264,9 @@ impl Tools {
         });
         let written = CancellationToken::new();
         let guard = written.clone().drop_guard();
-        host.router().commit(routed, changes, move || drop(guard));
+        // The next owner reports the outcome of a durable call itself.
+        let fence = agent.fence().filter(|_| draft.delivery.is_durable());
+        host.router().commit_as(fence, routed, changes, move || drop(guard));
         self.0.stop.run_until_cancelled(written.cancelled()).await;
     }
 }

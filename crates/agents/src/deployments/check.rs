@@ -10,6 +10,7 @@ use super::{DeployRequest, instances, rules, signature};
 use crate::host::{Agent, Host, HostError};
 use crate::model::Manifest;
 use crate::sandbox::{AgentKeys, AgentModule, Identity, LogLevel, ModuleRefused, Resident};
+use crate::store::Change;
 
 const LOG_LINES_SHOWN: usize = 40;
 
@@ -61,8 +62,9 @@ pub(super) async fn module(
     code: Vec<u8>,
     turn: CompileTurn,
 ) -> Result<AgentModule, HostError> {
-    let host = host.clone();
-    let check = move || -> Result<AgentModule, HostError> {
+    host.store().check_capacity()?;
+    let (host, store) = (host.clone(), host.store());
+    let check = move || -> Result<(AgentModule, Vec<u8>), HostError> {
         // A start may take as long as a call, and only modules of the same organization wait for that.
         let CompileTurn { tenant: _tenant, processor } = turn;
         let module = host.sandbox().module(&code)?;
@@ -78,7 +80,11 @@ pub(super) async fn module(
             return Err(ModuleRefused::Invalid(format!("the module does not start: {failure}{log}")).into());
         }
         host.store().put_code(&code)?;
-        Ok(module)
+        Ok((module, code))
     };
-    compute(check).await.map_err(|error| HostError::Failed(error.to_string()))?
+    let (module, code) = compute(check).await.map_err(|error| HostError::Failed(error.to_string()))??;
+    if store.is_replicated() && !store.view().modules.contains(&module.code_hash()) {
+        store.write(vec![Change::Code(code)]).await?;
+    }
+    Ok(module)
 }

@@ -16,7 +16,7 @@ use crate::model::{AgentName, ManifestError};
 const LAST: u32 = 100;
 
 /// The id of an agent's instance, whose number is 2 or more.
-pub(super) fn instance_id(first: AgentId, number: u32) -> AgentId {
+pub(crate) fn instance_id(first: AgentId, number: u32) -> AgentId {
     AgentId::new(Uuid::new_v5(&first.uuid(), &number.to_be_bytes()))
 }
 

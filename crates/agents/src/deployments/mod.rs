@@ -10,11 +10,13 @@ mod check;
 mod instances;
 mod record;
 mod registry;
+mod replication;
 mod rollout;
 mod rules;
 mod signature;
 mod turns;
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -29,7 +31,7 @@ use uuid::Uuid;
 
 pub(crate) use self::admission::DeployRequest;
 pub use self::admission::MODULE_BYTES_MAX;
-pub(crate) use self::instances::{first_of, instances};
+pub(crate) use self::instances::{first_of, instance_id, instances};
 pub(crate) use self::record::{Deployment, DeploymentRecord, DeploymentState, Strategy};
 use self::registry::{DeploymentRegistry, Halt};
 use self::rollout::{Rollout, Setback, group, switch_all};
@@ -54,6 +56,8 @@ pub(crate) struct Deployments(Arc<Inner>);
 struct Inner {
     host: WeakHost,
     registry: Mutex<DeploymentRegistry>,
+    /// The records as a cluster's log has them.
+    committed: Mutex<HashMap<Uuid, DeploymentRecord>>,
     turns: CompileTurns,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -70,6 +74,7 @@ impl Deployments {
         Self(Arc::new(Inner {
             host,
             registry: Mutex::new(DeploymentRegistry::new(found)),
+            committed: Mutex::default(),
             turns: CompileTurns::new(thread::available_parallelism().map_or(2, usize::from)),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -78,7 +83,7 @@ impl Deployments {
 
     /// Continues open deployments until the shutdown. Those that are still open then go on after the next start.
     pub(crate) async fn run(self, shutdown: Shutdown) {
-        if let Some(host) = self.0.host.upgrade() {
+        if let Some(host) = self.0.host.upgrade().filter(|host| !host.store().is_replicated()) {
             let open = self.registry().open();
             open.into_iter()
                 .filter(|record| record.state == DeploymentState::Running)
@@ -175,9 +180,18 @@ impl Deployments {
     /// Begins the steps of a deployment. They end with the node, too.
     fn begin(&self, host: &Host, record: DeploymentRecord) -> Arc<Halt> {
         let halt = self.registry().halt(record.id);
+        let agent = host.agents().get(record.agent_id);
+        let retired = agent.as_ref().map(|agent| agent.retired.clone()).unwrap_or_default();
+        if agent.is_some_and(|agent| !agent.is_local()) {
+            halt.end();
+            return halt;
+        }
         let (deployments, host, steps) = (self.clone(), host.clone(), Arc::clone(&halt));
         self.0.tasks.spawn(async move {
             tokio::select! {
+                biased;
+                // The agent's next owner continues the deployment.
+                () = retired.cancelled() => {}
                 () = Box::pin(deployments.carry_out(&host, record, &steps)) => {}
                 () = deployments.0.stop.cancelled() => {}
             }

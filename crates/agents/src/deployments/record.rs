@@ -109,7 +109,7 @@ pub(crate) enum DeploymentState {
 
 impl DeploymentState {
     /// Whether it has not ended yet.
-    pub(super) const fn is_open(self) -> bool {
+    pub(crate) const fn is_open(self) -> bool {
         matches!(self, Self::Validating | Self::Running)
     }
 }

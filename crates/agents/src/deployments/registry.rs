@@ -117,6 +117,17 @@ impl DeploymentRegistry {
         self.records.remove(&id);
     }
 
+    /// Replaces the matching records and forgets their signals.
+    pub(super) fn replace_where(
+        &mut self,
+        matches: impl Fn(&DeploymentRecord) -> bool,
+        records: &[DeploymentRecord],
+    ) {
+        self.records.retain(|_, record| !matches(record));
+        self.halts.retain(|id, _| self.records.contains_key(id));
+        self.records.extend(records.iter().map(|record| (record.id, record.clone())));
+    }
+
     /// The signal that ends that deployment early; made if it is not there yet.
     pub(super) fn halt(&mut self, id: Uuid) -> Arc<Halt> {
         Arc::clone(self.halts.entry(id).or_default())

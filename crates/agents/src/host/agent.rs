@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use bowline_types::{AgentId, TenantId};
+use tokio_util::sync::CancellationToken;
 
 use super::alarms::Alarm;
 use super::budget::{Room, Share};
@@ -24,7 +25,7 @@ use super::supervision::Failures;
 use super::tally::Tally;
 use super::trial::{Candidate, Trial};
 use crate::model::{AgentName, AgentState, Manifest, Resources};
-use crate::store::AgentRecord;
+use crate::store::{AgentRecord, Fence, Placement};
 
 /// One agent.
 pub(crate) struct Agent {
@@ -32,6 +33,10 @@ pub(crate) struct Agent {
     tenant_id: TenantId,
     name: AgentName,
     position: u64,
+    /// `None` outside a cluster.
+    placement: Option<Placement>,
+    /// Cancelled when a later placement replaces this one.
+    pub(crate) retired: CancellationToken,
     pub(super) node: Arc<Node>,
     pub(super) share: Arc<Share>,
     pub(super) room: Room,
@@ -51,7 +56,7 @@ impl Agent {
     /// An agent as its record says, with the version that is to run.
     pub(super) fn new(
         record: AgentRecord,
-        current: Current,
+        (current, placement): (Current, Option<Placement>),
         node: Arc<Node>,
         share: Arc<Share>,
     ) -> Arc<Self> {
@@ -61,6 +66,8 @@ impl Agent {
             tenant_id: record.tenant_id,
             name: record.name.clone(),
             position: record.position,
+            placement,
+            retired: CancellationToken::new(),
             node,
             share,
             room: Room::new(mailbox, mebibytes(mailbox_mib), record.state.takes_messages()),
@@ -92,6 +99,26 @@ impl Agent {
     /// Its number in the order of deployment.
     pub(crate) fn position(&self) -> u64 {
         self.position
+    }
+
+    pub(crate) fn placement(&self) -> Option<&Placement> {
+        self.placement.as_ref()
+    }
+
+    /// The cluster member that runs it, if any.
+    pub(crate) fn owner(&self) -> Option<&str> {
+        self.placement()
+            .filter(|placement| placement.session.is_some())
+            .map(|placement| placement.node.as_str())
+    }
+
+    pub(crate) fn fence(&self) -> Option<Fence> {
+        self.placement().map(|placement| Fence { agent: self.id, epoch: placement.epoch })
+    }
+
+    /// Whether it executes in this process.
+    pub(crate) fn is_local(&self) -> bool {
+        self.placement.is_none() || !self.schedule().is_remote
     }
 
     /// A copy of its record, as the disk has it or is about to have it.
@@ -241,6 +268,13 @@ impl Agent {
     }
 }
 
+impl Drop for Agent {
+    /// Releases what a replaced placement still counts: mirrored messages, and one that was in flight.
+    fn drop(&mut self) {
+        self.node.budget.give_back(&self.share, self.room.bytes());
+    }
+}
+
 impl fmt::Debug for Agent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Agent").field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
@@ -296,7 +330,7 @@ pub(super) mod tests {
     /// An agent with that manifest, whose keys are in memory.
     pub(in crate::host) fn agent(record: AgentRecord, manifest: Manifest, node: &Arc<Node>) -> Arc<Agent> {
         let current = Current { version: 1, manifest: Arc::new(manifest), module: None };
-        let agent = Agent::new(record, current, Arc::clone(node), Arc::default());
+        let agent = Agent::new(record, (current, None), Arc::clone(node), Arc::default());
         agent.schedule().has_keys = true;
         agent
     }

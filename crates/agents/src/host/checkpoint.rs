@@ -27,17 +27,7 @@ impl Host {
     /// The store can't be written, or the agents do not finish in time. They continue in either case.
     pub(crate) async fn checkpoint(&self) -> Result<AgentPause, StoreFault> {
         self.check_disk()?;
-        let (pause, mut exports) = (AgentPause(self.agents().of_tenant(None)), Vec::new());
-        for agent in &pause.0 {
-            agent.adjust(|schedule| {
-                schedule.pauses += 1;
-                if schedule.is_resident || !schedule.is_idle() {
-                    let (done, exported) = oneshot::channel();
-                    schedule.command(InstanceCommand::Checkpoint { done });
-                    exports.push(exported);
-                }
-            });
-        }
+        let (pause, exports) = AgentPause::begin(self.local_agents());
         let saved = async {
             try_join_all(exports).await.map_err(|_| StoreFault::Closed)?;
             // Writes complete in order, so an empty one waits for the states.
@@ -48,6 +38,24 @@ impl Host {
         };
         timeout(CHECKPOINT_TIME_MAX, saved).await.map_err(late)??;
         Ok(pause)
+    }
+}
+
+impl AgentPause {
+    /// Pauses agents and asks for their states. Each receiver gets the result of one export.
+    pub(super) fn begin(agents: Vec<Arc<Agent>>) -> (Self, Vec<oneshot::Receiver<Result<(), String>>>) {
+        let mut exports = Vec::new();
+        for agent in &agents {
+            agent.adjust(|schedule| {
+                schedule.pauses += 1;
+                if schedule.is_resident || !schedule.is_idle() {
+                    let (done, exported) = oneshot::channel();
+                    schedule.command(InstanceCommand::Checkpoint { done });
+                    exports.push(exported);
+                }
+            });
+        }
+        (Self(agents), exports)
     }
 }
 

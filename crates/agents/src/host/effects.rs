@@ -98,7 +98,7 @@ impl Worker {
         agent.schedule().begin_commit(bytes);
         let (router, tools) = (self.host().router().clone(), self.host().tools().clone());
         let (agent, cause) = (Arc::clone(agent), Arc::clone(cause));
-        self.host().store().settle(changes, move |written| {
+        self.host().store().settle(agent.fence(), changes, move |written| {
             // `None` says that the store is closed: the message in hand stays on the disk, and comes again after the
             // next start.
             if let Some(written) = written {

@@ -198,7 +198,7 @@ impl Worker {
     pub(super) fn forget_state(&self, agent: &Agent, execution: &mut ExecutionState) {
         if mem::take(&mut execution.has_state) {
             let forgotten = vec![Change::State { agent: agent.id(), state: None }];
-            self.host().store().commit(forgotten, |_| {});
+            self.host().store().commit_as(agent.fence(), forgotten, |_| {});
         }
     }
 
@@ -235,7 +235,7 @@ impl Worker {
         }
         let (message, count) = (waiting.message.id, waiting.attempts);
         let tried = vec![Change::Attempts { agent: agent.id(), message, count }];
-        self.host().store().commit(tried, |_| {});
+        self.host().store().commit_as(agent.fence(), tried, |_| {});
         agent.schedule().mailbox.put_back(waiting);
         if is_to_rest {
             self.rest(agent, rest_after(count));

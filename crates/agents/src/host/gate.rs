@@ -1,11 +1,13 @@
 //! Whether messages are handled now: each thread asks before each message.
 //!
-//! An emergency stop, the breaker and the end of the process each close the gate; an open gate costs one read.
+//! An emergency stop, the breaker, an expired lease and the end of the process each close the gate; an open gate costs one read.
 //! Operators' commands always pass. Messages wait behind the gate; this file refuses to drop any.
 
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+
+use bowline_cluster::Cluster;
 
 use super::breaker::Breaker;
 use super::figures::BreakerStatus;
@@ -19,11 +21,16 @@ const BREAKER: u8 = 2;
 /// The process ends.
 const ENDING: u8 = 4;
 
+/// The node is a member of a cluster, and needs a lease.
+const LEASE: u8 = 8;
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The gate.
 #[derive(Debug)]
 pub(super) struct Gate {
     bars: AtomicU8,
     breaker: Mutex<Breaker>,
+    cluster: OnceLock<Cluster>,
 }
 
 /// The gate's answer to a thread.
@@ -38,7 +45,7 @@ impl Gate {
     /// The gate as operators left it before the last end of the process.
     pub(super) fn new(breaker: Breaker, is_stopped: bool) -> Self {
         let bars = if is_stopped { STOPPED | BREAKER } else { BREAKER };
-        Self { bars: AtomicU8::new(bars), breaker: Mutex::new(breaker) }
+        Self { bars: AtomicU8::new(bars), breaker: Mutex::new(breaker), cluster: OnceLock::new() }
     }
 
     pub(super) fn passage(&self, now: Instant) -> Passage {
@@ -49,6 +56,12 @@ impl Gate {
         if bars & (STOPPED | ENDING) != 0 {
             return Passage::Barred(None);
         }
+        if bars & LEASE != 0 && !self.cluster.get().is_some_and(|cluster| cluster.has_lease(now)) {
+            return Passage::Barred(Some(LEASE_POLL_INTERVAL));
+        }
+        if bars & BREAKER == 0 {
+            return Passage::Open;
+        }
         let mut breaker = self.breaker();
         if let Some(time) = breaker.wait(now) {
             return Passage::Barred(time);
@@ -58,6 +71,14 @@ impl Gate {
             self.bar(BREAKER, false);
         }
         Passage::Open
+    }
+
+    pub(super) fn require_lease(&self) {
+        self.bar(LEASE, true);
+    }
+
+    pub(super) fn follow_lease(&self, cluster: Cluster) {
+        self.cluster.get_or_init(|| cluster);
     }
 
     /// Notes how a call ended. True if the breaker must open again.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_types::{AgentId, TenantId};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -41,7 +42,7 @@ pub(crate) struct AgentRegistration {
 }
 
 /// An operator's command for an agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LifecycleCommand {
     /// It handles nothing, and its mailbox takes messages.
     Suspend,
@@ -85,7 +86,11 @@ impl Host {
             last_lines: Vec::new(),
             is_passive: false,
         };
-        let agent = Agent::new(record, current, Arc::clone(registry.node()), registry.share(tenant_id));
+        if self.store().is_replicated() {
+            return self.add_replicated(AgentRecord { state: AgentState::Loaded, ..record }, also).await;
+        }
+        let agent =
+            Agent::new(record, (current, None), Arc::clone(registry.node()), registry.share(tenant_id));
         registry.add(&agent)?;
         let mut changes = also;
         let record = {
@@ -102,6 +107,18 @@ impl Host {
         let _ = agent.adjust(|schedule| schedule.turn_to(AgentState::Loaded));
         agent.request_start();
         Ok(agent)
+    }
+
+    /// In a cluster, applying the write decides the name, the position and the quotas, and registers the agent.
+    async fn add_replicated(
+        &self,
+        record: AgentRecord,
+        mut changes: Vec<Change>,
+    ) -> Result<Arc<Agent>, HostError> {
+        let id = record.id;
+        changes.push(Change::Agent(Box::new(record)));
+        self.store().write(changes).await?;
+        self.agents().get(id).ok_or(HostError::NoSuchAgent)
     }
 
     /// Carries out an operator's command, and answers with the agent's new state.
@@ -201,6 +218,9 @@ impl Host {
     ) -> Result<(), HostError> {
         let (then, written) = disk_answer();
         self.save_state(agent, reason, notice, then);
+        if self.store().is_replicated() {
+            return self.store().confirmed(written).await?;
+        }
         timeout(DISK_TIME, written).await.unwrap_or_else(|_| {
             let agent_id = agent.id();
             tracing::warn!(component = "agents", %agent_id, "An agent's new state waits for the disk");
@@ -262,7 +282,7 @@ impl Host {
         change(&mut record);
         let mut changes = also;
         changes.push(Change::Agent(Box::new(record.clone())));
-        self.store().commit(changes, then);
+        self.store().commit_as(agent.fence(), changes, then);
     }
 
     /// Refuses a change that must be on the disk first, while the disk can't be written.

@@ -75,6 +75,18 @@ impl Mailbox {
         next
     }
 
+    /// Removes the messages that are only in memory, keeping the order within each priority.
+    pub(super) fn take_volatile(&mut self) -> Vec<QueuedMessage> {
+        let mut taken = Vec::new();
+        for lane in self.lanes.iter_mut().rev() {
+            let (durable, volatile): (VecDeque<_>, VecDeque<_>) =
+                lane.drain(..).partition(|waiting| waiting.message.delivery.is_durable());
+            *lane = durable;
+            taken.extend(volatile);
+        }
+        taken
+    }
+
     /// When the oldest message arrived.
     pub(super) fn oldest(&self) -> Option<Instant> {
         self.lanes.iter().filter_map(VecDeque::front).map(|first| first.since).min()

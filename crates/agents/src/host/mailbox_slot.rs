@@ -22,6 +22,22 @@ pub(crate) struct MailboxSlot {
 }
 
 impl MailboxSlot {
+    /// Like [`Self::fill`], but returns the slot if the agent does not execute here.
+    pub(crate) fn fill_if_local(mut self, message: &Arc<Message>) -> Result<(), Self> {
+        self.is_filled = self.agent.adjust(|schedule| {
+            if !schedule.is_remote {
+                schedule.mailbox.push(QueuedMessage::new(
+                    Arc::clone(message),
+                    self.bytes,
+                    self.attempts,
+                    Instant::now(),
+                ));
+            }
+            !schedule.is_remote
+        });
+        if self.is_filled { Ok(()) } else { Err(self) }
+    }
+
     /// Puts the message into the mailbox and wakes a thread for it.
     pub(crate) fn fill(mut self, message: Arc<Message>) {
         self.is_filled = true;

@@ -17,6 +17,7 @@ mod execution;
 mod failures;
 mod figures;
 mod gate;
+mod handover;
 mod lifecycle;
 mod loading;
 mod logs;
@@ -26,6 +27,7 @@ mod node;
 mod open;
 mod operators;
 mod overdue;
+mod ownership;
 mod queue;
 mod registry;
 mod removal;
@@ -42,17 +44,19 @@ mod turn;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+use bowline_cluster::Cluster;
 use bowline_line::Handle as Line;
 use bowline_runtime::Clock;
 
 pub(crate) use self::agent::Agent;
-pub(crate) use self::error::HostError;
+pub(crate) use self::checkpoint::AgentPause;
+pub(crate) use self::error::{HostError, OpenError};
 pub(crate) use self::figures::{AgentFigures, BreakerStatus, CandidateFigures, HostFigures, Latency};
 pub(crate) use self::lifecycle::{AgentRegistration, LifecycleCommand};
 pub(crate) use self::logs::KeptLine;
 pub(crate) use self::mailbox_slot::MailboxSlot;
 use self::node::Node;
-pub(crate) use self::operators::BreakerCommand;
+pub(crate) use self::operators::{BreakerCommand, Collected, Drained};
 pub(crate) use self::registry::Registry;
 pub(crate) use self::revision::Revision;
 pub(crate) use self::trial::Candidate;
@@ -152,6 +156,15 @@ impl Host {
 
     pub(crate) fn deployments(&self) -> &Deployments {
         &self.0.deployments
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakHost {
+        WeakHost(Arc::new(OnceLock::from(Arc::downgrade(&self.0))))
+    }
+
+    /// Lets a member's agents run whenever it holds its lease.
+    pub(crate) fn open_lease_gate(&self, cluster: Cluster) {
+        self.node().gate.follow_lease(cluster);
     }
 
     fn node(&self) -> &Arc<Node> {

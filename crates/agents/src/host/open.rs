@@ -34,7 +34,7 @@ use crate::model::{AgentState, FailureReason, Manifest, Message, SendError};
 use crate::notices::Notices;
 use crate::router::{Routed, Router, Tasks};
 use crate::sandbox::Sandbox;
-use crate::store::{AgentRecord, Change, Found, Store, StoreSettings, Switches, TimerRecord};
+use crate::store::{AgentRecord, Change, Found, Placement, Store, StoreSettings, Switches, TimerRecord};
 use crate::tools::Tools;
 use crate::traces::Traces;
 
@@ -61,10 +61,25 @@ impl Host {
         let (settings, clock) = (config.clone(), Arc::clone(&line.clock));
         let began = Instant::now();
         let opened = compute(move || open_folder(&settings, &dir, clock)).await;
-        let (sandbox, store, found) = opened.map_err(|error| OpenError::Failed(error.to_string()))??;
+        let opened = opened.map_err(|error| OpenError::Failed(error.to_string()))??;
+        let host = Self::assemble(config, line, &secret, opened).await?;
+        rare_events::process_recovered(host.agents().len(), began.elapsed());
+        Ok(host)
+    }
+
+    /// Builds the host on an open store, and restores what was found in it.
+    pub(crate) async fn assemble(
+        config: Config,
+        line: Line,
+        secret: &Secret,
+        (sandbox, store, found): (Sandbox, Store, Found),
+    ) -> Result<Self, OpenError> {
         let Found { agents, messages, timers, tool_calls, deployments, switches } = found;
         let registry =
             Registry::new(node(&config, &switches, &line.clock)?, config.agents_max, config.per_tenant_max);
+        if store.is_replicated() {
+            registry.node().gate.require_lease();
+        }
         let traces = Traces::new(&config);
         let clock = Arc::clone(&line.clock);
         let router =
@@ -72,8 +87,8 @@ impl Host {
         let link = WeakHost::default();
         let host = Self(Arc::new(Inner {
             tasks: Tasks::new(router.clone(), registry.clone(), Arc::clone(&clock)),
-            notices: Notices::new(line.clone(), store.clone(), &secret),
-            tools: Tools::new(link.clone(), &config, &secret).map_err(OpenError::Failed)?,
+            notices: Notices::new(line.clone(), store.clone(), secret),
+            tools: Tools::new(link.clone(), &config, secret).map_err(OpenError::Failed)?,
             deployments: Deployments::new(link.clone(), deployments),
             config,
             clock,
@@ -100,11 +115,10 @@ impl Host {
             }
         };
         compute(restore).await.map_err(|error| OpenError::Failed(error.to_string()))?;
-        rare_events::process_recovered(host.agents().len(), began.elapsed());
         Ok(host)
     }
 
-    fn restore_agent(&self, mut record: AgentRecord) {
+    pub(super) fn stored_agent(&self, mut record: AgentRecord, placement: Option<Placement>) -> Arc<Agent> {
         record.state = match record.state {
             // A stop that the end of the process cut short is done.
             AgentState::Draining => AgentState::Stopped,
@@ -121,15 +135,19 @@ impl Host {
         let manifest = manifest.unwrap_or_else(|| Arc::new(Manifest::default()));
         let current = Current { version: record.current, manifest, module: None };
         let (registry, tenant_id) = (self.agents(), record.tenant_id);
-        let agent = Agent::new(record, current, Arc::clone(registry.node()), registry.share(tenant_id));
-        if !registry.restore(&agent) {
+        Agent::new(record, (current, placement), Arc::clone(registry.node()), registry.share(tenant_id))
+    }
+
+    fn restore_agent(&self, record: AgentRecord) {
+        let agent = self.stored_agent(record, None);
+        if !self.agents().restore(&agent) {
             let (agent_id, name) = (agent.id(), agent.name());
             tracing::error!(component = "agents", %agent_id, %name, "Another agent has this name: it is left out");
         }
     }
 
     /// Sets a timer again. If its moment has passed meanwhile, it rings once, now.
-    fn restore_timer(&self, timer: &TimerRecord) {
+    pub(super) fn restore_timer(&self, timer: &TimerRecord) {
         let Some(agent) = self.agents().get(timer.agent) else { return };
         let left = timer.due_at.micros().saturating_sub(self.clock().now().micros());
         let at = Instant::now() + Duration::from_micros(left.clamp(0, TIMER_MICROS_MAX).unsigned_abs());
@@ -140,15 +158,21 @@ impl Host {
 
     /// Puts a message back into its mailbox, or makes it a dead letter if the process died of it too often.
     fn restore_message(&self, message: Arc<Message>, attempts: u32) {
-        let Some(id) = message.receiver.agent() else { return };
-        let agent = self.agents().get(id);
-        let (reason, problem) = match agent {
+        match message.receiver.agent().and_then(|id| self.agents().get(id)) {
             Some(agent) if attempts < ATTEMPTS_MAX => {
                 let slot = Some(agent.reserve_again(message.bytes(), attempts));
-                return self.router().release(vec![Routed { message, slot }]);
+                self.router().release(vec![Routed { message, slot }]);
             }
-            Some(_) => (FailureReason::HandlerFailed, "the process ended twice while it was handled"),
-            None => (FailureReason::AgentNotFound, "the agent is gone"),
+            agent => self.give_up_stored(message, attempts, agent.is_some()),
+        }
+    }
+
+    /// Turns a stored message into a dead letter without calling its agent.
+    pub(super) fn give_up_stored(&self, message: Arc<Message>, attempts: u32, has_agent: bool) {
+        let Some(id) = message.receiver.agent() else { return };
+        let (reason, problem) = match has_agent {
+            true => (FailureReason::HandlerFailed, "the process ended twice while it was handled"),
+            false => (FailureReason::AgentNotFound, "the agent is gone"),
         };
         let (router, mut changes) = (self.router(), vec![Change::MessageGone(id, message.id)]);
         let failures = router.fail(&message, reason, problem, &mut changes);

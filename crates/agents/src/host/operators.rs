@@ -8,6 +8,7 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -18,7 +19,7 @@ use super::error::HostError;
 use super::figures::{BreakerStatus, HostFigures};
 use super::lifecycle::{LOOK, disk_answer, dismissed};
 use crate::model::AgentState;
-use crate::store::{BreakerSwitch, Change, Switches};
+use crate::store::{BreakerSwitch, Change, ClusterChange, Switches};
 
 /// The longest time that an answer waits for the disk. The switch has its effect anyway.
 const DISK_TIME: Duration = Duration::from_secs(1);
@@ -39,7 +40,7 @@ pub(crate) enum BreakerCommand {
 }
 
 /// The result of a drain.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Drained {
     /// Messages that still wait for agents that handle theirs.
     pub(crate) remaining: u64,
@@ -49,7 +50,7 @@ pub(crate) struct Drained {
 }
 
 /// The result of freeing memory.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Collected {
     /// Of agents and compiled modules.
     pub(crate) bytes_before: u64,
@@ -136,7 +137,11 @@ impl Host {
         self.node().queue.look_again();
         let breaker = self.node().gate.breaker_status(Instant::now()).switch;
         let switches = Switches { breaker, agents_stopped: self.node().gate.is_stopped() };
-        let mut changes = vec![Change::Switches(switches)];
+        let mut changes = vec![match (self.store().is_replicated(), event_type.starts_with("breaker.")) {
+            (false, _) => Change::Switches(switches),
+            (true, true) => Change::Cluster(ClusterChange::Breaker(switches.breaker)),
+            (true, false) => Change::Cluster(ClusterChange::Stopped(switches.agents_stopped)),
+        }];
         if is_new {
             let now = self.clock().now();
             let notice = |tenant_id| {
@@ -157,24 +162,27 @@ impl Host {
     pub(crate) async fn drain(&self, time_max: Duration) -> Drained {
         let began = Instant::now();
         let draining = self.node().drain();
-        let remaining = loop {
-            let remaining = self.waiting(AgentState::handles);
-            if remaining == 0 || began.elapsed() >= time_max {
-                break remaining;
-            }
+        // The messages of other nodes count too, since they may cause further ones here.
+        while self.waiting(|_, state| state.handles()) > 0 && began.elapsed() < time_max {
             sleep(LOOK).await;
-        };
+        }
+        let [remaining, held] = [true, false]
+            .map(|handles| self.waiting(|is_local, state| is_local && state.handles() == handles));
         drop(draining);
-        Drained { remaining, held: self.waiting(|state| !state.handles()), took: began.elapsed() }
+        Drained { remaining, held, took: began.elapsed() }
     }
 
-    /// The messages of the agents in these states.
-    fn waiting(&self, counts: impl Fn(AgentState) -> bool) -> u64 {
+    /// The messages of the agents that pass a test of their locality and state.
+    fn waiting(&self, counts: impl Fn(bool, AgentState) -> bool) -> u64 {
         if self.node().budget.used() == 0 {
             return 0;
         }
         let agents = self.agents().of_tenant(None);
-        agents.iter().filter(|agent| counts(agent.schedule().state)).map(|agent| agent.depth() as u64).sum()
+        agents
+            .iter()
+            .filter(|agent| counts(agent.is_local(), agent.schedule().state))
+            .map(|agent| agent.depth() as u64)
+            .sum()
     }
 
     /// Frees memory: idle agents that export their state leave it with their modules, and with `aggressive` all that
@@ -200,7 +208,7 @@ impl Host {
 
     /// The present figures, and the counts since the start of the process.
     pub(crate) fn figures(&self) -> HostFigures {
-        let (node, agents) = (self.node(), self.agents().of_tenant(None));
+        let (node, agents) = (self.node(), self.local_agents());
         let mut by_state: Vec<(AgentState, u64)> = AgentState::ALL.map(|state| (state, 0)).to_vec();
         let (mut mailbox_messages, mut instances, mut memory_bytes) = (0, 0, 0);
         for agent in &agents {

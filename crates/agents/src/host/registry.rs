@@ -209,12 +209,37 @@ impl Registry {
         self.maps_mut().add(agent)
     }
 
+    /// Adds an agent, or puts it in the place of its previous placement, which is returned.
+    pub(super) fn replace(&self, agent: &Arc<Agent>) -> Option<Arc<Agent>> {
+        let mut maps = self.maps_mut();
+        let previous = maps.by_id.insert(agent.id(), Arc::clone(agent));
+        let tenant = maps.tenants.entry(agent.tenant_id()).or_default();
+        tenant.by_name.insert(agent.name().as_str().into(), Arc::clone(agent));
+        if let Some(previous) = &previous {
+            tenant.withdraw(previous);
+        }
+        tenant.offer(agent, &agent.manifest());
+        previous
+    }
+
+    /// Removes and returns all agents.
+    pub(super) fn clear(&self) -> Vec<Arc<Agent>> {
+        std::mem::take(&mut *self.maps_mut()).by_id.into_values().collect()
+    }
+
+    pub(crate) fn is_ending(&self) -> bool {
+        self.0.node.gate.is_ending()
+    }
+
     pub(super) fn remove(&self, agent: &Agent) {
         let mut maps = self.maps_mut();
+        if !maps.has(agent) {
+            return;
+        }
         maps.by_id.remove(&agent.id());
         if let Some(tenant) = maps.tenants.get_mut(&agent.tenant_id()) {
             tenant.by_name.remove(agent.name().as_str());
-            tenant.withdraw(agent.id());
+            tenant.withdraw(agent);
             if tenant.by_name.is_empty() {
                 maps.tenants.remove(&agent.tenant_id());
             }
@@ -224,11 +249,11 @@ impl Registry {
     /// Lists an agent's capabilities anew after a change of its manifest.
     pub(super) fn offer_anew(&self, agent: &Arc<Agent>, manifest: &Manifest) {
         let mut maps = self.maps_mut();
-        if !maps.by_id.contains_key(&agent.id()) {
+        if !maps.has(agent) {
             return;
         }
         if let Some(tenant) = maps.tenants.get_mut(&agent.tenant_id()) {
-            tenant.withdraw(agent.id());
+            tenant.withdraw(agent);
             tenant.offer(agent, manifest);
         }
     }
@@ -243,6 +268,11 @@ impl Registry {
 }
 
 impl Maps {
+    /// False if the agent was removed, or replaced by a later placement.
+    fn has(&self, agent: &Agent) -> bool {
+        self.by_id.get(&agent.id()).is_some_and(|listed| std::ptr::eq(&**listed, agent))
+    }
+
     /// False if the agent's name or id is taken.
     fn add(&mut self, agent: &Arc<Agent>) -> bool {
         let tenant = self.tenants.entry(agent.tenant_id()).or_default();
@@ -269,10 +299,12 @@ impl Tenant {
         }
     }
 
-    fn withdraw(&mut self, agent: AgentId) {
+    fn withdraw(&mut self, agent: &Agent) {
         for index in [&mut self.offers, &mut self.subscriptions] {
             index.retain(|_, listed| {
-                listed.retain(|(_, other)| other.id() != agent);
+                let from = listed.partition_point(|(_, other)| other.position() < agent.position());
+                let to = listed.partition_point(|(_, other)| other.position() <= agent.position());
+                listed.extract_if(from..to, |(_, other)| other.id() == agent.id()).for_each(drop);
                 !listed.is_empty()
             });
         }

@@ -56,7 +56,7 @@ impl Host {
             self.node().alarms.cancel(timer.at, Alarm::Timer(id), agent.id());
         }
         dismissed(agent, UnloadReason::Anew).await?;
-        while agent.depth() > 0 {
+        while agent.depth() > 0 && agent.is_local() {
             sleep(LOOK).await;
         }
         let (then, written) = disk_answer();
@@ -72,7 +72,7 @@ impl Host {
                 payload,
                 now,
             );
-            self.store().commit(vec![Change::AgentGone(agent.id()), notice], then);
+            self.store().commit_as(agent.fence(), vec![Change::AgentGone(agent.id()), notice], then);
         }
         written.await?;
         rare_events::agent_removed();

@@ -5,7 +5,7 @@
 //! no arrival is overlooked. An agent whose keys left the memory waits until the disk has all its writes. This file
 //! refuses to call the agent.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::mem;
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use super::loading::ModuleLoad;
 use super::mailbox::{Mailbox, QueuedMessage};
 use super::queue::Urgency;
 use super::timers::PendingTimer;
-use crate::model::AgentState;
+use crate::model::{AgentState, MessageId};
 
 /// Writes of one agent that may be on their way to the disk. With more, the agent waits for the disk.
 const COMMITS_MAX: usize = 256;
@@ -53,6 +53,12 @@ pub(super) struct AgentSchedule {
     pub(super) state: AgentState,
     /// The agent is removed.
     pub(super) is_gone: bool,
+    /// The agent runs on another node or under a later placement, and is never scheduled here.
+    pub(super) is_remote: bool,
+    /// The sizes of the durable messages that wait on the owner.
+    pub(super) remote_messages: HashMap<MessageId, usize>,
+    /// Messages from before a failover whose attempt is not committed yet.
+    pub(super) inherited: HashSet<MessageId>,
     phase: Phase,
     commands: VecDeque<InstanceCommand>,
     pub(super) mailbox: Mailbox,
@@ -85,6 +91,9 @@ impl AgentSchedule {
         Self {
             state,
             is_gone: false,
+            is_remote: false,
+            remote_messages: HashMap::new(),
+            inherited: HashSet::new(),
             phase: Phase::Idle,
             commands: VecDeque::new(),
             mailbox: Mailbox::default(),
@@ -116,6 +125,9 @@ impl AgentSchedule {
 
     /// Adds a command. An agent that is in the queue already can join again, among those with commands.
     pub(super) fn command(&mut self, command: InstanceCommand) {
+        if self.is_remote {
+            return;
+        }
         self.commands.push_back(command);
         if self.phase == Phase::Queued {
             self.phase = Phase::Idle;
@@ -157,7 +169,7 @@ impl AgentSchedule {
     }
 
     fn readiness(&self, now: Instant) -> Option<Urgency> {
-        if !self.has_keys && self.commits > 0 {
+        if self.is_remote || (!self.has_keys && self.commits > 0) {
             return None;
         }
         // A removed agent's messages become dead letters without a call.
@@ -172,6 +184,13 @@ impl AgentSchedule {
             && self.rests_until.is_none_or(|until| until <= now);
         (is_able && (self.needs_start || !self.due.is_empty() || !self.mailbox.is_empty()))
             .then_some(Urgency::Event)
+    }
+
+    /// Stops scheduling the agent for good, fails its commands, and returns its mailbox.
+    pub(super) fn retire(&mut self) -> Mailbox {
+        self.is_remote = true;
+        self.commands.clear();
+        mem::take(&mut self.mailbox)
     }
 
     /// Begins to drain: the agent takes no more messages, and handles those that wait. False if it handles none now.
@@ -229,9 +248,9 @@ impl AgentSchedule {
         self.commit_bytes = self.commit_bytes.saturating_sub(bytes);
     }
 
-    /// Whether writes of the agent are still on their way, so that its keys can't be read from the disk yet.
+    /// Whether the agent's memory may reflect writes that are not committed. Those of a retired agent never will be.
     pub(super) fn has_commits(&self) -> bool {
-        self.commits > 0
+        self.commits > 0 || self.is_remote
     }
 
     /// Sets a timer; false if there are too many.

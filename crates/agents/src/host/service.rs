@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use bowline_runtime::{Shutdown, compute};
 
-use super::Host;
 use super::commands::{InstanceCommand, UnloadReason};
 use super::open::threads;
 use super::turn::Worker;
+use super::{Agent, Host};
 use crate::model::{Delivery, Message, MessageId};
 use crate::store::{Change, StoreFault};
 
@@ -24,6 +24,9 @@ const STACK_BYTES: usize = 4 << 20;
 
 /// The longest time between two searches for idle agents.
 const SWEEP_MAX: Duration = Duration::from_secs(30);
+
+/// How long a shutdown waits for messages to other nodes.
+const LINK_DRAIN_TIME: Duration = Duration::from_secs(1);
 
 impl Host {
     /// Starts the threads that execute agents, and the tasks of all parts. They end with the shutdown of `tasks`.
@@ -35,11 +38,14 @@ impl Host {
             router.await;
             Ok::<_, Infallible>(())
         });
-        let notices = self.notices().clone().run(shutdown.clone());
-        tasks.spawn("agents' notices", async move {
-            notices.await;
-            Ok::<_, Infallible>(())
-        });
+        // A member writes notices once it has the key of its cluster.
+        if !self.store().is_replicated() {
+            let notices = self.notices().clone().run(shutdown.clone());
+            tasks.spawn("agents' notices", async move {
+                notices.await;
+                Ok::<_, Infallible>(())
+            });
+        }
         let deployments = self.deployments().clone().run(shutdown.clone());
         tasks.spawn("agents' deployments", async move {
             deployments.await;
@@ -104,6 +110,9 @@ impl Host {
     async fn end(&self, threads: Vec<JoinHandle<()>>) {
         let node = self.node();
         node.gate.end();
+        if let Some(cluster) = self.store().cluster() {
+            cluster.begin_shutdown();
+        }
         let tools_drained = self.tools().close();
         for agent in self.agents().of_tenant(None) {
             let is_awake = {
@@ -124,23 +133,38 @@ impl Host {
             tracing::error!(component = "agents", "A thread that executes agents ended in a panic");
         }
         // Saved before the tools drain too, so that a slow tool cannot cost these messages.
-        let saved = self.save_mailboxes().await;
+        let agents = self.local_agents();
+        let save = || async { self.store().confirmed(self.save_mailboxes(&agents)).await.flatten() };
+        let mut saved = save().await;
         tools_drained.await;
-        if let Err(error) = saved.and(self.save_mailboxes().await) {
-            tracing::error!(component = "agents", %error, "Queued at_most_once messages could not be saved");
+        if saved != Err(StoreFault::OutcomeUnknown) {
+            saved = saved.and(save().await);
+        }
+        if let Err(error) = saved
+            && !agents.is_empty()
+        {
+            tracing::error!(component = "agents", %error, "Queued at_most_once messages and exported states could not be saved");
+        }
+        if let Some(cluster) = self.store().cluster() {
+            // What is still in flight after this time is at_most_once, and may be lost.
+            tokio::time::timeout(LINK_DRAIN_TIME, self.router().links_drained()).await.ok();
+            Box::pin(cluster.shutdown()).await;
         }
         self.store().close().await;
     }
 
     /// Saves the queued messages that are only in memory. They become `exactly_once`, which still has at most one effect.
-    async fn save_mailboxes(&self) -> Result<(), StoreFault> {
+    pub(super) async fn save_mailboxes(&self, agents: &[Arc<Agent>]) -> Result<(), StoreFault> {
         // Writes in flight still release messages into mailboxes.
         self.store().write(Vec::new()).await?;
         let mut queued = Vec::new();
-        for agent in self.agents().of_tenant(None) {
-            let mut schedule = agent.schedule();
-            let messages = std::iter::from_fn(|| schedule.mailbox.take()).map(|waiting| waiting.message);
-            queued.extend(messages.filter(|message| !message.delivery.is_durable()));
+        for agent in agents {
+            let volatile = agent.schedule().mailbox.take_volatile();
+            volatile.iter().for_each(|waiting| agent.give_back(waiting.bytes));
+            queued.extend(volatile.into_iter().map(|waiting| waiting.message));
+        }
+        if queued.is_empty() {
+            return Ok(());
         }
         // Unlike durable messages, these may repeat an id. A repeat is saved under a new one.
         let saved = |message: &Message, is_repeat: bool| {

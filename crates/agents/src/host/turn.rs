@@ -15,13 +15,14 @@ use super::agent::Agent;
 use super::execution::ExecutionState;
 use super::failures::outcome;
 use super::gate::Passage;
+use super::mailbox::QueuedMessage;
 use super::schedule::{AgentSchedule, ScheduledItem};
 use super::tally::{Meter, micros};
 use super::timers::replayed_timer;
 use crate::metrics::rare_events;
 use crate::model::{FailureReason, Message};
 use crate::sandbox::{CallFailure, CallReport, Event, Resident};
-use crate::store::Change;
+use crate::store::{Change, DEATH_ATTEMPTS};
 use crate::traces::{Hop, Outcome};
 
 /// Messages of an agent before the next agent's turn.
@@ -107,6 +108,11 @@ impl Worker {
                 self.ring(agent, execution, id)
             }
             ScheduledItem::Timer(id) => agent.schedule().ring_again(id),
+            ScheduledItem::Message(waiting)
+                if agent.placement().is_some() && agent.schedule().inherited.remove(&waiting.message.id) =>
+            {
+                self.commit_attempt(agent, waiting);
+            }
             ScheduledItem::Message(waiting) => {
                 // From here on, the clean-up after a panic finds the message, even if the instance's start panics.
                 execution.in_hand = Some(waiting);
@@ -118,6 +124,23 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// Counts a fatal attempt before an inherited message is handled, so that it cannot kill every node in turn.
+    fn commit_attempt(&self, agent: &Arc<Agent>, waiting: QueuedMessage) {
+        let attempt = Change::Attempts {
+            agent: agent.id(),
+            message: waiting.message.id,
+            count: waiting.attempts + DEATH_ATTEMPTS,
+        };
+        agent.adjust(|schedule| {
+            schedule.mailbox.put_back(waiting);
+            schedule.pauses += 1;
+        });
+        let paused = Arc::clone(agent);
+        self.host
+            .store()
+            .commit_as(agent.fence(), vec![attempt], move |_| paused.adjust(|schedule| schedule.pauses -= 1));
     }
 
     /// Calls the agent for the message in hand, and settles what follows.

@@ -1,7 +1,7 @@
 //! The list of the metrics without labels: each with its names, its unit, its help, and where its value comes from.
 //!
 //! Declaration and display use the same list, so no declared metric stays without a value. Two names of one thing have
-//! the same value. The metrics of a cluster describe this one node. This file refuses to measure anything.
+//! the same value. The cluster metrics here describe an unclustered node. This file refuses to measure anything.
 
 use metrics::Unit;
 

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_types::{AgentId, TenantId};
+use tokio::sync::oneshot;
 
 use super::{Answers, Origin, Routed, Router, identify};
 use crate::model::{ConversationId, Draft, FailureReason, Message, MessageId, Party, SendError};
-use crate::store::Change;
+use crate::store::{Change, StoreFault};
 
 /// A message that was accepted.
 #[derive(Debug, Clone)]
 pub(crate) struct Sent {
     /// The draft's id. If the message went to all agents with a capability, each has a copy with an id of its own.
     pub(crate) message_id: MessageId,
-    /// Its conversation.
-    pub(crate) conversation_id: ConversationId,
+
     /// The agents that have it now.
     pub(crate) receivers: Vec<AgentId>,
     /// Whether it was accepted before; then it was not delivered again.
@@ -99,7 +99,7 @@ impl Router {
     /// Sends a message, even while the node takes no new ones from clients.
     pub(super) async fn carry(&self, origin: &Origin, mut draft: Draft) -> Result<Sent, SendError> {
         let began = Instant::now();
-        let (message_id, conversation_id) = identify(origin, &mut draft);
+        let (message_id, _) = identify(origin, &mut draft);
         let routed = self.route(origin, draft, &mut Vec::new())?;
         self.0.network.0.note_routing(began.elapsed());
         let is_durable = routed.iter().any(|one| one.message.delivery.is_durable());
@@ -107,14 +107,40 @@ impl Router {
             let router = self.clone();
             // In a task of its own: if the client disconnects, the message on the disk must still reach its mailbox.
             let kept = tokio::spawn(async move { router.keep(routed, Vec::new()).await });
-            kept.await.map_err(|_| SendError::new(FailureReason::Unavailable, "the node stops"))??
+            let kept = self.0.store.confirmed(kept).await.map_err(not_kept)?;
+            kept.map_err(|_| SendError::new(FailureReason::Unavailable, "the node stops"))??
+        } else if self.0.store.is_replicated() {
+            self.deliver_confirmed(routed).await?
         } else {
             let receivers = agents(&routed);
             self.release(routed);
             receivers
         };
         let is_duplicate = is_durable && receivers.is_empty();
-        Ok(Sent { message_id, conversation_id, receivers, is_duplicate })
+        Ok(Sent { message_id, receivers, is_duplicate })
+    }
+
+    /// Delivers messages that are not durable, and returns the agents whose nodes accepted them. It fails if none did.
+    async fn deliver_confirmed(&self, routed: Vec<Routed>) -> Result<Vec<AgentId>, SendError> {
+        let mut receipts = Vec::new();
+        for Routed { message, slot } in routed {
+            self.track(&message, true);
+            let Some(slot) = slot else {
+                self.answer(message);
+                continue;
+            };
+            let (receipt, confirmation) = oneshot::channel();
+            receipts.push((message.receiver.agent(), confirmation));
+            self.deliver_direct(slot, message, Some(receipt));
+        }
+        let (mut receivers, mut rejection) = (Vec::new(), None);
+        for (agent, confirmation) in receipts {
+            match confirmation.await.unwrap_or_else(|_| Err(not_kept(StoreFault::OutcomeUnknown))) {
+                Ok(()) => receivers.extend(agent),
+                Err(error) => rejection = Some(error),
+            }
+        }
+        rejection.filter(|_| receivers.is_empty()).map_or(Ok(receivers), Err)
     }
 
     /// Writes durable messages together with `also`, delivers those that are new, and answers with the agents that got
@@ -127,13 +153,22 @@ impl Router {
         let durable = routed.iter().filter(|one| one.message.delivery.is_durable());
         let mut changes: Vec<Change> = durable.map(|one| Change::Message(Arc::clone(&one.message))).collect();
         changes.extend(also);
-        let written = self.0.store.write(changes).await.map_err(|fault| {
-            SendError::new(FailureReason::Unavailable, format!("the message can't be kept: {fault}"))
-        })?;
+        self.0.store.check_capacity().map_err(not_kept)?;
+        let written = self.0.store.write(changes).await.map_err(not_kept)?;
         routed.retain(|one| !written.duplicates.contains(&one.message.id));
         let receivers = agents(&routed);
         self.release(routed);
         Ok(receivers)
+    }
+}
+
+fn not_kept(fault: StoreFault) -> SendError {
+    match fault {
+        StoreFault::OutcomeUnknown => SendError::new(
+            FailureReason::Timeout,
+            format!("{fault}; resending it with the same message_id is safe"),
+        ),
+        fault => SendError::new(FailureReason::Unavailable, format!("the message can't be kept: {fault}")),
     }
 }
 

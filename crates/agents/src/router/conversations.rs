@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bowline_types::{TenantId, Timestamp};
 use foldhash::fast::RandomState;
+use serde::{Deserialize, Serialize};
 
 use super::quota;
 use super::shards::{SHARDS, Shards};
@@ -30,7 +31,7 @@ const ENTRY_BYTES: u64 = 400;
 const PARTY_BYTES: usize = size_of::<Party>() + size_of::<u64>();
 
 /// One conversation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Conversation {
     /// Its id.
     pub(crate) id: ConversationId,
@@ -48,6 +49,28 @@ pub(crate) struct Conversation {
     pub(crate) parent: Option<ConversationId>,
     /// Whether its last message waits for an answer.
     pub(crate) is_open: bool,
+}
+
+impl Conversation {
+    /// Adds the messages that were sent from another node.
+    pub(crate) fn merge(self, other: Self) -> Self {
+        let (mut first, second) =
+            if other.created_at < self.created_at { (other, self) } else { (self, other) };
+        if second.last_message_at >= first.last_message_at {
+            (first.last_message_at, first.is_open) = (second.last_message_at, second.is_open);
+        }
+        for party in second.participants {
+            if !first.participants.contains(&party) {
+                first.participants.push(party);
+            }
+        }
+        Self {
+            messages: first.messages + second.messages,
+            protocol: first.protocol.or(second.protocol),
+            parent: first.parent.or(second.parent),
+            ..first
+        }
+    }
 }
 
 /// The conversations of all organizations.

@@ -37,7 +37,7 @@ impl Router {
     }
 
     /// `None` if the draft is not for an agent: only messages to agents are durable.
-    fn bury_draft(&self, origin: &Origin, mut draft: Draft, error: &SendError) -> Option<Change> {
+    pub(super) fn bury_draft(&self, origin: &Origin, mut draft: Draft, error: &SendError) -> Option<Change> {
         rules::truncate(&mut draft);
         let (agent, address) = match draft.recipient() {
             Some(Recipient::Agent(name)) if name.starts_with(CLIENT) => return None,

@@ -13,7 +13,7 @@ use super::addressing::Receivers;
 use super::network::Directory as _;
 use super::{Origin, Routed, Router, ids, reservation, rules};
 use crate::model::{Content, Draft, FailureReason, Message, Party, SendError};
-use crate::store::Change;
+use crate::store::{Change, Fence};
 
 /// Timed-out messages that are handled at a time.
 const OVERDUE_AT_ONCE: usize = 256;
@@ -74,6 +74,11 @@ impl Router {
     pub(super) fn time_out(&self) -> bool {
         let overdue = self.0.expected.overdue(Instant::now(), OVERDUE_AT_ONCE);
         for message in &overdue {
+            // A direct reply to an agent that has moved does not pass this node, so it may have arrived.
+            let sender = message.sender.agent().and_then(|id| self.0.network.0.get(id));
+            if !message.delivery.is_durable() && sender.is_some_and(|sender| !sender.is_local()) {
+                continue;
+            }
             let problem = match message.reply_by {
                 Some(reply_by) => format!("no answer came by {reply_by}"),
                 None => "no answer came in time".to_owned(),
@@ -89,6 +94,17 @@ impl Router {
     pub(crate) fn commit(
         &self,
         routed: Vec<Routed>,
+        changes: Vec<Change>,
+        then: impl FnOnce() + Send + 'static,
+    ) {
+        self.commit_as(None, routed, changes, then);
+    }
+
+    /// Like [`Self::commit`], on behalf of one placement of an agent.
+    pub(crate) fn commit_as(
+        &self,
+        fence: Option<Fence>,
+        routed: Vec<Routed>,
         mut changes: Vec<Change>,
         then: impl FnOnce() + Send + 'static,
     ) {
@@ -99,7 +115,7 @@ impl Router {
             return then();
         }
         let router = self.clone();
-        self.0.store.commit(changes, move |is_written| {
+        self.0.store.commit_as(fence, changes, move |is_written| {
             if is_written {
                 router.release(routed);
             }

@@ -2,7 +2,7 @@
 //!
 //! A message goes in two steps, `route` and `release`, so that its sender can write it to the disk in between. A
 //! message with a slot is never refused afterwards, and a dropped one leaves nothing behind. The directory and the
-//! transport of `network` find and reach receivers; no other file here knows where an agent runs. The router refuses to
+//! transport of `network` find and reach receivers, and `links` those on other nodes of a cluster. The router refuses to
 //! retry: of a failed message, the sender gets a `failure`, or it becomes a dead letter.
 
 mod addressing;
@@ -15,8 +15,10 @@ mod failures;
 mod figures;
 mod ids;
 mod letters;
+mod links;
 mod listeners;
 mod network;
+mod queued;
 mod quota;
 mod rate_window;
 mod replies;
@@ -44,9 +46,12 @@ pub(crate) use self::conversations::Conversation;
 use self::conversations::Conversations;
 use self::expected::Expected;
 use self::figures::{Counts, RouterFigures};
+use self::links::Links;
+pub(crate) use self::links::SERVICE as LINK_SERVICE;
 pub(crate) use self::listeners::Answers;
 use self::listeners::Listeners;
 use self::network::{ThisNode, Transport as _};
+pub(crate) use self::quota::Quota;
 use self::rate_window::RateWindow;
 pub(crate) use self::replies::RepeatError;
 use self::replies::ReplyCache;
@@ -81,6 +86,7 @@ struct Inner {
     conversations: Conversations,
     expected: Expected,
     listeners: Listeners,
+    links: Links,
     replies: ReplyCache,
     counts: Counts,
     cut_lines: RateWindow,
@@ -125,6 +131,7 @@ impl Router {
             conversations: Conversations::new(Duration::from_secs(config.conversation_secs)),
             expected: Expected::new(),
             listeners: Listeners::new(),
+            links: Links::new(),
             replies: ReplyCache::new(),
             counts: Counts::default(),
             cut_lines: RateWindow::new(CUT_LINES_PER_SEC),
@@ -149,16 +156,28 @@ impl Router {
     /// Delivers messages, in their order. It never blocks.
     pub(crate) fn release(&self, routed: Vec<Routed>) {
         let inner = &*self.0;
+        let is_replicated = inner.store.is_replicated();
         for Routed { message, slot } in routed {
-            inner.conversations.note(&message);
-            inner.expected.settle(&message);
-            // This comes before the delivery, since the answer may come at once.
-            if let Some(reply_by) = message.reply_by {
-                inner.expected.expect(&message, self.due(reply_by));
+            // The owner delivers a replicated message when it applies the log.
+            if is_replicated && message.delivery.is_durable() {
+                continue;
             }
+            self.track(&message, true);
             match slot {
+                Some(slot) if is_replicated => self.deliver_direct(slot, message, None),
                 Some(slot) => inner.network.deliver(slot, message),
                 None => self.answer(message),
+            }
+        }
+    }
+
+    /// Updates conversations and expected replies. It comes before the delivery, since the reply may come at once.
+    pub(crate) fn track(&self, message: &Message, is_sent_here: bool) {
+        self.0.expected.settle(message);
+        if is_sent_here {
+            self.0.conversations.note(message);
+            if let Some(reply_by) = message.reply_by {
+                self.0.expected.expect(message, self.due(reply_by));
             }
         }
     }
@@ -288,6 +307,7 @@ impl Router {
         );
         self.0.replies.record(&message);
         self.0.listeners.tell(&message);
+        self.share_reply(&message);
     }
 }
 

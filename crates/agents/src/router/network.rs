@@ -1,7 +1,7 @@
 //! The contracts between the router and its agents: a directory that finds them, and a transport that hands a message
 //! over.
 //!
-//! The router knows agents through these two only, so that a cluster could replace this one node. The node's registry
+//! In a cluster, the registry also mirrors the agents of other nodes, which `links` and the log reach. The node's registry
 //! is the directory, and its mailboxes are the transport. This file refuses to choose a receiver and to write to the
 //! disk.
 //!

@@ -12,7 +12,7 @@ use bowline_types::{TenantId, share_max};
 
 /// A limit that all organizations have together.
 #[derive(Debug)]
-pub(super) struct Quota {
+pub(crate) struct Quota {
     total: u64,
     held: Mutex<QuotaUsage>,
 }
@@ -33,17 +33,17 @@ pub(super) fn is_admitted(held: u64, free: u64, units: u64) -> bool {
 
 impl Quota {
     /// A quota of this many units for all organizations together.
-    pub(super) fn new(total: u64) -> Self {
+    pub(crate) fn new(total: u64) -> Self {
         Self { total, held: Mutex::default() }
     }
 
     /// Whether the organization may have this many units now.
-    pub(super) fn has_room(&self, tenant_id: TenantId, units: u64) -> bool {
+    pub(crate) fn has_room(&self, tenant_id: TenantId, units: u64) -> bool {
         self.admits(&self.lock(), tenant_id, units)
     }
 
     /// Takes units, if the organization may have them.
-    pub(super) fn take(&self, tenant_id: TenantId, units: u64) -> bool {
+    pub(crate) fn take(&self, tenant_id: TenantId, units: u64) -> bool {
         let mut held = self.lock();
         let is_admitted = self.admits(&held, tenant_id, units);
         if is_admitted {
@@ -54,12 +54,12 @@ impl Quota {
 
     /// Takes units even beyond the share, for something that exists already. The organization gets no more until it is
     /// below its share again.
-    pub(super) fn charge(&self, tenant_id: TenantId, units: u64) {
+    pub(crate) fn charge(&self, tenant_id: TenantId, units: u64) {
         self.lock().add(tenant_id, units);
     }
 
     /// Gives units back.
-    pub(super) fn give_back(&self, tenant_id: TenantId, units: u64) {
+    pub(crate) fn give_back(&self, tenant_id: TenantId, units: u64) {
         let mut held = self.lock();
         held.units = held.units.saturating_sub(units);
         if let Entry::Occupied(mut own) = held.tenants.entry(tenant_id) {

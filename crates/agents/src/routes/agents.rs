@@ -2,16 +2,22 @@
 //!
 //! Responses never contain the secrets of tools.
 
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use bowline_http::{AnswerRoom, ApiError, Member, Params, PathParams, limit};
 use bowline_store::Permission;
+use bowline_types::AgentId;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::AgentRoutes;
 use super::answers::{AgentAnswer, Details};
-use super::{AgentRoutes, whole};
+use super::consistency::SilentNodes;
+use super::node_request::{NodeRequest, OwnerRequest, Rendered, render};
 use crate::host::Agent;
 use crate::model::{AgentState, Capability};
 
@@ -41,7 +47,8 @@ pub(super) struct AgentsQuery {
 #[schema(as = AgentPage)]
 pub(super) struct AgentPage {
     /// The agents, in the order in which they were deployed first.
-    data: Vec<AgentAnswer>,
+    #[schema(value_type = Vec<AgentAnswer>)]
+    data: Vec<Rendered>,
     /// `cursor` of the next page; null on the last one.
     next: Option<u64>,
 }
@@ -55,22 +62,45 @@ pub(super) async fn list(
     member: Member,
     room: AnswerRoom,
     Params(query): Params<AgentsQuery>,
-) -> Result<Json<AgentPage>, ApiError> {
+) -> Result<(SilentNodes, Json<AgentPage>), ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
+    let open = state.readable().await?;
     let limit = limit(query.limit)?;
     room.reserve(limit * AGENT_BYTES).await?;
+    let (mut silent, mut running) = (SilentNodes::default(), HashSet::new());
+    // Only an agent's owner knows whether it has an instance.
+    if matches!(query.state, Some(AgentState::Loaded | AgentState::Running)) {
+        running.extend(
+            open.gather_peers::<Vec<AgentId>>(&NodeRequest::Running(organization), &mut silent)
+                .await
+                .concat(),
+        );
+    }
+    let state_of =
+        |agent: &Agent| if running.contains(&agent.id()) { AgentState::Running } else { agent.state() };
     let is_wanted = |agent: &Agent| {
         let can = |wanted: &Capability| agent.manifest().capabilities.iter().any(|one| one.serves(wanted));
         query.cursor.is_none_or(|cursor| agent.position() > cursor)
-            && query.state.is_none_or(|state| agent.state() == state)
+            && query.state.is_none_or(|state| state_of(agent) == state)
             && query.capability.as_ref().is_none_or(can)
     };
     let agents = open.host.agents().of_tenant(organization);
-    let mut wanted = agents.iter().filter(|agent| is_wanted(agent));
-    let page: Vec<_> = wanted.by_ref().take(limit).collect();
-    let next = wanted.next().and(page.last()).map(|last| last.position());
-    Ok(Json(AgentPage { data: page.iter().map(|agent| AgentAnswer::of(&open.host, agent)).collect(), next }))
+    let mut page: Vec<_> = agents.into_iter().filter(|agent| is_wanted(agent)).take(limit + 1).collect();
+    let next = (page.len() > limit).then(|| page[limit - 1].position());
+    page.truncate(limit);
+    let remote: Vec<_> = page.iter().filter(|agent| !agent.is_local()).map(|agent| agent.id()).collect();
+    let mut rendered = HashMap::new();
+    if !remote.is_empty() {
+        rendered.extend(
+            open.gather_peers::<Vec<(AgentId, Rendered)>>(&NodeRequest::Agents(remote), &mut silent)
+                .await
+                .concat(),
+        );
+    }
+    let answer = |agent: &Arc<Agent>| {
+        rendered.remove(&agent.id()).map_or_else(|| render(AgentAnswer::of(&open.host, agent)), Ok)
+    };
+    Ok((silent, Json(AgentPage { data: page.iter().map(answer).collect::<Result<_, _>>()?, next })))
 }
 
 /// One agent with its manifest and its versions.
@@ -84,12 +114,14 @@ pub(super) async fn show(
     member: Member,
     room: AnswerRoom,
     PathParams(named): PathParams<String>,
-) -> Result<Json<Details>, ApiError> {
+) -> Result<(SilentNodes, Json<Rendered>), ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
+    let open = state.readable().await?;
     room.reserve(DETAILS_BYTES).await?;
     let is_administrator = member.any(Permission::Admin).is_ok();
-    Ok(Json(Details::of(&open.host, open.agent(organization, &named)?.as_ref(), is_administrator)))
+    let (agent, mut silent) = (open.agent(organization, &named)?, SilentNodes::default());
+    let details = open.try_owner(agent.id(), OwnerRequest::Show { is_administrator }, &mut silent).await;
+    Ok((silent, Json(details.map_or_else(|| render(Details::of(&open.host, &agent, is_administrator)), Ok)?)))
 }
 
 /// How to remove an agent.
@@ -114,11 +146,11 @@ pub(super) async fn remove(
     Params(query): Params<RemovalQuery>,
 ) -> Result<StatusCode, ApiError> {
     let organization = member.any(Permission::Admin)?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let agent = open.agent(organization, &named)?;
-    let (host, by, force) = (open.host.clone(), member.who(), query.force.unwrap_or(false));
+    let (by, force) = (member.who(), query.force.unwrap_or(false));
     let (tenant_id, name) = (agent.tenant_id(), agent.name().clone());
-    whole(async move { host.remove(&agent, force, &by).await }).await?;
+    open.at_owner(agent.id(), OwnerRequest::Remove { force, by }).await?;
     open.record(&member, tenant_id, "agent.removed", name).await;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -20,7 +20,7 @@ use crate::traces::{Hop, Outcome};
 /// The placeholder for a value that only administrators may see.
 const HIDDEN: &str = "***";
 
-/// An agent on this node. Counts are those since the start of the process.
+/// An agent. Counts are those since the process started or the agent moved to its node.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Agent)]
 pub(super) struct AgentAnswer {
@@ -33,6 +33,8 @@ pub(super) struct AgentAnswer {
     /// Its name, unique in the organization.
     #[schema(value_type = String)]
     name: AgentName,
+    /// The node that runs it, or that ran it last.
+    node: String,
     /// Its state.
     state: AgentState,
     /// Why it failed or was stopped; null if it was not.
@@ -121,6 +123,7 @@ impl AgentAnswer {
             agent_id: record.id,
             tenant_id: record.tenant_id,
             name: record.name.clone(),
+            node: agent.placement().map_or(&host.config().node, |placement| &placement.node).clone(),
             state: agent.state(),
             reason: record.reason.clone(),
             priority: manifest.priority,

@@ -3,6 +3,7 @@
 //! The node forgets a conversation `agents.conversation_secs` after its last message, and its messages when the traces
 //! drop them. For a forgotten conversation, the answer is made from the traces.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 
 use axum::Json;
@@ -14,12 +15,14 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::answers::HopAnswer;
+use super::consistency::SilentNodes;
 use super::messages::{HOPS_BYTES, LimitQuery};
+use super::node_request::NodeRequest;
 use super::{AgentRoutes, read};
 use crate::host::Host;
 use crate::model::{ConversationId, MessageId};
 use crate::router::Conversation;
-use crate::traces::Hop;
+use crate::traces::{Hop, HopSelection};
 
 /// Bytes of a conversation on a page.
 const CONVERSATION_BYTES: usize = 16 << 10;
@@ -92,7 +95,7 @@ impl ConversationAnswer {
 pub(super) struct Details {
     #[serde(flatten)]
     conversation: ConversationAnswer,
-    /// Its messages at their receivers, by time, as far as this process remembers them.
+    /// Its messages at their receivers, by time, as far as the nodes remember them.
     hops: Vec<HopAnswer>,
 }
 
@@ -105,15 +108,26 @@ pub(super) async fn list(
     member: Member,
     room: AnswerRoom,
     Params(query): Params<LimitQuery>,
-) -> Result<Json<List<ConversationAnswer>>, ApiError> {
+) -> Result<(SilentNodes, Json<List<ConversationAnswer>>), ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
     let limit = query.get()?;
     room.reserve(limit * CONVERSATION_BYTES).await?;
-    let router = open.host.router().clone();
-    let conversations = read(move || router.conversations(organization, limit)).await?;
+    let mut silent = SilentNodes::default();
+    let by_node = open.gather(&NodeRequest::Conversations(organization, limit), &mut silent).await?;
+    let conversations = by_node.into_iter().reduce(merge).unwrap_or_default();
     let answer = |conversation| ConversationAnswer::of(&open.host, conversation);
-    Ok(Json(List { data: conversations.into_iter().map(answer).collect() }))
+    Ok((silent, Json(List { data: conversations.into_iter().take(limit).map(answer).collect() })))
+}
+
+/// Combines the conversations of two nodes, the newest first.
+fn merge(mut all: Vec<Conversation>, others: Vec<Conversation>) -> Vec<Conversation> {
+    for other in others {
+        let known = all.iter().position(|known| known.id == other.id).map(|at| all.swap_remove(at));
+        all.push(known.into_iter().fold(other, Conversation::merge));
+    }
+    all.sort_by_key(|conversation| Reverse(conversation.last_message_at));
+    all
 }
 
 /// One conversation with its messages, by time.
@@ -127,19 +141,24 @@ pub(super) async fn show(
     member: Member,
     room: AnswerRoom,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Details>, ApiError> {
+) -> Result<(SilentNodes, Json<Details>), ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
     let id: ConversationId = id.parse().map_err(|error| ApiError::field("conversation_id", error))?;
-    let known = open.host.router().conversation(organization, &id);
+
     let missing = format!("there is no conversation `{id}`, or it is forgotten");
     room.reserve(HOPS_BYTES).await?;
-    let traces = open.host.traces().clone();
+    let (mut silent, traces) =
+        open.traces_for(organization, HopSelection::Conversations([id.clone()].into(), None)).await?;
+    let parts = open
+        .gather::<Option<Conversation>>(&NodeRequest::Conversation(organization, id.clone()), &mut silent)
+        .await?;
+    let known = parts.into_iter().flatten().reduce(Conversation::merge);
     let hops = read(move || traces.conversation(organization, &id)).await?;
     let conversation = match known {
         Some(known) => Some(ConversationAnswer::of(&open.host, known)),
         None => ConversationAnswer::from_hops(&open.host, &hops),
     };
     let conversation = conversation.ok_or_else(|| ApiError::new(Code::ResourceNotFound, missing))?;
-    Ok(Json(Details { conversation, hops: HopAnswer::all(&open.host, &hops) }))
+    Ok((silent, Json(Details { conversation, hops: HopAnswer::all(&open.host, &hops) })))
 }

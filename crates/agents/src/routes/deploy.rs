@@ -5,23 +5,28 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_http::{Access, ApiError, Member, PathParams, RawBody, parse_json};
+use bowline_cluster::Standing;
+use bowline_http::{Access, ApiError, Member, Params, PathParams, RawBody, parse_json};
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
-use serde::Deserialize;
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
+use super::forwarding::node_unavailable;
+use super::node_request::{NodeRequest, Rendered};
 use super::{AgentRoutes, Open, read, wait_max, whole};
 use crate::deployments::{DeployRequest, Deployment, MODULE_BYTES_MAX, Strategy};
 use crate::host::HostError;
@@ -56,7 +61,7 @@ pub(super) struct NewAgent {
 }
 
 /// Another version of an agent.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize, ToSchema, Clone, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentUpdateRequest)]
 pub(super) struct NewVersion {
@@ -76,11 +81,19 @@ pub(super) struct NewVersion {
     allow_state_loss: bool,
 }
 
+/// Where a new agent runs.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeployQuery {
+    /// The node of a new agent. The default is the node of its supervision group, or else the one with the fewest agents.
+    node: Option<String>,
+}
+
 /// Deploy an agent. A name that is there already gets its next version.
 ///
 /// A long compilation continues in the background, with the deployment in the state `validating`. With `Prefer: respond-async`,
 /// the response comes after three seconds of compilation.
-#[utoipa::path(post, path = "/api/v1/agents", operation_id = "deploy_agent", tag = "agents", request_body = NewAgent, responses(
+#[utoipa::path(post, path = "/api/v1/agents", operation_id = "deploy_agent", tag = "agents", params(DeployQuery), request_body = NewAgent, responses(
     (status = 201, description = "The deployment has begun, or is done", body = Deployment),
     (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
     (status = 409, description = "`TOO_MANY_AGENTS`, or `AGENT_STATE_CONFLICT`: another deployment is in progress"),
@@ -90,19 +103,23 @@ pub(super) async fn deploy(
     State(state): State<AgentRoutes>,
     access: Access,
     member: Member,
+    Params(query): Params<DeployQuery>,
     request: Request,
-) -> Result<(StatusCode, Json<Deployment>), ApiError> {
+) -> Result<(StatusCode, Json<Rendered>), ApiError> {
     // A credential for all organizations first learns whether this process hosts agents, and only then must name one.
     member.any(Permission::Admin)?;
     // A response that precedes the end of the upload can reach the client as a connection reset.
     let upload = Upload::read(request, &access).await;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let tenant_id = member.one(Permission::Admin)?;
     let (NewAgent { name, manifest, manifest_patch, strategy, signature, allow_state_loss, .. }, upload) =
         upload?;
     let version =
         NewVersion { _module: None, manifest, manifest_patch, strategy, signature, allow_state_loss };
-    Ok((StatusCode::CREATED, Json(open.deploy(&member, (tenant_id, name), version, upload).await?)))
+    Ok((
+        StatusCode::CREATED,
+        Json(open.deploy(&member, (tenant_id, name, query.node), version, upload).await?),
+    ))
 }
 
 /// Deploy another version of an agent: another module, another manifest, or both.
@@ -120,13 +137,13 @@ pub(super) async fn update(
     member: Member,
     PathParams(named): PathParams<String>,
     request: Request,
-) -> Result<Json<Deployment>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Admin)?;
     let upload = Upload::read(request, &access).await;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let agent = open.agent(organization, &named)?;
     let (version, upload) = upload?;
-    open.deploy(&member, (agent.tenant_id(), agent.name().clone()), version, upload).await.map(Json)
+    open.deploy(&member, (agent.tenant_id(), agent.name().clone(), None), version, upload).await.map(Json)
 }
 
 /// The module of a request, and how long the client waits.
@@ -185,19 +202,122 @@ fn too_large() -> ApiError {
     ApiError::new(Code::PayloadTooLarge, format!("a module is limited to {} MiB", MODULE_BYTES_MAX >> 20))
 }
 
+/// A deployment for the node that runs the agent.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct DeployCall {
+    tenant_id: TenantId,
+    name: AgentName,
+    new: NewVersion,
+    code: Option<ModuleBytes>,
+    by: String,
+    time_max: Duration,
+    prefers_async: bool,
+}
+
+/// Base64 in JSON.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+struct ModuleBytes(Bytes);
+
+impl From<ModuleBytes> for String {
+    fn from(module: ModuleBytes) -> Self {
+        STANDARD.encode(module.0)
+    }
+}
+
+impl TryFrom<String> for ModuleBytes {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        STANDARD.decode(text).map(|code| Self(code.into()))
+    }
+}
+
+impl NewVersion {
+    fn supervision_group(&self) -> Option<String> {
+        match self.manifest_patch.as_ref().and_then(|patch| patch.get("supervision")?.get("group")) {
+            Some(patched) => patched.as_str().map(str::to_owned),
+            None => self.manifest.as_ref()?.supervision.group.clone(),
+        }
+    }
+}
+
 impl Open {
     async fn deploy(
         self: &Arc<Self>,
         member: &Member,
-        (tenant_id, name): (TenantId, AgentName),
+        (tenant_id, name, requested): (TenantId, AgentName, Option<String>),
         new: NewVersion,
         upload: Upload,
-    ) -> Result<Deployment, ApiError> {
+    ) -> Result<Rendered, ApiError> {
+        let group = new.supervision_group();
+        let choose = || self.node_for(tenant_id, &name, group.as_deref(), requested.as_ref());
+        choose()?;
+        let call = DeployCall {
+            tenant_id,
+            name: name.clone(),
+            new,
+            code: upload.code.map(|code| ModuleBytes(code.into())),
+            by: member.who(),
+            time_max: upload.deadline.saturating_duration_since(Instant::now()),
+            prefers_async: upload.prefers_async,
+        };
+        let deployment = self.at_chosen(&NodeRequest::Deploy(Box::new(call)), choose).await?;
+        self.record(member, tenant_id, "agent.deployed", name).await;
+        Ok(deployment)
+    }
+
+    /// The node that must execute a deployment. An existing agent or group stays where it is.
+    fn node_for(
+        &self,
+        tenant_id: TenantId,
+        name: &AgentName,
+        group: Option<&str>,
+        requested: Option<&String>,
+    ) -> Result<Option<String>, ApiError> {
+        let node = match (&self.member, self.host.agents().find(tenant_id, name.as_str())) {
+            (None, _) => Some(self.host.config().node.clone()),
+            (Some(_), Some(agent)) => agent.owner().map(str::to_owned),
+            (Some(member), None) => {
+                let targets: Vec<_> = member.targets().into_keys().collect();
+                if requested.is_some_and(|requested| !targets.contains(requested)) {
+                    return Err(ApiError::field(
+                        "node",
+                        format!("expected a node that accepts agents: {}", targets.join(", ")),
+                    ));
+                }
+                let of_group = group.and_then(|group| member.node_of_group(tenant_id, group));
+                of_group.or_else(|| requested.cloned()).or_else(|| member.emptiest_node(name.as_str()))
+            }
+        };
+        match node {
+            Some(node) if requested.is_some_and(|requested| *requested != node) => Err(ApiError::field(
+                "node",
+                format!(
+                    "must be {node} or absent: a deployment cannot move an agent or its supervision group"
+                ),
+            )),
+            node => Ok(node),
+        }
+    }
+
+    pub(super) async fn deploy_here(&self, call: DeployCall) -> Result<Deployment, ApiError> {
+        let DeployCall { tenant_id, name, new, code, by, time_max, prefers_async } = call;
+        if let Some(member) = &self.member {
+            if member.settled_standing().await != Standing::Majority {
+                return Err(node_unavailable("the node is not ready for agents"));
+            }
+            self.host
+                .agents()
+                .find(tenant_id, name.as_str())
+                .map(|agent| self.owned(agent.id()))
+                .transpose()?;
+        }
         let record = self.host.agents().find(tenant_id, name.as_str()).map(|agent| agent.record());
         let current = record
             .as_ref()
             .and_then(|record| record.versions.iter().find(|kept| kept.version == record.current));
-        let inherits = new.manifest.is_none() || upload.code.is_none();
+        let inherits = new.manifest.is_none() || code.is_none();
         let mut manifest =
             new.manifest.or_else(|| current.map(|current| current.manifest.masked())).unwrap_or_default();
         if let Some(patch) = new.manifest_patch {
@@ -208,27 +328,26 @@ impl Open {
         }
         let request = DeployRequest {
             tenant_id,
-            name: name.clone(),
-            code: match upload.code {
-                Some(code) => code,
+            name,
+            code: match code {
+                Some(code) => code.0.into(),
                 None => self.code_of(current).await?,
             },
             manifest,
             strategy: new.strategy.unwrap_or_default(),
             signature: new.signature,
             allow_state_loss: new.allow_state_loss,
-            by: member.who(),
+            by,
             request_ended: CancellationToken::new(),
-            time_max: upload.deadline.saturating_duration_since(Instant::now()),
-            prefers_async: upload.prefers_async,
+            time_max,
+            prefers_async,
             base_version: current.filter(|_| inherits).map(|current| current.version),
         };
         // This is dropped with the request, also if the client disconnects.
         let _request = request.request_ended.clone().drop_guard();
         let deployments = self.host.deployments().clone();
         let deployment = whole(async move { Box::pin(deployments.deploy(request)).await }).await?;
-        self.record(member, tenant_id, "agent.deployed", name).await;
-        Ok(deployment)
+        self.committed().await.map(|()| deployment)
     }
 
     async fn code_of(&self, version: Option<&VersionRecord>) -> Result<Vec<u8>, ApiError> {

@@ -2,6 +2,8 @@
 //!
 //! This file refuses to decide whether a deployment can be taken back; `deployments` does.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, List, Member, NoMembers, Params, PathParams, RawBody, parse_json};
@@ -12,12 +14,41 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::answers::AgentAnswer;
+use super::consistency::SilentNodes;
 use super::messages::LimitQuery;
+use super::node_request::{NodeRequest, OwnerRequest, Rendered, render};
 use super::{AgentRoutes, Open, whole};
 use crate::deployments::{Deployment, DeploymentState};
+use crate::host::Agent;
 
 impl Open {
-    fn deployment(&self, organization: Option<TenantId>, id: &str) -> Result<(Uuid, Deployment), ApiError> {
+    pub(super) async fn roll_back_here(&self, id: Uuid, by: String) -> Result<Deployment, ApiError> {
+        let deployments = self.host.deployments().clone();
+        let rolled_back = whole(async move { Box::pin(deployments.rollback(id, &by)).await }).await?;
+        self.committed().await.map(|()| rolled_back)
+    }
+
+    pub(super) async fn revert_here(
+        &self,
+        agent: Arc<Agent>,
+        by: String,
+        allow_state_loss: bool,
+    ) -> Result<AgentAnswer, ApiError> {
+        let (deployments, reverted) = (self.host.deployments().clone(), Arc::clone(&agent));
+        let deployment =
+            whole(async move { Box::pin(deployments.revert(&reverted, &by, allow_state_loss)).await })
+                .await?;
+        if deployment.state == DeploymentState::Failed {
+            return Err(ApiError::new(Code::AgentStateConflict, deployment.problem.unwrap_or_default()));
+        }
+        Ok(AgentAnswer::of(&self.host, &agent))
+    }
+
+    pub(super) fn deployment(
+        &self,
+        organization: Option<TenantId>,
+        id: &str,
+    ) -> Result<(Uuid, Deployment), ApiError> {
         let id: Uuid = id.parse().map_err(|error| ApiError::field("deployment_id", error))?;
         let found = self.host.deployments().get(organization, id).map(|deployment| (id, deployment));
         found.ok_or_else(|| {
@@ -36,7 +67,7 @@ pub(super) async fn list(
     Params(query): Params<LimitQuery>,
 ) -> Result<Json<List<Deployment>>, ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
+    let open = state.readable().await?;
     Ok(Json(List { data: open.host.deployments().list(organization, query.get()?) }))
 }
 
@@ -50,10 +81,18 @@ pub(super) async fn show(
     State(state): State<AgentRoutes>,
     member: Member,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Deployment>, ApiError> {
+) -> Result<(SilentNodes, Json<Rendered>), ApiError> {
     let organization = member.any(Permission::Read)?;
-    let (_, deployment) = state.open()?.deployment(organization, &id)?;
-    Ok(Json(deployment))
+    let (open, mut silent) = (state.readable().await?, SilentNodes::default());
+    let (id, deployment) = open.deployment(organization, &id)?;
+    // The owner has the candidate's current figures.
+    let current = match deployment.state {
+        DeploymentState::Running => {
+            open.try_owner(deployment.agent_id, OwnerRequest::Deployment(id), &mut silent).await
+        }
+        _ => None,
+    };
+    Ok((silent, Json(current.map_or_else(|| render(deployment), Ok)?)))
 }
 
 /// Take a deployment back: the agent has the version before it again.
@@ -68,14 +107,22 @@ pub(super) async fn roll_back(
     member: Member,
     PathParams(id): PathParams<String>,
     RawBody(body): RawBody,
-) -> Result<Json<Deployment>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Admin)?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     NoMembers::parse(&body)?;
     let (id, deployment) = open.deployment(organization, &id)?;
-    let (deployments, by) = (open.host.deployments().clone(), member.who());
-    let rolled_back = whole(async move { Box::pin(deployments.rollback(id, &by)).await }).await?;
-    let agent = open.host.agents().get(deployment.agent_id);
+    let (agent, by) = (open.host.agents().get(deployment.agent_id), member.who());
+    let rolled_back = match &agent {
+        Some(agent) => open.at_owner(agent.id(), OwnerRequest::RollBack { id, by }).await?,
+        None => match open.roll_back_here(id, by.clone()).await {
+            Ok(rolled_back) => render(rolled_back)?,
+            Err(error) => open
+                .find_on_peers(&NodeRequest::CancelDeployment { id, by }, "deployment")
+                .await
+                .map_err(|_| error)?,
+        },
+    };
     if let Some(tenant_id) = organization.or_else(|| agent.map(|agent| agent.tenant_id())) {
         open.record(&member, tenant_id, "agent.rolled_back", deployment.agent).await;
     }
@@ -103,18 +150,14 @@ pub(super) async fn revert(
     member: Member,
     PathParams(named): PathParams<String>,
     RawBody(body): RawBody,
-) -> Result<Json<AgentAnswer>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Admin)?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let agent = open.agent(organization, &named)?;
     let RollbackRequest { allow_state_loss } =
         parse_json(if body.trim_ascii().is_empty() { b"{}" } else { &body[..] })?;
-    let (deployments, by, reverted) = (open.host.deployments().clone(), member.who(), agent.clone());
-    let deployment =
-        whole(async move { Box::pin(deployments.revert(&reverted, &by, allow_state_loss)).await }).await?;
-    if deployment.state == DeploymentState::Failed {
-        return Err(ApiError::new(Code::AgentStateConflict, deployment.problem.unwrap_or_default()));
-    }
+    let reverted =
+        open.at_owner(agent.id(), OwnerRequest::Revert { allow_state_loss, by: member.who() }).await?;
     open.record(&member, agent.tenant_id(), "agent.rolled_back", agent.name()).await;
-    Ok(Json(AgentAnswer::of(&open.host, &agent)))
+    Ok(Json(reverted))
 }

@@ -1,7 +1,7 @@
 //! Refusals of agents and of their messages as clients see them: a stable code, and the reason for programs in the
 //! details.
 //!
-//! A refused request has changed nothing. The cause of an internal failure is in the node's log only; this file refuses
+//! Except after a timeout or `OUTCOME_UNKNOWN`, a rejected request has changed nothing. The cause of an internal failure is in the node's log only; this file refuses
 //! to show it to clients.
 
 use bowline_http::ApiError;
@@ -10,13 +10,14 @@ use serde_json::json;
 
 use crate::host::HostError;
 use crate::model::{FailureReason, SendError};
+use crate::store::StoreFault;
 
 impl From<HostError> for ApiError {
     fn from(error: HostError) -> Self {
         let message = error.to_string();
         let code = match &error {
             HostError::NoSuchAgent => Code::AgentNotFound,
-            HostError::Exists => Code::AlreadyExists,
+            HostError::Exists | HostError::Store(StoreFault::NameTaken) => Code::AlreadyExists,
             HostError::State { .. } => Code::AgentStateConflict,
             HostError::Module(_) => Code::InvalidModule,
             HostError::Manifest(problems) => {
@@ -25,8 +26,11 @@ impl From<HostError> for ApiError {
                 return Self::new(Code::InvalidFieldValue, message)
                     .with_details(json!(problems.collect::<Vec<_>>()));
             }
-            HostError::TooMany(_) => Code::TooManyAgents,
-            HostError::Busy => Code::ServiceUnavailable,
+            HostError::TooMany(_) | HostError::Store(StoreFault::Quota(_)) => Code::TooManyAgents,
+            HostError::Store(StoreFault::OutcomeUnknown) => Code::OutcomeUnknown,
+            HostError::Busy | HostError::Store(StoreFault::Fenced | StoreFault::NoSession) => {
+                Code::ServiceUnavailable
+            }
             HostError::NotSigned(_) => Code::InvalidSignature,
             HostError::Store(fault) => {
                 tracing::warn!(component = "agents", error = %fault, "Request failed in the store of agents");

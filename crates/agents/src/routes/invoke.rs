@@ -22,7 +22,10 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::answers::MessageAnswer;
+use super::consistency::require_majority;
+#[cfg(test)]
 use super::jobs::Job;
+use super::node_request::{NodeRequest, Rendered, render};
 use super::{AgentRoutes, Open, wait_max};
 use crate::model::{
     Content, ConversationId, Delivery, Draft, FailureReason, Message, MessageId, Performative, SendError,
@@ -160,6 +163,7 @@ pub(super) async fn invoke(
 ) -> Result<Response, ApiError> {
     let organization = member.any(Permission::Write)?;
     let open = state.open()?;
+    require_majority(open.catch_up_for(organization, Some(&named)).await)?;
     let agent = open.agent(organization, &named)?;
     let invocation: Invocation = parse_json(&body)?;
     drop(body);
@@ -330,11 +334,15 @@ pub(super) async fn job(
     State(state): State<AgentRoutes>,
     member: Member,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Job>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
     let job_id: Uuid = id.parse().map_err(|error| ApiError::field("job_id", error))?;
-    open.jobs.get(organization, job_id).map(Json).ok_or_else(|| {
-        ApiError::new(Code::ResourceNotFound, format!("there is no job {job_id}, or it is forgotten"))
-    })
+    match open.jobs.get(organization, job_id) {
+        Some(job) => render(job).map(Json),
+        None => open
+            .find_on_peers(&NodeRequest::Job(organization, job_id), &format!("job {job_id}"))
+            .await
+            .map(Json),
+    }
 }

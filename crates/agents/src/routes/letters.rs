@@ -115,7 +115,7 @@ pub(super) async fn list(
     Params(query): Params<LettersQuery>,
 ) -> Result<Json<Letters>, ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
+    let open = state.readable().await?;
     let before = query.cursor.as_deref().map(|cursor| {
         parse_cursor(cursor).ok_or_else(|| ApiError::field("cursor", "is no `next` of a page"))
     });
@@ -204,7 +204,7 @@ pub(super) async fn replay(
     RawBody(body): RawBody,
 ) -> Result<Json<Count>, ApiError> {
     let organization = member.any(Permission::Write)?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let (letters, ids) = open.chosen(organization, parse_json(&body)?)?;
     let count = open.host.router().replay(letters, ids).await?;
     open.record(&member, organization.unwrap_or(TenantId::NIL), "agent_letters.replayed", count).await;
@@ -222,7 +222,7 @@ pub(super) async fn purge(
     RawBody(body): RawBody,
 ) -> Result<Json<Count>, ApiError> {
     let organization = member.any(Permission::Admin)?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let (letters, ids) = open.chosen(organization, parse_json(&body)?)?;
     let count = open.host.router().purge(letters, ids).await?;
     open.record(&member, organization.unwrap_or(TenantId::NIL), "agent_letters.purged", count).await;

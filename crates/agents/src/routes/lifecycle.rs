@@ -12,8 +12,10 @@ use bowline_store::Permission;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
+#[cfg(test)]
 use super::answers::AgentAnswer;
-use super::{AgentRoutes, wait_max, whole};
+use super::node_request::{OwnerRequest, Rendered};
+use super::{AgentRoutes, wait_max};
 use crate::host::LifecycleCommand;
 
 /// Seconds for the call under way, if the request does not say.
@@ -27,18 +29,16 @@ async fn change(
     (access, member): (Access, Member),
     named: &str,
     command: impl FnOnce() -> Result<(LifecycleCommand, &'static str), ApiError>,
-) -> Result<Json<AgentAnswer>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Admin)?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let agent = open.agent(organization, named)?;
     let (command, name) = command()?;
-    let (host, by, changed) = (open.host.clone(), member.who(), agent.clone());
-    let change = whole(async move { host.change_state(&changed, command, &by).await });
-    if let Ok(changed) = tokio::time::timeout(wait_max(&access), change).await {
-        changed?;
-    }
+    let changed = open
+        .at_owner(agent.id(), OwnerRequest::Change { command, by: member.who(), wait: wait_max(&access) })
+        .await?;
     open.record(&member, agent.tenant_id(), name, agent.name()).await;
-    Ok(Json(AgentAnswer::of(&open.host, &agent)))
+    Ok(Json(changed))
 }
 
 /// Suspend an agent: its mailbox takes messages, and it handles none until it is resumed.
@@ -54,7 +54,7 @@ pub(super) async fn suspend(
     member: Member,
     PathParams(named): PathParams<String>,
     RawBody(body): RawBody,
-) -> Result<Json<AgentAnswer>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let command = || NoMembers::parse(&body).map(|_| (LifecycleCommand::Suspend, "agent.suspended"));
     change(&state, (access, member), &named, command).await
 }
@@ -72,7 +72,7 @@ pub(super) async fn resume(
     member: Member,
     PathParams(named): PathParams<String>,
     RawBody(body): RawBody,
-) -> Result<Json<AgentAnswer>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let command = || NoMembers::parse(&body).map(|_| (LifecycleCommand::Resume, "agent.resumed"));
     change(&state, (access, member), &named, command).await
 }
@@ -99,7 +99,7 @@ pub(super) async fn restart(
     member: Member,
     PathParams(named): PathParams<String>,
     RawBody(body): RawBody,
-) -> Result<Json<AgentAnswer>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let command = || {
         let RestartRequest { discard_state } =
             parse_json(if body.trim_ascii().is_empty() { b"{}" } else { &body[..] })?;
@@ -132,7 +132,7 @@ pub(super) async fn stop(
     member: Member,
     PathParams(named): PathParams<String>,
     RawBody(body): RawBody,
-) -> Result<Json<AgentAnswer>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let command = || {
         let body = if body.is_empty() { b"{}".as_slice() } else { &body[..] };
         let StopRequest { grace_secs, drain } = parse_json(body)?;

@@ -13,8 +13,9 @@ use bowline_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{AgentRoutes, wait_max};
-use crate::host::KeptLine;
+use super::node_request::{OwnerRequest, Rendered};
+use super::{AgentRoutes, Open, wait_max};
+use crate::host::{Agent, KeptLine};
 use crate::sandbox::LogLevel;
 
 /// The approximate largest size of a ring, in bytes.
@@ -71,31 +72,56 @@ pub(super) async fn lines(
     room: AnswerRoom,
     PathParams(named): PathParams<String>,
     Params(query): Params<LinesQuery>,
-) -> Result<Json<Lines>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
+    let open = state.readable().await?;
     let agent = open.agent(organization, &named)?;
     let limit = limit(query.limit)?;
     let wait = Duration::from_secs(query.follow_secs.unwrap_or(0)).min(wait_max(&access));
-    let after = query.cursor.unwrap_or(0);
-    if !wait.is_zero() {
-        let _place = open.place_to_wait(agent.tenant_id())?;
-        tokio::select! {
-            () = agent.logs().changed(after) => {}
-            () = tokio::time::sleep(wait) => {}
-            () = open.stopping.begun() => {}
-        }
-    }
+    let _place = (!wait.is_zero()).then(|| open.place_to_wait(agent.tenant_id())).transpose()?;
+    let lines = open
+        .at_owner(agent.id(), OwnerRequest::Logs(LogRequest { cursor: query.cursor, limit, wait }))
+        .await?;
     room.reserve(LINES_BYTES).await?;
-    let kept = match query.cursor {
-        Some(after) => agent.logs().after(after, limit),
-        None => {
-            let all = agent.logs().after(0, usize::MAX);
-            let others = all.len().saturating_sub(limit);
-            all.into_iter().skip(others).collect()
+    Ok(Json(lines))
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct LogRequest {
+    cursor: Option<u64>,
+    limit: usize,
+    wait: Duration,
+}
+
+impl Open {
+    pub(super) async fn log_lines(
+        &self,
+        agent: &Agent,
+        LogRequest { cursor, limit, wait }: LogRequest,
+    ) -> Lines {
+        // Lines are numbered anew when an agent moves, so a cursor beyond the last line is one from its previous node.
+        let is_outdated =
+            |after: u64| self.member.is_some() && after > 0 && agent.logs().after(after - 1, 1).is_empty();
+        let cursor = cursor.map(|after| if is_outdated(after) { 0 } else { after });
+        let after = cursor.unwrap_or(0);
+        if !wait.is_zero() {
+            tokio::select! {
+                () = agent.logs().changed(after) => {}
+                () = tokio::time::sleep(wait) => {}
+                () = self.stopping.begun() => {}
+                () = agent.retired.cancelled() => {}
+            }
         }
-    };
-    let next = kept.last().map_or(after, |line| line.number);
-    let line = |KeptLine { number, at, level, text }: KeptLine| Line { number, at, level, text };
-    Ok(Json(Lines { data: kept.into_iter().map(line).collect(), next }))
+        let kept = match cursor {
+            Some(after) => agent.logs().after(after, limit),
+            None => {
+                let all = agent.logs().after(0, usize::MAX);
+                let others = all.len().saturating_sub(limit);
+                all.into_iter().skip(others).collect()
+            }
+        };
+        let next = kept.last().map_or(after, |line| line.number);
+        let line = |KeptLine { number, at, level, text }: KeptLine| Line { number, at, level, text };
+        Lines { data: kept.into_iter().map(line).collect(), next }
+    }
 }

@@ -65,7 +65,7 @@ pub(super) async fn serve(
     RawBody(body): RawBody,
 ) -> Result<Response, ApiError> {
     member.any(Permission::Read)?;
-    let open = Arc::clone(state.open()?);
+    let open = Arc::clone(state.writable().await?);
     let origin = Open::client(member.one(Permission::Read)?, &member);
     // Applies the node's limits on JSON before the library parses the body.
     parse_json::<IgnoredAny>(&body)?;

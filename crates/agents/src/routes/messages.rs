@@ -1,11 +1,14 @@
 //! Sends clients' messages, and lists recent messages with their outcomes.
 //!
-//! A durable message is on the disk when its sender gets the answer. Outcomes come from the traces of this process,
+//! A durable message is on the disk when its sender gets the answer. Outcomes come from the traces of the nodes,
 //! which are bounded and forget the oldest first.
+
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use bowline_cluster::Standing;
 use bowline_http::{AnswerRoom, ApiError, List, Member, Params, PathParams, RawBody, limit, parse_json};
 use bowline_store::Permission;
 use bowline_types::{AgentId, TenantId, Timestamp};
@@ -13,10 +16,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::answers::HopAnswer;
+use super::consistency::{SilentNodes, require_majority};
 use super::{AgentRoutes, Open, read, which_organization};
+use crate::cluster::QueuedWrite;
 use crate::model::{ConversationId, Draft, MessageId, Party};
-use crate::router::{Origin, Sent};
-use crate::traces::HopQuery;
+use crate::router::{Origin, Router};
+use crate::traces::{HopQuery, HopSelection};
 
 /// Bytes of a hop on a page.
 const HOP_BYTES: usize = 4 << 10;
@@ -51,6 +56,7 @@ pub(super) struct SentAnswer {
     #[schema(value_type = String)]
     conversation_id: ConversationId,
     /// `accepted`, or `duplicate` if a message with this id was accepted before; then it was not delivered again.
+    /// `queued` if a cluster member without a majority stored it on its own disk, to send it when the partition heals.
     status: &'static str,
     /// The names of the agents that get it.
     delivered_to: Vec<String>,
@@ -65,7 +71,8 @@ pub(super) struct SentAnswer {
     (status = 404, description = "`AGENT_NOT_FOUND`: no such agent, or none with the capability"),
     (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent takes no messages"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
-    (status = 503, description = "The mailbox is full, or the node takes no messages: nothing was done")))]
+    (status = 503, description = "The mailbox is full, or the node takes no messages: nothing was done"),
+    (status = 504, description = "`TIMEOUT`: the cluster did not confirm the message; resend it with the same `message_id`")))]
 pub(super) async fn send(
     State(state): State<AgentRoutes>,
     member: Member,
@@ -73,17 +80,35 @@ pub(super) async fn send(
 ) -> Result<(StatusCode, Json<SentAnswer>), ApiError> {
     let organization = member.any(Permission::Write)?;
     let open = state.open()?;
-    let draft: Draft = parse_json(&body)?;
+    let mut draft: Draft = parse_json(&body)?;
     drop(body);
+    let standing = open.catch_up_for(organization, draft.to.as_deref()).await;
+    if !(standing == Standing::Minority && draft.delivery.is_durable()) {
+        require_majority(standing)?;
+    }
     let origin = Open::client(open.tenant_of(organization, &draft)?, &member);
-    let Sent { message_id, conversation_id, receivers, is_duplicate } =
-        open.host.router().send(origin, draft).await?;
+    let (message_id, conversation_id) = Router::assign_ids(&origin, &mut draft);
+    let sent = match open.member.as_ref().filter(|_| draft.delivery.is_durable()) {
+        None => Some(open.host.router().send(origin, draft).await?),
+        Some(node) => {
+            let key_hash = member.principal.api_keys.last().map(|key| key.key_hash);
+            Box::pin(node.send_or_queue(QueuedWrite {
+                tenant_id: origin.tenant_id,
+                sender: origin.sender,
+                key_hash,
+                draft,
+            }))
+            .await?
+        }
+    };
     let name = |id: &AgentId| open.host.agents().party_name(&Party::Agent(*id));
     let answer = SentAnswer {
         message_id,
         conversation_id,
-        status: if is_duplicate { "duplicate" } else { "accepted" },
-        delivered_to: receivers.iter().map(name).collect(),
+        status: sent
+            .as_ref()
+            .map_or("queued", |sent| if sent.is_duplicate { "duplicate" } else { "accepted" }),
+        delivered_to: sent.iter().flat_map(|sent| &sent.receivers).map(name).collect(),
         delivered_at: open.host.clock().now(),
     };
     Ok((StatusCode::ACCEPTED, Json(answer)))
@@ -115,9 +140,9 @@ pub(super) async fn list(
     member: Member,
     room: AnswerRoom,
     Params(query): Params<MessagesQuery>,
-) -> Result<Json<List<HopAnswer>>, ApiError> {
+) -> Result<(SilentNodes, Json<List<HopAnswer>>), ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
+    let open = state.readable().await?;
     let sender = query.sender.as_deref().map(|sender| open.party(organization, sender)).transpose()?;
     let query = HopQuery {
         tenant: organization,
@@ -143,11 +168,15 @@ impl Open {
         }
     }
 
-    async fn recent(&self, room: &AnswerRoom, query: HopQuery) -> Result<Json<List<HopAnswer>>, ApiError> {
+    async fn recent(
+        self: &Arc<Self>,
+        room: &AnswerRoom,
+        query: HopQuery,
+    ) -> Result<(SilentNodes, Json<List<HopAnswer>>), ApiError> {
         room.reserve(query.limit * HOP_BYTES).await?;
-        let traces = self.host.traces().clone();
+        let (silent, traces) = self.traces_for(query.tenant, HopSelection::Recent(query.clone())).await?;
         let hops = read(move || traces.recent(&query)).await?;
-        Ok(Json(List { data: HopAnswer::all(&self.host, &hops) }))
+        Ok((silent, Json(List { data: HopAnswer::all(&self.host, &hops) })))
     }
 }
 
@@ -181,9 +210,9 @@ pub(super) async fn of_agent(
     room: AnswerRoom,
     PathParams(named): PathParams<String>,
     Params(query): Params<LimitQuery>,
-) -> Result<Json<List<HopAnswer>>, ApiError> {
+) -> Result<(SilentNodes, Json<List<HopAnswer>>), ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
+    let open = state.readable().await?;
     let agent = open.agent(organization, &named)?;
     let query = HopQuery { agent: Some(agent.id()), limit: query.get()?, ..HopQuery::default() };
     open.recent(&room, query).await
@@ -192,19 +221,19 @@ pub(super) async fn of_agent(
 /// The trace of a message: its causes, the message itself, and the messages that it caused, by time.
 #[utoipa::path(get, path = "/api/v1/messages/{message_id}", operation_id = "trace_agent_message", tag = "agents",
     params(("message_id" = String, Path, description = "The message's id")), responses(
-    (status = 200, description = "The messages at their receivers; none if this process knows nothing of it, or no longer", body = List<HopAnswer>),
+    (status = 200, description = "The messages at their receivers; empty if no node has a trace of it", body = List<HopAnswer>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn trace(
     State(state): State<AgentRoutes>,
     member: Member,
     room: AnswerRoom,
     PathParams(message_id): PathParams<String>,
-) -> Result<Json<List<HopAnswer>>, ApiError> {
+) -> Result<(SilentNodes, Json<List<HopAnswer>>), ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
     let message: MessageId = message_id.parse().map_err(|error| ApiError::field("message_id", error))?;
     room.reserve(HOPS_BYTES).await?;
-    let traces = open.host.traces().clone();
+    let (silent, traces) = open.traces_for(organization, HopSelection::Chain(message)).await?;
     let hops = read(move || traces.message(organization, message)).await?;
-    Ok(Json(List { data: HopAnswer::all(&open.host, &hops) }))
+    Ok((silent, Json(List { data: HopAnswer::all(&open.host, &hops) })))
 }

@@ -7,10 +7,12 @@
 
 mod agents;
 mod answers;
+mod consistency;
 mod conversations;
 mod deploy;
 mod deployments;
 mod errors;
+mod forwarding;
 mod invoke;
 mod jobs;
 mod letters;
@@ -19,6 +21,7 @@ mod logs;
 mod mcp;
 mod messages;
 mod node;
+mod node_request;
 mod operators;
 mod socket;
 mod tasks;
@@ -29,12 +32,16 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
+use axum::middleware::from_fn_with_state;
 use bowline_http::{Access, Action, ApiError, Member, Routes, Waiting, WaitingRequests, routes};
 use bowline_runtime::{Shutdown, compute};
 use bowline_types::{Code, TenantId};
 use serde_json::json;
 
+use self::forwarding::NodeService;
 use self::jobs::Jobs;
+use crate::cluster::ClusterMember;
 use crate::host::{Agent, Host, HostError};
 use crate::metrics::AgentMetrics;
 
@@ -65,6 +72,7 @@ pub(crate) enum AgentRoutes {
 #[derive(Debug)]
 pub(crate) struct Open {
     host: Host,
+    member: Option<ClusterMember>,
     metrics: AgentMetrics,
     /// Begins when the node stops: waiting requests are answered then.
     stopping: Shutdown,
@@ -76,9 +84,15 @@ pub(crate) struct Open {
 
 impl AgentRoutes {
     /// The routes of agents that this process hosts.
-    pub(crate) fn here(host: Host, metrics: AgentMetrics, stopping: Shutdown) -> Self {
+    pub(crate) fn here(
+        host: Host,
+        member: Option<ClusterMember>,
+        metrics: AgentMetrics,
+        stopping: Shutdown,
+    ) -> Self {
         Self::Here(Arc::new(Open {
             host,
+            member,
             metrics,
             stopping,
             waiting: WaitingRequests::new(WAITING_MAX),
@@ -86,6 +100,19 @@ impl AgentRoutes {
             jobs: Jobs::default(),
             began: Instant::now(),
         }))
+    }
+
+    /// The routes with this state. A cluster member also starts serving the requests that other nodes forward.
+    pub(crate) fn into_router(self) -> Router {
+        let mut router = Router::from(routes());
+        if let Self::Here(open) = &self
+            && let Some(member) = &open.member
+        {
+            member.cluster().serve(forwarding::SERVICE, Arc::new(NodeService(Arc::clone(open))));
+            router =
+                router.route_layer(from_fn_with_state(member.cluster().clone(), consistency::mark_stale));
+        }
+        router.with_state(self)
     }
 
     fn open(&self) -> Result<&Arc<Open>, ApiError> {
@@ -201,6 +228,7 @@ pub(crate) fn routes() -> Routes<AgentRoutes> {
         .with(routes!(letters::replay))
         .with(routes!(letters::purge))
         .with(routes!(node::show))
+        .with(routes!(node::list))
         .with(routes!(operators::stop))
         .with(routes!(operators::start))
         .with(routes!(operators::switch_breaker))

@@ -13,8 +13,10 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::consistency::SilentNodes;
+use super::node_request::{NodeRequest, Rendered};
 use super::troubled::{Troubled, troubled};
-use super::{AgentRoutes, read};
+use super::{AgentRoutes, Open, read};
 use crate::host::BreakerStatus;
 use crate::store::BreakerSwitch;
 
@@ -168,52 +170,85 @@ pub(super) async fn show(
     principal: Principal,
 ) -> Result<Json<NodeAnswer>, ApiError> {
     principal.require_everything()?;
-    let open = state.open()?;
-    let (host, machine) = (open.host.clone(), open.metrics.machine());
-    let answer = move || {
-        let (figures, config, store) = (host.figures(), host.config(), host.store().figures());
-        NodeAnswer {
-            node: config.node.clone(),
-            agents: Agents {
-                total: figures.by_state.iter().map(|(_, count)| count).sum(),
-                by_state: figures
-                    .by_state
-                    .iter()
-                    .map(|(state, count)| (state.as_str().to_owned(), *count))
-                    .collect(),
-            },
-            agents_max: config.agents_max,
-            mailboxes: Mailboxes {
-                messages: figures.mailbox_messages,
-                bytes: figures.mailbox_bytes,
-                bytes_max: figures.mailbox_bytes_max,
-            },
-            memory: Memory {
-                used_bytes: machine.used_bytes,
-                limit_bytes: machine.limit_bytes,
-                agents_bytes: figures.memory_bytes,
-                modules_bytes: host.sandbox().figures().memory_bytes,
-            },
-            cpu_percent: machine.process_percent,
-            latencies: Latencies {
-                routing: (&figures.routing).into(),
-                handling: (&figures.handling).into(),
-                start: (&figures.start).into(),
-            },
-            breaker: figures.breaker.into(),
-            is_stopped: figures.is_stopped,
-            is_draining: figures.is_draining,
-            letters: store.letters,
-            conversations: host.router().figures().conversations,
-            store: Disk {
-                file_bytes: store.file_bytes,
-                stuck: host.store().is_stuck(),
-                damaged: store.damaged,
-                letters_evicted: store.letters_evicted,
-            },
-            troubled: troubled(&host),
-            overdue: host.overdue(),
-        }
-    };
-    read(answer).await.map(Json)
+    state.open()?.figures().await.map(Json)
+}
+
+/// All nodes that host agents.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentNodes)]
+pub(super) struct NodeList {
+    /// The nodes that responded, by name.
+    #[schema(value_type = Vec<NodeAnswer>)]
+    data: Vec<Rendered>,
+    /// The cluster members that did not respond.
+    silent: Vec<String>,
+}
+
+/// The metrics of every node of the cluster, or of this node if it is unclustered.
+#[utoipa::path(get, path = "/api/v1/agent-nodes", operation_id = "list_agent_nodes", tag = "agents", responses(
+    (status = 200, description = "The nodes", body = NodeList),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn list(
+    State(state): State<AgentRoutes>,
+    principal: Principal,
+) -> Result<Json<NodeList>, ApiError> {
+    principal.require_everything()?;
+    let mut silent = SilentNodes::default();
+    let nodes = state.open()?.gather::<(String, Rendered)>(&NodeRequest::Figures, &mut silent).await?;
+    Ok(Json(NodeList {
+        data: BTreeMap::from_iter(nodes).into_values().collect(),
+        silent: silent.0.into_iter().collect(),
+    }))
+}
+
+impl Open {
+    pub(super) async fn figures(&self) -> Result<NodeAnswer, ApiError> {
+        let (host, machine) = (self.host.clone(), self.metrics.machine());
+        let answer = move || {
+            let (figures, config, store) = (host.figures(), host.config(), host.store().figures());
+            NodeAnswer {
+                node: config.node.clone(),
+                agents: Agents {
+                    total: figures.by_state.iter().map(|(_, count)| count).sum(),
+                    by_state: figures
+                        .by_state
+                        .iter()
+                        .map(|(state, count)| (state.as_str().to_owned(), *count))
+                        .collect(),
+                },
+                agents_max: config.agents_max,
+                mailboxes: Mailboxes {
+                    messages: figures.mailbox_messages,
+                    bytes: figures.mailbox_bytes,
+                    bytes_max: figures.mailbox_bytes_max,
+                },
+                memory: Memory {
+                    used_bytes: machine.used_bytes,
+                    limit_bytes: machine.limit_bytes,
+                    agents_bytes: figures.memory_bytes,
+                    modules_bytes: host.sandbox().figures().memory_bytes,
+                },
+                cpu_percent: machine.process_percent,
+                latencies: Latencies {
+                    routing: (&figures.routing).into(),
+                    handling: (&figures.handling).into(),
+                    start: (&figures.start).into(),
+                },
+                breaker: figures.breaker.into(),
+                is_stopped: figures.is_stopped,
+                is_draining: figures.is_draining,
+                letters: store.letters,
+                conversations: host.router().figures().conversations,
+                store: Disk {
+                    file_bytes: store.file_bytes,
+                    stuck: host.store().is_stuck(),
+                    damaged: store.damaged,
+                    letters_evicted: store.letters_evicted,
+                },
+                troubled: troubled(&host),
+                overdue: host.overdue(),
+            }
+        };
+        read(answer).await
+    }
 }

@@ -1,10 +1,11 @@
-//! Operators' commands for all agents of this node at once: the emergency stop, the breaker, draining, freeing memory,
+//! Operators' commands for all agents of the node or cluster: the emergency stop, the breaker, draining, freeing memory,
 //! suspending many.
 //!
 //! Each needs the rights over the whole node. These requests need neither a free slot nor answer room, so the emergency
 //! stop is answered even while the node is overloaded; its entry in the audit log follows the answer. A command goes on
 //! even if the client disconnects.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -15,16 +16,45 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use utoipa::ToSchema;
 
+use super::consistency::{SilentNodes, require_majority};
 use super::letters::Count;
 use super::node::Breaker;
+use super::node_request::NodeRequest;
 use super::{AgentRoutes, Open, wait_max, whole};
-use crate::host::{Agent, BreakerCommand, HostError, LifecycleCommand};
+use crate::host::{self, Agent, BreakerCommand, HostError, LifecycleCommand};
 use crate::model::Priority;
 
 /// Seconds until all messages are handled again, at the most.
 const RAMP_SECS_MAX: u64 = 24 * 60 * 60;
 
 impl Open {
+    /// Changes the emergency stop or the breaker. `halt` reaches the other nodes without waiting for the commit.
+    async fn switch<T: Send + 'static>(
+        self: &Arc<Self>,
+        halt: Option<NodeRequest>,
+        change: impl Future<Output = Result<T, HostError>> + Send + 'static,
+    ) -> Result<(SilentNodes, T), ApiError> {
+        let mut silent = SilentNodes::default();
+        let halting = async {
+            if let Some(halt) = &halt {
+                self.gather_peers::<()>(halt, &mut silent).await;
+            }
+        };
+        let ((), changed) = tokio::join!(halting, whole(change));
+        self.committed().await.map_err(|_| {
+let problem = "only the reachable nodes have this change, because no majority confirmed it; repeat it on a node of the majority";
+ApiError::new(Code::OutcomeUnknown, problem)
+})?;
+        if halt.is_none() {
+            self.gather_peers::<()>(&NodeRequest::CatchUp, &mut silent).await;
+        }
+        Ok((silent, changed?))
+    }
+
+    fn halt(&self, is_breaker: bool) -> NodeRequest {
+        NodeRequest::Halt { is_breaker, since_index: self.host.store().applied_index() }
+    }
+
     /// Writes an operator's action into the audit log. The operator does not wait for the store.
     fn record_later(&self, principal: Principal, name: &'static str, subject: String) {
         let line = self.host.line().clone();
@@ -42,14 +72,15 @@ pub(super) async fn stop(
     State(state): State<AgentRoutes>,
     principal: Principal,
     RawBody(body): RawBody,
-) -> Result<Json<Count>, ApiError> {
+) -> Result<(SilentNodes, Json<Count>), ApiError> {
     principal.require_everything()?;
     let open = state.open()?;
     NoMembers::parse(&body)?;
     let (host, by) = (open.host.clone(), principal.who());
-    let count = whole(async move { host.stop_all(&by).await }).await?;
+    let (silent, count) =
+        open.switch(Some(open.halt(false)), async move { host.stop_all(&by).await }).await?;
     open.record_later(principal, "agents.stopped", count.to_string());
-    Ok(Json(Count { count }))
+    Ok((silent, Json(Count { count })))
 }
 
 /// Start the agents again that an emergency stop has stopped.
@@ -60,14 +91,14 @@ pub(super) async fn start(
     State(state): State<AgentRoutes>,
     principal: Principal,
     RawBody(body): RawBody,
-) -> Result<Json<Count>, ApiError> {
+) -> Result<(SilentNodes, Json<Count>), ApiError> {
     principal.require_everything()?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     NoMembers::parse(&body)?;
     let (host, by) = (open.host.clone(), principal.who());
-    let count = whole(async move { host.start_all(&by).await }).await?;
+    let (silent, count) = open.switch(None, async move { host.start_all(&by).await }).await?;
     open.record_later(principal, "agents.started", count.to_string());
-    Ok(Json(Count { count }))
+    Ok((silent, Json(Count { count })))
 }
 
 /// An order for the breaker.
@@ -114,15 +145,19 @@ pub(super) async fn switch_breaker(
     State(state): State<AgentRoutes>,
     principal: Principal,
     RawBody(body): RawBody,
-) -> Result<Json<Breaker>, ApiError> {
+) -> Result<(SilentNodes, Json<Breaker>), ApiError> {
     principal.require_everything()?;
     let open = state.open()?;
     let request: BreakerRequest = parse_json(&body)?;
     let name = if request.state == Position::Open { "breaker.activated" } else { "breaker.reset" };
     let (host, by, command) = (open.host.clone(), principal.who(), request.command()?);
-    let status = whole(async move { host.set_breaker(command, &by).await }).await?;
+    let halt = (command == BreakerCommand::Activate).then(|| open.halt(true));
+    if halt.is_none() {
+        require_majority(open.catch_up().await)?;
+    }
+    let (silent, status) = open.switch(halt, async move { host.set_breaker(command, &by).await }).await?;
     open.record_later(principal, name, "agents".to_owned());
-    Ok(Json(status.into()))
+    Ok((silent, Json(status.into())))
 }
 
 /// How long to drain.
@@ -155,18 +190,26 @@ pub(super) async fn drain(
     access: Access,
     principal: Principal,
     RawBody(body): RawBody,
-) -> Result<Json<Drained>, ApiError> {
+) -> Result<(SilentNodes, Json<Drained>), ApiError> {
     principal.require_everything()?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let DrainRequest { timeout_secs } = parse_json(&body)?;
     let most = wait_max(&access);
     if Duration::from_secs(timeout_secs) > most {
         let problem = format!("is {timeout_secs}: take {} at most, and ask again", most.as_secs());
         return Err(ApiError::field("timeout_secs", problem));
     }
-    let drained = open.host.drain(Duration::from_secs(timeout_secs)).await;
-    let took_ms = u64::try_from(drained.took.as_millis()).unwrap_or(u64::MAX);
-    Ok(Json(Drained { remaining: drained.remaining, held: drained.held, took_ms }))
+    let mut silent = SilentNodes::default();
+    let nodes = open
+        .gather::<host::Drained>(&NodeRequest::Drain(Duration::from_secs(timeout_secs)), &mut silent)
+        .await?;
+    let took = nodes.iter().map(|node| node.took).max().unwrap_or_default();
+    let drained = Drained {
+        remaining: nodes.iter().map(|node| node.remaining).sum(),
+        held: nodes.iter().map(|node| node.held).sum(),
+        took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+    };
+    Ok((silent, Json(drained)))
 }
 
 /// How much memory to free.
@@ -198,22 +241,23 @@ pub(super) async fn collect(
     State(state): State<AgentRoutes>,
     principal: Principal,
     RawBody(body): RawBody,
-) -> Result<Json<Collected>, ApiError> {
+) -> Result<(SilentNodes, Json<Collected>), ApiError> {
     principal.require_everything()?;
     let open = state.open()?;
     let CollectRequest { aggressive } =
         parse_json(if body.is_empty() { b"{}".as_slice() } else { &body[..] })?;
-    let host = open.host.clone();
-    let collected = whole(async move { Ok(host.collect(aggressive).await) }).await?;
-    Ok(Json(Collected {
-        bytes_before: collected.bytes_before,
-        bytes_after: collected.bytes_after,
-        unloaded: collected.unloaded,
-    }))
+    let mut silent = SilentNodes::default();
+    let nodes = open.gather::<host::Collected>(&NodeRequest::Collect { aggressive }, &mut silent).await?;
+    let collected = Collected {
+        bytes_before: nodes.iter().map(|node| node.bytes_before).sum(),
+        bytes_after: nodes.iter().map(|node| node.bytes_after).sum(),
+        unloaded: nodes.iter().map(|node| node.unloaded).sum(),
+    };
+    Ok((silent, Json(collected)))
 }
 
 /// Which agents of all organizations.
-#[derive(Debug, Default, Deserialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, ToSchema, Clone, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentsChoice)]
 pub(super) struct AgentsChoice {
@@ -251,19 +295,30 @@ impl AgentsChoice {
 }
 
 impl Open {
+    async fn change_everywhere(
+        self: &Arc<Self>,
+        choice: AgentsChoice,
+        command: LifecycleCommand,
+        by: String,
+    ) -> Result<(SilentNodes, u64), ApiError> {
+        let mut silent = SilentNodes::default();
+        let counts = self.gather::<u64>(&NodeRequest::ChangeAll { choice, command, by }, &mut silent).await?;
+        Ok((silent, counts.iter().sum()))
+    }
+
     /// Changes the agents of a choice, except those whose state does not allow it. Answers with the number of changed
     /// agents.
-    async fn change_all(
+    pub(super) async fn change_all(
         &self,
         choice: &AgentsChoice,
-        command: fn() -> LifecycleCommand,
+        command: LifecycleCommand,
         by: &str,
     ) -> Result<u64, ApiError> {
-        let agents = self.host.agents().of_tenant(None);
+        let agents = self.host.local_agents();
         let mut changes = JoinSet::new();
         for agent in agents.into_iter().filter(|agent| choice.has(self, agent)) {
             let (host, by) = (self.host.clone(), by.to_owned());
-            changes.spawn(async move { host.change_state(&agent, command(), &by).await });
+            changes.spawn(async move { host.change_state(&agent, command, &by).await });
         }
         let all = async move {
             let mut count = 0;
@@ -289,13 +344,13 @@ pub(super) async fn suspend(
     State(state): State<AgentRoutes>,
     principal: Principal,
     RawBody(body): RawBody,
-) -> Result<Json<Count>, ApiError> {
+) -> Result<(SilentNodes, Json<Count>), ApiError> {
     principal.require_everything()?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let choice = AgentsChoice::parse(&body)?;
-    let count = open.change_all(&choice, || LifecycleCommand::Suspend, &principal.who()).await?;
+    let (silent, count) = open.change_everywhere(choice, LifecycleCommand::Suspend, principal.who()).await?;
     open.record_later(principal, "agents.suspended", count.to_string());
-    Ok(Json(Count { count }))
+    Ok((silent, Json(Count { count })))
 }
 
 /// Resume agents of all organizations: by their importance, or by how long they had no message.
@@ -306,11 +361,11 @@ pub(super) async fn resume(
     State(state): State<AgentRoutes>,
     principal: Principal,
     RawBody(body): RawBody,
-) -> Result<Json<Count>, ApiError> {
+) -> Result<(SilentNodes, Json<Count>), ApiError> {
     principal.require_everything()?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let choice = AgentsChoice::parse(&body)?;
-    let count = open.change_all(&choice, || LifecycleCommand::Resume, &principal.who()).await?;
+    let (silent, count) = open.change_everywhere(choice, LifecycleCommand::Resume, principal.who()).await?;
     open.record_later(principal, "agents.resumed", count.to_string());
-    Ok(Json(Count { count }))
+    Ok((silent, Json(Count { count })))
 }

@@ -16,6 +16,7 @@ use axum::response::Response;
 use bowline_http::{ApiError, Member, Reader, Waiting};
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId, Timestamp};
+use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -70,7 +71,12 @@ pub(super) async fn open(
         .read_buffer_size(READ_BYTES_MAX)
         .max_message_size(READ_BYTES_MAX)
         .max_frame_size(READ_BYTES_MAX);
+    let remote_hops = match &open.member {
+        Some(member) => Some(member.follow_hops().await),
+        None => None,
+    };
     let follower = Follower {
+        remote_hops,
         hops: open.host.traces().follow(),
         notices: open.host.notices().follow(),
         open: Arc::clone(open),
@@ -108,6 +114,8 @@ struct Follower {
     /// None while it has subscribed to nothing.
     subscription: Option<Subscription>,
     hops: Receiver<Arc<Hop>>,
+    /// The hops on the other nodes of a cluster.
+    remote_hops: Option<Receiver<Arc<Hop>>>,
     notices: Receiver<Arc<NoticeRecord>>,
     _place: Waiting,
     _counted: OpenSocket,
@@ -166,6 +174,10 @@ impl Follower {
                     Some(Err(_)) | None => return End::Gone,
                 },
                 hop = self.hops.recv() => match hop {
+                    Ok(hop) => self.sent(&hop),
+                    Err(error) => missed(&error),
+                },
+                Some(hop) = OptionFuture::from(self.remote_hops.as_mut().map(Receiver::recv)) => match hop {
                     Ok(hop) => self.sent(&hop),
                     Err(error) => missed(&error),
                 },

@@ -3,16 +3,20 @@
 //! The exchange follows the contract-net protocol and is a conversation like others. Only the latest tasks are kept, in
 //! memory.
 
+use std::cmp::Reverse;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use bowline_http::{AnswerRoom, ApiError, List, Member, Params, PathParams, RawBody, parse_json};
 use bowline_store::Permission;
-use bowline_types::Code;
+use bowline_types::Timestamp;
 use uuid::Uuid;
 
 use super::AgentRoutes;
+use super::consistency::SilentNodes;
 use super::messages::LimitQuery;
+use super::node_request::{NodeRequest, Rendered, render};
 use crate::router::{Task, TaskRequest};
 
 /// Bytes of a task on a page.
@@ -29,7 +33,7 @@ pub(super) async fn begin(
     RawBody(body): RawBody,
 ) -> Result<(StatusCode, Json<Task>), ApiError> {
     member.any(Permission::Write)?;
-    let open = state.open()?;
+    let open = state.writable().await?;
     let tenant_id = member.one(Permission::Write)?;
     let request: TaskRequest = parse_json(&body)?;
     drop(body);
@@ -46,12 +50,18 @@ pub(super) async fn list(
     member: Member,
     room: AnswerRoom,
     Params(query): Params<LimitQuery>,
-) -> Result<Json<List<Task>>, ApiError> {
+) -> Result<(SilentNodes, Json<List<Rendered>>), ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
     let limit = query.get()?;
     room.reserve(limit * TASK_BYTES).await?;
-    Ok(Json(List { data: open.host.tasks().list(organization, limit) }))
+    let mut silent = SilentNodes::default();
+    let mut tasks = open
+        .gather::<Vec<(Timestamp, Rendered)>>(&NodeRequest::Tasks(organization, limit), &mut silent)
+        .await?
+        .concat();
+    tasks.sort_by_key(|(began_at, _)| Reverse(*began_at));
+    Ok((silent, Json(List { data: tasks.into_iter().take(limit).map(|(_, task)| task).collect() })))
 }
 
 /// One task with its proposals.
@@ -65,13 +75,16 @@ pub(super) async fn show(
     member: Member,
     room: AnswerRoom,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Task>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
     let task_id: Uuid = id.parse().map_err(|error| ApiError::field("task_id", error))?;
     room.reserve(TASK_BYTES).await?;
-    let task = open.host.tasks().get(organization, task_id);
-    task.map(Json).ok_or_else(|| {
-        ApiError::new(Code::ResourceNotFound, format!("there is no task {task_id}, or it is forgotten"))
-    })
+    match open.host.tasks().get(organization, task_id) {
+        Some(task) => render(task).map(Json),
+        None => open
+            .find_on_peers(&NodeRequest::Task(organization, task_id), &format!("task {task_id}"))
+            .await
+            .map(Json),
+    }
 }

@@ -1,23 +1,28 @@
 //! Summaries of recent messages: profiles of agents, cascades of failures, and searches by a pattern.
 //!
-//! All of them read the traces of this process, which reach back as far as `agents.trace_hops_max` allows. The work is
+//! All of them read the traces of the nodes, which reach back as far as `agents.trace_hops_max` allows. The work is
 //! done outside of the threads that serve.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{AnswerRoom, ApiError, List, Member, Params, PathParams};
 use bowline_store::Permission;
+use bowline_types::TenantId;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::answers::HopAnswer;
+use super::consistency::SilentNodes;
 use super::messages::HOPS_BYTES;
-use super::{AgentRoutes, read};
+use super::node_request::{NodeRequest, OwnerRequest, Rendered};
+use super::{AgentRoutes, Open, read};
 use crate::host::Host;
-use crate::profile::{self, Profile};
-use crate::traces::{Analysis, Cascade, Pattern};
+#[cfg(test)]
+use crate::profile::Profile;
+use crate::traces::{Analysis, Cascade, Hop, HopSelection, Pattern, Traces};
 
 /// Seconds to look back, if the request does not say.
 const SECS_DEFAULT: u64 = 300;
@@ -41,12 +46,12 @@ pub(super) async fn profile(
     member: Member,
     PathParams(named): PathParams<String>,
     Params(query): Params<ProfileQuery>,
-) -> Result<Json<Profile>, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     let organization = member.any(Permission::Read)?;
-    let open = state.open()?;
-    let (agent, traces) = (open.agent(organization, &named)?, open.host.traces().clone());
+    let open = state.readable().await?;
+    let agent = open.agent(organization, &named)?;
     let last = Duration::from_secs(query.secs.unwrap_or(SECS_DEFAULT));
-    read(move || profile::profile(&traces, &agent, last)).await.map(Json)
+    open.at_owner(agent.id(), OwnerRequest::Profile(last)).await.map(Json)
 }
 
 /// The time to look back.
@@ -91,17 +96,18 @@ pub(super) async fn cascades(
     member: Member,
     room: AnswerRoom,
     Params(query): Params<CascadesQuery>,
-) -> Result<Json<List<CascadeAnswer>>, ApiError> {
+) -> Result<(SilentNodes, Json<List<CascadeAnswer>>), ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
     room.reserve(HOPS_BYTES).await?;
     let host = open.host.clone();
     let last = Duration::from_secs(query.last_secs.unwrap_or(SECS_DEFAULT));
+    let (silent, traces) = open.traces_for(organization, HopSelection::Failures(last)).await?;
     let found = move || {
-        let cascades = host.traces().cascades(organization, last);
+        let cascades = traces.cascades(organization, last);
         cascades.into_iter().map(|cascade| CascadeAnswer::of(&host, cascade)).collect()
     };
-    Ok(Json(List { data: read(found).await? }))
+    Ok((silent, Json(List { data: read(found).await? })))
 }
 
 /// A search in messages.
@@ -122,14 +128,46 @@ pub(super) async fn analysis(
     State(state): State<AgentRoutes>,
     member: Member,
     Params(query): Params<AnalysisQuery>,
-) -> Result<Json<Analysis>, ApiError> {
+) -> Result<(SilentNodes, Json<Analysis>), ApiError> {
     let organization = member.any(Permission::Read)?;
     let open = state.open()?;
-    let traces = open.host.traces().clone();
+    let mut silent = SilentNodes::default();
     let last = Duration::from_secs(query.last_secs.unwrap_or(SECS_DEFAULT));
-    let count = move || {
-        let pattern = Pattern::parse(query.pattern.as_deref().unwrap_or_default())?;
-        traces.matching(organization, &pattern, last)
-    };
-    read(count).await?.map(Json).map_err(|error| ApiError::field("pattern", error))
+    let request =
+        NodeRequest::Analysis { tenant: organization, pattern: query.pattern.unwrap_or_default(), last };
+    let counts = open.gather(&request, &mut silent).await?;
+    Ok((silent, Json(counts.into_iter().fold(Analysis::default(), Analysis::merge))))
+}
+
+impl Open {
+    pub(super) async fn analyze(
+        &self,
+        tenant: Option<TenantId>,
+        pattern: String,
+        last: Duration,
+    ) -> Result<Analysis, ApiError> {
+        let traces = self.host.traces().clone();
+        read(move || traces.matching(tenant, &Pattern::parse(&pattern)?, last))
+            .await?
+            .map_err(|error| ApiError::field("pattern", error))
+    }
+
+    /// Traces that contain the selected hops of every node.
+    pub(super) async fn traces_for(
+        self: &Arc<Self>,
+        tenant: Option<TenantId>,
+        selection: HopSelection,
+    ) -> Result<(SilentNodes, Traces), ApiError> {
+        let (mut silent, mut hops, mut next) = (SilentNodes::default(), Vec::new(), Some(selection));
+        if self.member.is_none() {
+            return Ok((silent, self.host.traces().clone()));
+        }
+        while let Some(selection) = next {
+            let found =
+                self.gather::<Vec<Hop>>(&NodeRequest::Hops(tenant, selection.clone()), &mut silent).await?;
+            hops.extend(found.into_iter().flatten());
+            next = selection.context(&hops);
+        }
+        Ok((silent, read(move || Traces::merged(hops)).await?))
+    }
 }

@@ -59,7 +59,7 @@ enum Trouble {
 
 /// The agents that need an operator, the worst trouble first.
 pub(super) fn troubled(host: &Host) -> Vec<Troubled> {
-    let agents = host.agents().of_tenant(None);
+    let agents = host.local_agents();
     let mut found: Vec<Troubled> = agents
         .iter()
         .filter_map(|agent| {

@@ -21,7 +21,7 @@ use super::records::StoreFault;
 const UNNAMED: Duration = Duration::from_secs(24 * 3_600);
 
 /// The folder of the files.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct CodeFolder(PathBuf);
 
 impl CodeFolder {
@@ -56,6 +56,10 @@ impl CodeFolder {
         })?;
         let found = Hash::new(Sha256::digest(&code).into());
         if found == *hash { Ok(code) } else { Err(StoreFault::DamagedCode(*hash)) }
+    }
+
+    pub(super) fn remove(&self, hash: &Hash) -> io::Result<()> {
+        fs::remove_file(self.path(hash))
     }
 
     /// Removes old files that are not among `named`, and the remains of interrupted writes.

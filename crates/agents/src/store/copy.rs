@@ -11,6 +11,8 @@ use redb::{Builder, Database, Key, ReadOnlyTable, ReadTransaction, TableDefiniti
 
 use super::code::CodeFolder;
 use super::records::StoreFault;
+use super::replica::detach;
+use super::tables::TableVisitor;
 use super::{CODE, FILE, tables};
 
 /// Memory for pages of the copy.
@@ -30,11 +32,9 @@ pub(super) fn copy_file(
     path: &Path,
     halted: &dyn Fn() -> Option<StoreFault>,
 ) -> Result<(), StoreFault> {
-    let to = Builder::new().set_cache_size(CACHE_BYTES).create(path);
-    let to = to.map_err(|error| fault(path, error))?;
-    let copier = Copier { from, to, path, halted };
-    tables::copy(&copier)?;
-    copier.to.close().map_err(|error| fault(path, error))
+    let mut copier = Copier::create(from, path, halted)?;
+    tables::visit_all(&mut copier)?;
+    copier.finish()
 }
 
 /// Copies a store that no process has open into an empty folder. False if there is none.
@@ -45,6 +45,10 @@ pub(crate) fn archive_at_rest(dir: &Path, folder: &Path) -> Result<bool, StoreFa
     }
     // A byte copy keeps the page checksums, so that the check of the copy finds damage of the original.
     std::fs::copy(&path, folder.join(FILE)).map_err(|error| fault(&path, error))?;
+    if let Err(error) = detach(&folder.join(FILE)) {
+        // The check of the copy rejects it, and describes the damage.
+        tracing::warn!(component = "agents", %error, "The copy of the agents' store cannot be opened");
+    }
     CodeFolder::open(dir.join(CODE))?.copy(&folder.join(CODE))?;
     Ok(true)
 }
@@ -61,14 +65,30 @@ pub(super) fn present<K: Key + 'static, V: Value + 'static>(
     }
 }
 
-fn fault(path: &Path, error: impl Into<redb::Error>) -> StoreFault {
+pub(super) fn fault(path: &Path, error: impl Into<redb::Error>) -> StoreFault {
     StoreFault::File { path: path.to_owned(), problem: error.into().to_string() }
 }
 
-impl Copier<'_> {
-    /// Copies one table.
-    pub(super) fn table<K: Key + 'static, V: Value + 'static>(
-        &self,
+impl<'c> Copier<'c> {
+    pub(super) fn create(
+        from: &'c ReadTransaction,
+        path: &'c Path,
+        halted: &'c dyn Fn() -> Option<StoreFault>,
+    ) -> Result<Self, StoreFault> {
+        let to = Builder::new().set_cache_size(CACHE_BYTES).create(path);
+        Ok(Self { from, to: to.map_err(|error| fault(path, error))?, path, halted })
+    }
+
+    pub(super) fn finish(self) -> Result<(), StoreFault> {
+        self.to.close().map_err(|error| fault(self.path, error))
+    }
+}
+
+impl TableVisitor for Copier<'_> {
+    type Error = StoreFault;
+
+    fn visit<K: Key + 'static, V: Value + 'static>(
+        &mut self,
         definition: TableDefinition<'static, K, V>,
     ) -> Result<(), StoreFault> {
         let failed = |error| fault(self.path, error);

@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::model::MessageId;
 
 /// Attempts that a death counts for. A message has three, so the second death is its last.
-pub(super) const DEATH_ATTEMPTS: u32 = 2;
+pub(crate) const DEATH_ATTEMPTS: u32 = 2;
 
 /// Slots whose room is reserved from the beginning, so that they work on a full disk.
 const SLOTS: usize = 256;

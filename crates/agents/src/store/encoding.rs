@@ -61,7 +61,7 @@ pub(super) fn encoded(change: &Change) -> serde_json::Result<Vec<u8>> {
             write_text(out, &call.tool);
             write_message(out, &call.cause);
         }),
-        Change::Letter(letter) => {
+        Change::Letter(letter) | Change::Undeliverable(letter) => {
             let address = letter.address.as_ref().map(serde_json::to_vec).transpose()?;
             sealed(2 * ENVELOPE + letter.message.content.as_str().len(), |out| {
                 write_letter(out, letter);
@@ -72,6 +72,8 @@ pub(super) fn encoded(change: &Change) -> serde_json::Result<Vec<u8>> {
         Change::Notice(notice) => json(notice)?,
         Change::Deployment(deployment) => json(deployment)?,
         Change::Switches(switches) => json(switches)?,
+        Change::Code(code) => copied(code),
+        Change::Cluster(change) => json(change)?,
         Change::AgentGone(_)
         | Change::MessageGone(..)
         | Change::Attempts { .. }
@@ -111,6 +113,11 @@ pub(super) fn opened(record: &[u8]) -> Result<&[u8], Damage> {
 
 pub(super) fn read_json<T: DeserializeOwned>(record: &[u8]) -> Result<T, Damage> {
     serde_json::from_slice(opened(record)?).map_err(Damage::value)
+}
+
+/// Like [`read_json`], for records in other files.
+pub(crate) fn read_json_record<T: DeserializeOwned>(record: &[u8]) -> Result<T, redb::Error> {
+    Ok(read_json(record)?)
 }
 
 /// A timer's deadline and slot.
@@ -157,7 +164,7 @@ fn copied(value: &[u8]) -> Vec<u8> {
     sealed(value.len(), |out| out.extend_from_slice(value))
 }
 
-pub(super) fn json(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+pub(crate) fn json(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(value).map(|json| copied(&json))
 }
 

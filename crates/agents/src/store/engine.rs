@@ -10,9 +10,10 @@ use std::fs;
 use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use bowline_cluster::Cluster;
 use bowline_runtime::Clock;
 use bowline_types::AgentId;
 use hdrhistogram::Histogram;
@@ -22,6 +23,7 @@ use super::encoding::Damage;
 use super::indexes::{EncodedChange, StoreIndexes};
 use super::quarantine::Damages;
 use super::records::{Found, StoreFault, StoreFigures, StoreSettings, Written};
+use super::replica::{self, ReplicaView};
 use super::tables::{self, Tables};
 use super::writer::Job;
 use crate::model::MessageId;
@@ -45,6 +47,11 @@ pub(super) struct StoreFile {
     writing_since: Mutex<Option<Instant>>,
     damaged: AtomicU64,
     figures: Mutex<StoreFigures>,
+    /// Set once a member has opened its cluster.
+    pub(super) cluster: OnceLock<Cluster>,
+    /// The log index of the last input that a member applied.
+    pub(super) applied_index: AtomicU64,
+    view: Mutex<Arc<ReplicaView>>,
 }
 
 impl StoreFile {
@@ -68,6 +75,9 @@ impl StoreFile {
             writing_since: Mutex::default(),
             damaged: AtomicU64::new(0),
             figures: Mutex::new(figures),
+            cluster: OnceLock::new(),
+            applied_index: AtomicU64::new(0),
+            view: Mutex::default(),
         })
     }
 
@@ -107,7 +117,41 @@ impl StoreFile {
     pub(super) fn note_damage(&self, table: &'static str, problem: &Damage) -> StoreFault {
         self.damaged.fetch_add(1, Ordering::Relaxed);
         tracing::error!(component = "agents", table, %problem, "A record is damaged");
-        StoreFault::Damaged { table, problem: problem.to_string() }
+        self.report_damage(StoreFault::Damaged { table, problem: problem.to_string() })
+    }
+
+    /// Takes a member out of service, so that its agents continue on intact replicas.
+    pub(super) fn report_damage(&self, fault: StoreFault) -> StoreFault {
+        if let Some(cluster) = self.cluster.get() {
+            cluster.report_damage(fault.to_string());
+        }
+        fault
+    }
+
+    pub(super) fn clear_damage(&self) {
+        self.damaged.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn publish(&self, view: ReplicaView) {
+        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+    }
+
+    pub(super) fn view(&self) -> Arc<ReplicaView> {
+        Arc::clone(&self.view.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn note_write(&self, began: Instant) {
+        self.counts()
+            .commits
+            .saturating_record(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
+    }
+
+    pub(super) fn report_evictions(&self, indexes: &mut StoreIndexes) {
+        for (tenant, count) in mem::take(&mut indexes.letters.evicted) {
+            self.counts().letters_evicted += count;
+            let tenant_id = uuid::Uuid::from_u128(tenant);
+            tracing::error!(component = "agents", %tenant_id, count, "Dead letters evicted at agents.letters_max");
+        }
     }
 
     pub(super) fn figures(&self) -> StoreFigures {
@@ -130,7 +174,7 @@ impl StoreFile {
         StoreFault::File { path: self.path.clone(), problem }
     }
 
-    fn set_database(&self, database: Option<Database>) {
+    pub(super) fn set_database(&self, database: Option<Database>) {
         *self.database.write().unwrap_or_else(PoisonError::into_inner) = database;
     }
 }
@@ -168,6 +212,9 @@ impl Engine {
         let damages = Damages { pages, ..Damages::default() };
         let database = opener(&file.path).map_err(|problem| file.fault(&redb::Error::from(problem)))?;
         let found = tables::format(&database).map_err(|problem| file.fault(&problem))?;
+        if found == replica::FORMAT {
+            return Err(StoreFault::Clustered(file.path.clone()));
+        }
         if found > tables::FORMAT {
             return Err(StoreFault::Format { path: file.path.clone(), found, known: tables::FORMAT });
         }
@@ -219,21 +266,12 @@ impl Engine {
         self.is_broken = applied.is_err();
         applied.map_err(|problem| problem.to_string())?;
         self.commit += 1;
-        self.report_evictions();
+        self.file.report_evictions(&mut self.indexes);
         self.later.clear();
         self.is_tidy = is_rest;
         self.last_write = Instant::now();
-        let took = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        file.counts().commits.saturating_record(took);
+        file.note_write(began);
         Ok(())
-    }
-
-    fn report_evictions(&mut self) {
-        for (tenant, count) in mem::take(&mut self.indexes.letters.evicted) {
-            self.file.counts().letters_evicted += count;
-            let tenant_id = uuid::Uuid::from_u128(tenant);
-            tracing::error!(component = "agents", %tenant_id, count, "Dead letters evicted at agents.letters_max");
-        }
     }
 
     fn apply(&mut self, database: &Database, jobs: &[Job], is_rest: bool) -> Result<(), redb::Error> {
@@ -282,7 +320,7 @@ impl Engine {
         *open = Some(database);
         let is_written = commit > self.commit;
         if is_written {
-            self.report_evictions();
+            self.file.report_evictions(&mut self.indexes);
             self.later.clear();
         }
         (self.indexes, self.commit, self.is_broken, self.is_tidy) = (indexes, commit, false, false);
@@ -359,7 +397,7 @@ fn reload(database: &Database, settings: StoreSettings) -> Result<(StoreIndexes,
 }
 
 /// Notes the number of records.
-fn count(tables: &Tables<'_>, file: &StoreFile) -> Result<(), redb::Error> {
+pub(super) fn count(tables: &Tables<'_>, file: &StoreFile) -> Result<(), redb::Error> {
     let (messages, letters, notices) = (tables.messages.len()?, tables.letters.len()?, tables.notices.len()?);
     let mut figures = file.counts();
     (figures.messages, figures.letters, figures.notices) = (messages, letters, notices);

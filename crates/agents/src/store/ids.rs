@@ -33,7 +33,7 @@ const BUCKET_BITS: u32 = 15;
 #[derive(Debug)]
 pub(super) struct Ids {
     /// Microseconds.
-    remember: i64,
+    pub(super) remember: i64,
     fresh: HashSet<u128>,
     /// The times of the first and the last fresh id, in microseconds.
     times: Option<(i64, i64)>,
@@ -42,7 +42,7 @@ pub(super) struct Ids {
     /// The oldest first.
     runs: VecDeque<Run>,
     /// The number of the next run or fresh record.
-    next: u64,
+    pub(super) next: u64,
 }
 
 /// Many ids, as a filter.

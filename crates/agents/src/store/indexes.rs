@@ -5,17 +5,19 @@
 //! know a group, a thread or a full disk.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use bowline_types::{AgentId, Timestamp};
 use redb::ReadableTable;
 
 use super::crash_journal::DEATH_ATTEMPTS;
-use super::encoding::read_message;
+use super::encoding::{Damage, read_message};
 use super::ids::{Ids, remembered};
 use super::letters::LetterIndex;
 use super::quarantine::Damages;
 use super::records::{Change, StoreSettings, Written};
 use super::tables::Tables;
+use super::waiting::{MessageLocation, WaitingMessages};
 use crate::model::{Delivery, Message, MessageId};
 
 /// A change, and the record that it writes.
@@ -26,19 +28,11 @@ pub(super) struct EncodedChange {
 
 /// The writer's indexes in memory.
 pub(super) struct StoreIndexes {
-    waiting: HashMap<AgentId, HashMap<MessageId, MessageLocation>>,
+    waiting: WaitingMessages,
     ids: Ids,
     pub(super) letters: LetterIndex,
     next_message: u64,
     next_notice: u64,
-}
-
-/// Where a message is in the file.
-struct MessageLocation {
-    arrival: u64,
-    /// Whether its end must be on the disk at once: it is delivered exactly once.
-    is_once: bool,
-    was_tried: bool,
 }
 
 impl StoreIndexes {
@@ -56,7 +50,7 @@ impl StoreIndexes {
             let (arrival, count) = row?;
             tried.insert(arrival.value(), count.value());
         }
-        let mut waiting: HashMap<AgentId, HashMap<MessageId, MessageLocation>> = HashMap::new();
+        let mut waiting = WaitingMessages::default();
         let mut raised = Vec::new();
         tables.messages.retain(|arrival, record| {
             let read = read_message(record).map(|message| {
@@ -68,7 +62,7 @@ impl StoreIndexes {
                 }
                 let location =
                     MessageLocation { arrival, is_once: is_once(&message), was_tried: attempts > 0 };
-                waiting.entry(agent).or_default().insert(message.id, location);
+                waiting.push(agent, message.id, location);
                 take(message, attempts);
             });
             damages.keeps("messages", None, record, read)
@@ -97,11 +91,44 @@ impl StoreIndexes {
         changes.iter().all(|entry| match &entry.change {
             Change::Attempts { .. } => true,
             Change::MessageGone(agent, message) => {
-                let location = self.waiting.get(agent).and_then(|own| own.get(message));
+                let location = self.waiting.get(*agent, *message);
                 location.is_none_or(|location| !location.is_once)
             }
             _ => false,
         })
+    }
+
+    /// An agent's waiting messages with their attempts, in the order of arrival.
+    pub(super) fn messages_of(
+        &self,
+        tables: &Tables<'_>,
+        agent: AgentId,
+    ) -> Result<Vec<(Arc<Message>, u32)>, redb::Error> {
+        let mut arrivals: Vec<u64> = self.waiting.of(agent).map(|location| location.arrival).collect();
+        arrivals.sort_unstable();
+        let read = |arrival: u64| {
+            let record = tables
+                .messages
+                .get(arrival)?
+                .ok_or_else(|| Damage::Value("a waiting message is missing".to_owned()))?;
+            let attempts = tables.attempts.get(arrival)?.map_or(0, |count| count.value());
+            Ok((Arc::new(read_message(record.value())?), attempts))
+        };
+        arrivals.into_iter().map(read).collect()
+    }
+
+    /// The next row numbers. Replicas store them, because the last rows may be gone at a restart.
+    pub(super) fn counters(&self) -> [u64; 3] {
+        [self.next_message, self.next_notice, self.ids.next]
+    }
+
+    pub(super) fn set_counters(&mut self, counters: [u64; 3]) {
+        [self.next_message, self.next_notice, self.ids.next] = counters;
+    }
+
+    pub(super) fn configure(&mut self, settings: StoreSettings) {
+        self.ids.remember = i64::try_from(settings.remember.as_micros()).unwrap_or(i64::MAX);
+        self.letters.letters_max = settings.letters_max;
     }
 
     /// Begins a write.
@@ -128,7 +155,7 @@ impl StoreIndexes {
             Change::Message(message) => self.add(tables, message, record, written)?,
             Change::MessageGone(agent, message) => self.remove(tables, *agent, *message)?,
             Change::Attempts { agent, message, count } => {
-                if let Some(location) = self.waiting.get_mut(agent).and_then(|own| own.get_mut(message)) {
+                if let Some(location) = self.waiting.get_mut(*agent, *message) {
                     location.was_tried = true;
                     tables.attempts.insert(location.arrival, *count)?;
                 }
@@ -166,6 +193,15 @@ impl StoreIndexes {
             }
             Change::DeploymentGone(id) => drop(tables.deployments.remove(id.as_u128())?),
             Change::Switches(_) => drop(tables.switches.insert("node", record)?),
+            Change::Undeliverable(letter) => {
+                let Message { tenant_id, id, .. } = *letter.message;
+                match self.ids.add(&tables.id_blocks, remembered(tenant_id, id))? {
+                    true => self.letters.add(tables, letter, record)?,
+                    false => written.duplicates.push(id),
+                }
+            }
+            // The replica keeps these outside the tables.
+            Change::Code(_) | Change::Cluster(_) => {}
         }
         Ok(())
     }
@@ -187,7 +223,7 @@ impl StoreIndexes {
             MessageLocation { arrival: self.next_message, is_once: is_once(message), was_tried: false };
         self.next_message += 1;
         tables.messages.insert(location.arrival, record)?;
-        self.waiting.entry(agent).or_default().insert(message.id, location);
+        self.waiting.push(agent, message.id, location);
         Ok(())
     }
 
@@ -197,7 +233,7 @@ impl StoreIndexes {
         agent: AgentId,
         message: MessageId,
     ) -> Result<(), redb::Error> {
-        match self.waiting.get_mut(&agent).and_then(|own| own.remove(&message)) {
+        match self.waiting.pop(agent, message) {
             Some(location) => take_out(tables, &location),
             None => Ok(()),
         }
@@ -205,9 +241,8 @@ impl StoreIndexes {
 
     /// Removes all records of an agent, except its dead letters.
     fn forget(&mut self, tables: &mut Tables<'_>, agent: AgentId) -> Result<(), redb::Error> {
-        for location in self.waiting.remove(&agent).unwrap_or_default().into_values() {
-            take_out(tables, &location)?;
-        }
+        self.waiting.of(agent).try_for_each(|location| take_out(tables, location))?;
+        self.waiting.forget(agent);
         let (id, first): (u128, &[u8]) = (agent.uuid().as_u128(), &[]);
         tables.agents.remove(id)?;
         tables.states.remove(id)?;

@@ -13,7 +13,7 @@ use super::tables::Tables;
 pub(super) struct LetterIndex {
     /// The table's keys, by tenant.
     keys: BTreeMap<u128, BTreeSet<(i64, u128)>>,
-    letters_max: u64,
+    pub(super) letters_max: u64,
     /// Evictions that have not been reported yet, by tenant.
     pub(super) evicted: BTreeMap<u128, u64>,
 }

@@ -4,7 +4,8 @@
 //! They are in one file, `agents.redb`, which one thread writes, with one `fsync` for all waiting changes. The changes
 //! of one call are written together, and calls in their order. A durable message counts once under its id, even after
 //! it was handled and after a restart. Callers learn of success when the disk has their changes, or at once if these
-//! may be repeated after a crash. This module refuses to decide who gets a message.
+//! may be repeated after a crash. In a cluster, changes go through the replicated log instead (see `replica`).
+//! This module refuses to decide who gets a message.
 
 mod check;
 mod code;
@@ -17,10 +18,13 @@ mod indexes;
 mod letters;
 mod private;
 mod quarantine;
+mod quorum;
 mod records;
+mod replica;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod waiting;
 mod writer;
 
 use std::collections::HashSet;
@@ -30,25 +34,30 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use bowline_cluster::Cluster;
 use bowline_runtime::Clock;
 use bowline_types::{AgentId, Timestamp};
 use bowline_ves::Hash;
-use redb::ReadableTable as _;
 use tokio::sync::oneshot;
 
 pub(crate) use self::check::faults;
 use self::code::{CodeFolder, failed};
 pub(crate) use self::copy::archive_at_rest;
 use self::copy::copy_file;
-pub(crate) use self::crash_journal::CrashJournal;
+pub(crate) use self::crash_journal::{CrashJournal, DEATH_ATTEMPTS};
 use self::encoding::{encoded, opened, read_json, read_letter};
-pub(crate) use self::encoding::{message_of, write_message};
+pub(crate) use self::encoding::{json as json_record, message_of, read_json_record, write_message};
 use self::engine::{Engine, Opener, StoreFile};
 use self::indexes::EncodedChange;
 pub(crate) use self::records::{
     AgentRecord, BreakerSwitch, Change, Found, LetterAddress, LetterPage, LetterQuery, LetterRecord,
     NoticeRecord, StoreFault, StoreFigures, StoreSettings, Switches, TimerRecord, ToolCallRecord,
     VersionRecord, Written,
+};
+use self::replica::Proposer;
+pub(crate) use self::replica::{
+    ClusterChange, Fence, Limits, PlacedAgent, Placement, PlacementCause, Replica, ReplicaSettings,
+    ReplicaView, Unit, Update,
 };
 use self::tables::{DEATHS, KEYS, LETTERS, NOTICES, STATES};
 use self::writer::{Answer, Job, Writer};
@@ -69,10 +78,16 @@ pub(crate) type KeyRecords = Vec<(Vec<u8>, Vec<u8>)>;
 pub(crate) struct Store(Arc<Inner>);
 
 struct Inner {
-    writer: Writer,
+    sink: Sink,
     file: Arc<StoreFile>,
     code: CodeFolder,
     crash_journal: CrashJournal,
+}
+
+/// Where changes go.
+enum Sink {
+    File(Writer),
+    Log(Arc<Proposer>),
 }
 
 impl fmt::Debug for Store {
@@ -97,10 +112,7 @@ impl Store {
         clock: Arc<dyn Clock>,
         opener: Opener,
     ) -> Result<(Self, Found), StoreFault> {
-        let code = CodeFolder::open(dir.join(CODE))?;
-        private::make_private(dir);
-        let crash_journal = CrashJournal::open(&dir.join("in-hand")).map_err(failed(dir))?;
-        let file = Arc::new(StoreFile::new(dir.join(FILE))?);
+        let (code, crash_journal, file) = Self::open_folder(dir)?;
         // redb would initialize a truncated file as a new one. Modules show that it was in use.
         if file.path.metadata().is_ok_and(|file| file.len() == 0)
             && dir.join(CODE).read_dir().map_err(failed(dir))?.next().is_some()
@@ -119,7 +131,39 @@ impl Store {
             sweep(&code, &found, now);
         }
         let writer = Writer::start(engine, Arc::clone(&file))?;
-        Ok((Self(Arc::new(Inner { writer, file, code, crash_journal })), found))
+        Ok((Self(Arc::new(Inner { sink: Sink::File(writer), file, code, crash_journal })), found))
+    }
+
+    fn open_folder(dir: &Path) -> Result<(CodeFolder, CrashJournal, Arc<StoreFile>), StoreFault> {
+        let code = CodeFolder::open(dir.join(CODE))?;
+        private::make_private(dir);
+        let crash_journal = CrashJournal::open(&dir.join("in-hand")).map_err(failed(dir))?;
+        Ok((code, crash_journal, Arc::new(StoreFile::new(dir.join(FILE))?)))
+    }
+
+    /// Starts proposing a replica's changes to its cluster.
+    pub(crate) fn connect(&self, cluster: Cluster) {
+        self.0.file.cluster.get_or_init(|| cluster);
+        if let Sink::Log(proposer) = &self.0.sink {
+            proposer.flush();
+        }
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        matches!(self.0.sink, Sink::Log(_))
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+        self.0.file.cluster.get()
+    }
+
+    pub(crate) fn view(&self) -> Arc<ReplicaView> {
+        self.0.file.view()
+    }
+
+    /// A member that has applied this log index knows everything that this one knows.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.0.file.applied_index.load(Ordering::Acquire)
     }
 
     /// Writes changes together. `then` runs on the writer's thread, after those of all earlier calls: with true once
@@ -128,13 +172,28 @@ impl Store {
     /// Changes that may be repeated after a crash go with the next write, and `then` does not wait for it: the end of a
     /// message that is not `exactly_once`, or its attempts.
     pub(crate) fn commit(&self, changes: Vec<Change>, then: impl FnOnce(bool) + Send + 'static) {
-        self.settle(changes, move |written| then(written.is_some()));
+        self.commit_as(None, changes, then);
+    }
+
+    /// Like [`Self::commit`], for the changes of an agent, which a cluster rejects once the agent has been placed again.
+    pub(crate) fn commit_as(
+        &self,
+        fence: Option<Fence>,
+        changes: Vec<Change>,
+        then: impl FnOnce(bool) + Send + 'static,
+    ) {
+        self.settle(fence, changes, move |written| then(written.is_some()));
     }
 
     /// Like [`Self::commit`]. `then` gets the messages that were left out, since their ids were accepted before; `None`
-    /// says that the store has closed.
-    pub(crate) fn settle(&self, changes: Vec<Change>, then: impl FnOnce(Option<Written>) + Send + 'static) {
-        self.submit(changes, false, Answer::new(move |result| then(result.ok())));
+    /// says that the store has closed, or that the agent is no longer on this node.
+    pub(crate) fn settle(
+        &self,
+        fence: Option<Fence>,
+        changes: Vec<Change>,
+        then: impl FnOnce(Option<Written>) + Send + 'static,
+    ) {
+        self.submit(fence, changes, false, Answer::new(move |result| then(result.ok())));
     }
 
     /// Like [`Self::settle`], for callers that wait. While the disk can't be written it is an error, and nothing is
@@ -145,15 +204,18 @@ impl Store {
         }
         let (answer, told) = oneshot::channel();
         // The receiver may be gone.
-        self.submit(changes, true, Answer::new(move |result| drop(answer.send(result))));
+        self.submit(None, changes, true, Answer::new(move |result| drop(answer.send(result))));
         told.await.unwrap_or(Err(StoreFault::Closed))
     }
 
     /// Encodes on the caller's thread, to relieve the only one that writes.
-    fn submit(&self, changes: Vec<Change>, is_awaited: bool, answer: Answer) {
+    fn submit(&self, fence: Option<Fence>, changes: Vec<Change>, is_awaited: bool, answer: Answer) {
         let entry = |change| encoded(&change).map(|record| EncodedChange { change, record });
         match changes.into_iter().map(entry).collect::<serde_json::Result<Vec<EncodedChange>>>() {
-            Ok(changes) => self.0.writer.send(Job { changes, is_awaited, answer }),
+            Ok(changes) => match &self.0.sink {
+                Sink::File(writer) => writer.send(Job { changes, is_awaited, answer }),
+                Sink::Log(proposer) => proposer.submit(fence, changes, answer),
+            },
             Err(problem) => {
                 tracing::error!(component = "agents", %problem, "A record has no form on the disk and is not written");
                 answer.give(Err(StoreFault::Internal(problem.to_string())));
@@ -163,7 +225,10 @@ impl Store {
 
     /// Why nothing can be written now.
     pub(crate) fn is_stuck(&self) -> Option<String> {
-        self.0.file.stuck().or_else(|| self.0.writer.is_closed().then(|| "it is closed".to_owned()))
+        self.0.file.stuck().or_else(|| match &self.0.sink {
+            Sink::File(writer) => writer.is_closed().then(|| "it is closed".to_owned()),
+            Sink::Log(_) => self.cluster()?.disk_problem(),
+        })
     }
 
     pub(crate) fn has_failed_sync(&self) -> bool {
@@ -252,7 +317,7 @@ impl Store {
     pub(crate) fn notices(&self, limit: usize) -> Result<Vec<(u64, NoticeRecord)>, StoreFault> {
         self.0.file.read(|file| {
             let mut notices = Vec::new();
-            for row in file.open_table(NOTICES)?.iter()? {
+            for row in file.open_table(NOTICES)?.range(self.view().notice_cursor..)? {
                 if notices.len() >= limit {
                     break;
                 }
@@ -273,7 +338,12 @@ impl Store {
 
     /// A module's code, checked against its hash. Reads the disk.
     pub(crate) fn code(&self, hash: &Hash) -> Result<Vec<u8>, StoreFault> {
-        self.0.code.get(hash)
+        self.0.code.get(hash).map_err(|fault| match fault {
+            StoreFault::NoCode(_) | StoreFault::DamagedCode(_) if self.view().modules.contains(hash) => {
+                self.0.file.report_damage(fault)
+            }
+            other => other,
+        })
     }
 
     /// Copies the file, as it is at one moment, and the modules' code into an empty folder. Writes go on meanwhile.
@@ -289,6 +359,9 @@ impl Store {
             on_snapshot();
             Ok(copy_file(from, &folder.join(FILE), &halted))
         })??;
+        if self.is_replicated() {
+            replica::detach(&folder.join(FILE)).map_err(|error| copy::fault(folder, error))?;
+        }
         self.0.code.copy(&folder.join(CODE))
     }
 
@@ -299,7 +372,9 @@ impl Store {
 
     /// Writes all earlier changes, and closes the file. Later changes are refused.
     pub(crate) async fn close(&self) {
-        self.0.writer.close().await;
+        if let Sink::File(writer) = &self.0.sink {
+            writer.close().await;
+        }
     }
 
     /// The file in which each thread notes the message that it has in hand.

@@ -13,6 +13,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::replica::ClusterChange;
 use crate::deployments::DeploymentRecord;
 use crate::host::KeptLine;
 use crate::model::{
@@ -81,9 +82,42 @@ pub(crate) enum Change {
     DeploymentGone(Uuid),
     /// The node's switches.
     Switches(Switches),
+    /// A message becomes a dead letter without reaching a mailbox, unless its id was accepted before.
+    Undeliverable(Box<LetterRecord>),
+    /// A module for the other members of a cluster.
+    Code(Vec<u8>),
+    /// A change of a cluster's own state.
+    Cluster(ClusterChange),
 }
 
 impl Change {
+    /// The agent whose owner alone may make this change in a cluster.
+    pub(super) fn owner(&self) -> Option<AgentId> {
+        match self {
+            Self::Agent(record) => Some(record.id),
+            Self::Timer(timer) => Some(timer.agent),
+            Self::ToolCall(call) => Some(call.agent),
+            Self::AgentGone(agent)
+            | Self::MessageGone(agent, _)
+            | Self::Attempts { agent, .. }
+            | Self::Key { agent, .. }
+            | Self::State { agent, .. }
+            | Self::TimerGone { agent, .. }
+            | Self::ToolCallGone { agent, .. } => Some(*agent),
+            Self::Message(_)
+            | Self::Letter(_)
+            | Self::LetterGone(_)
+            | Self::Notice(_)
+            | Self::NoticeGone(_)
+            | Self::Deployment(_)
+            | Self::DeploymentGone(_)
+            | Self::Switches(_)
+            | Self::Undeliverable(_)
+            | Self::Code(_)
+            | Self::Cluster(_) => None,
+        }
+    }
+
     /// Its approximate bytes in memory until it is on the disk.
     pub(crate) fn bytes(&self) -> usize {
         match self {
@@ -292,4 +326,22 @@ pub(crate) enum StoreFault {
     /// A module's file does not match its hash.
     #[error("the file of the module {0} is damaged: deploy it again")]
     DamagedCode(Hash),
+    /// An unclustered node was given the file of a cluster member.
+    #[error("{} belongs to a cluster: start the node as a member, or restore a backup to run it alone", .0.display())]
+    Clustered(PathBuf),
+    /// The agent was placed again. Nothing was written.
+    #[error("the agent has moved to another node")]
+    Fenced,
+    /// Nothing was written.
+    #[error("this node is not connected to a majority of the cluster")]
+    NoSession,
+    /// The write was proposed, and this node did not learn the result.
+    #[error("the cluster did not confirm the write; it may still take effect")]
+    OutcomeUnknown,
+    /// Another node created an agent of that name first. Nothing was written.
+    #[error("an agent with this name exists")]
+    NameTaken,
+    /// A new agent exceeds a limit. Nothing was written.
+    #[error("{0}")]
+    Quota(String),
 }

@@ -8,22 +8,21 @@ use std::path::Path;
 use bowline_durable::Integrity;
 use bowline_types::AgentId;
 use redb::{
-    Database, DatabaseError, ReadTransaction, ReadableTable, ReadableTableMetadata, Table, TableDefinition,
-    WriteTransaction,
+    Database, DatabaseError, Key, ReadTransaction, ReadableTable, ReadableTableMetadata, Table,
+    TableDefinition, Value, WriteTransaction,
 };
 use uuid::Uuid;
 
-use super::copy::Copier;
 use super::encoding::{opened, read_json, read_letter, read_timer, read_tool_call};
 use super::quarantine::Damages;
-use super::records::{Found, NoticeRecord, StoreFault, TimerRecord, ToolCallRecord};
+use super::records::{Found, NoticeRecord, TimerRecord, ToolCallRecord};
 
 /// The version of the tables below. A newer one is refused with its number.
 pub(super) const FORMAT: u64 = 1;
 
 /// Memory for pages of the file. Half of it holds the pages of a large write; reads are rare, since agents have their
 /// records in memory.
-const CACHE_BYTES: usize = 64 << 20;
+pub(super) const CACHE_BYTES: usize = 64 << 20;
 
 /// Damaged records that are kept; the oldest leave first.
 const DAMAGED_MAX: u64 = 1_000;
@@ -31,7 +30,7 @@ const DAMAGED_MAX: u64 = 1_000;
 type Bytes = &'static [u8];
 
 /// `format`, and `commit`: the number of the last write.
-const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
+pub(super) const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
 pub(super) const SWITCHES: TableDefinition<'static, &str, Bytes> = TableDefinition::new("switches");
 pub(super) const AGENTS: TableDefinition<'static, u128, Bytes> = TableDefinition::new("agents");
 /// By arrival.
@@ -179,25 +178,35 @@ impl<'t> Tables<'t> {
     }
 }
 
-/// Copies every table.
-pub(super) fn copy(copier: &Copier<'_>) -> Result<(), StoreFault> {
-    copier.table(META)?;
-    copier.table(SWITCHES)?;
-    copier.table(AGENTS)?;
-    copier.table(MESSAGES)?;
-    copier.table(ATTEMPTS)?;
-    copier.table(KEYS)?;
-    copier.table(STATES)?;
-    copier.table(TIMERS)?;
-    copier.table(TOOL_CALLS)?;
-    copier.table(LETTERS)?;
-    copier.table(DEATHS)?;
-    copier.table(NOTICES)?;
-    copier.table(DEPLOYMENTS)?;
-    copier.table(FRESH_IDS)?;
-    copier.table(ID_RUNS)?;
-    copier.table(ID_BLOCKS)?;
-    copier.table(DAMAGED)
+/// An operation on tables of any type.
+pub(super) trait TableVisitor {
+    type Error;
+
+    fn visit<K: Key + 'static, V: Value + 'static>(
+        &mut self,
+        definition: TableDefinition<'static, K, V>,
+    ) -> Result<(), Self::Error>;
+}
+
+/// Visits every table of an unclustered store.
+pub(super) fn visit_all<T: TableVisitor>(visitor: &mut T) -> Result<(), T::Error> {
+    visitor.visit(META)?;
+    visitor.visit(SWITCHES)?;
+    visitor.visit(AGENTS)?;
+    visitor.visit(MESSAGES)?;
+    visitor.visit(ATTEMPTS)?;
+    visitor.visit(KEYS)?;
+    visitor.visit(STATES)?;
+    visitor.visit(TIMERS)?;
+    visitor.visit(TOOL_CALLS)?;
+    visitor.visit(LETTERS)?;
+    visitor.visit(DEATHS)?;
+    visitor.visit(NOTICES)?;
+    visitor.visit(DEPLOYMENTS)?;
+    visitor.visit(FRESH_IDS)?;
+    visitor.visit(ID_RUNS)?;
+    visitor.visit(ID_BLOCKS)?;
+    visitor.visit(DAMAGED)
 }
 
 /// Opens the file, or makes it.

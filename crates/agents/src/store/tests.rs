@@ -84,11 +84,11 @@ fn message_of(agent: AgentId, delivery: Delivery, content: &str) -> Arc<Message>
     })
 }
 
-fn message(agent: AgentId) -> Arc<Message> {
+pub(super) fn message(agent: AgentId) -> Arc<Message> {
     message_of(agent, Delivery::AtLeastOnce, "hello")
 }
 
-fn record(id: AgentId, position: u64) -> Change {
+pub(super) fn record(id: AgentId, position: u64) -> Change {
     let version = VersionRecord {
         version: 1,
         code_hash: Hash::ZERO,

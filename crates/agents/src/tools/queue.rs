@@ -50,6 +50,11 @@ impl CallQueue {
         }
     }
 
+    pub(super) fn has_calls_of(&self, agent: AgentId) -> bool {
+        let in_use = self.agents.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        in_use.get(&agent).is_some_and(|semaphore| semaphore.strong_count() > 0)
+    }
+
     pub(super) fn enqueue(
         &self,
         tenant_id: TenantId,

@@ -4,6 +4,7 @@
 //! cannot send the secret to another server.
 
 use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,12 +18,19 @@ use sha2::{Digest as _, Sha256};
 use crate::model::{Manifest, ManifestError, ToolAccess};
 
 #[derive(Debug)]
-pub(crate) struct ToolSecrets(Sealer);
+pub(crate) struct ToolSecrets(RwLock<Sealer>);
 
 impl ToolSecrets {
     pub(super) fn new(node_secret: &Secret) -> Self {
-        let key = Sha256::digest(format!("bowline agents tool secrets\n{}", node_secret.reveal().trim()));
-        Self(Sealer::new(&key.into()))
+        Self(RwLock::new(sealer_of(node_secret)))
+    }
+
+    pub(crate) fn rekey(&self, secret: &Secret) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = sealer_of(secret);
+    }
+
+    fn sealer(&self) -> RwLockReadGuard<'_, Sealer> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces every secret with a mask. A mask in `manifest` stands for the same secret of `previous`.
@@ -41,7 +49,7 @@ impl ToolSecrets {
             let plaintext = (!secrets.is_empty()).then(|| json!(secrets).to_string());
             tool.mask();
             if let Some(plaintext) = plaintext {
-                let sealed = self.0.seal(plaintext.as_bytes(), &context(tenant_id, name, tool));
+                let sealed = self.sealer().seal(plaintext.as_bytes(), &context(tenant_id, name, tool));
                 tool.sealed = Some(STANDARD.encode(sealed.map_err(|error| invalid(error.to_string()))?));
             }
         }
@@ -52,7 +60,7 @@ impl ToolSecrets {
     pub(super) fn open(&self, tenant_id: TenantId, name: &str, tool: &mut ToolAccess) -> Result<(), String> {
         let mut secrets: Option<BTreeMap<String, String>> = tool.sealed.take().and_then(|sealed| {
             let plaintext =
-                self.0.open(&STANDARD.decode(sealed).ok()?, &context(tenant_id, name, tool)).ok()?;
+                self.sealer().open(&STANDARD.decode(sealed).ok()?, &context(tenant_id, name, tool)).ok()?;
             serde_json::from_slice(&plaintext).ok()
         });
         for (path, value) in tool.secrets_mut().filter(|(_, value)| *value == MASK) {
@@ -62,6 +70,10 @@ impl ToolSecrets {
         }
         Ok(())
     }
+}
+
+fn sealer_of(secret: &Secret) -> Sealer {
+    Sealer::new(&Sha256::digest(format!("bowline agents tool secrets\n{}", secret.reveal().trim())).into())
 }
 
 fn context(tenant_id: TenantId, name: &str, tool: &ToolAccess) -> Vec<u8> {

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
 use bowline_types::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::hop::Hop;
@@ -24,7 +24,7 @@ const MINUTES_MAX: usize = 1_440;
 const MINUTE_MICROS: i64 = 60_000_000;
 
 /// The number of messages that match a pattern.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema, Deserialize)]
 #[schema(as = AgentMessageAnalysis)]
 pub(crate) struct Analysis {
     /// All of them.
@@ -40,6 +40,25 @@ pub(crate) struct Analysis {
 }
 
 impl Analysis {
+    /// Adds the counts of another node.
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.total += other.total;
+        let tables = [
+            (&mut self.by_agent, other.by_agent),
+            (&mut self.by_performative, other.by_performative),
+            (&mut self.by_reason, other.by_reason),
+            (&mut self.by_minute, other.by_minute),
+        ];
+        for (sums, counts) in tables {
+            counts.into_iter().for_each(|(name, count)| *sums.entry(name).or_default() += count);
+        }
+        Self {
+            by_agent: largest(self.by_agent),
+            by_minute: self.by_minute.into_iter().rev().take(MINUTES_MAX).collect(),
+            ..self
+        }
+    }
+
     /// Counts the hops that match the pattern.
     ///
     /// # Errors

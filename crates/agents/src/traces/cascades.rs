@@ -74,7 +74,7 @@ pub(super) fn cascades(hops: &[KeptHop<'_>]) -> Vec<Cascade> {
     groups.into_iter().take(CASCADES_MAX).filter_map(|failures| cascade(&failures, &by_receiver)).collect()
 }
 
-fn is_failure(hop: &KeptHop<'_>) -> bool {
+pub(super) fn is_failure(hop: &KeptHop<'_>) -> bool {
     hop.call.has_failed || reports_failure(hop.call.performative)
 }
 

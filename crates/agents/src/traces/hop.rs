@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use crate::model::{AgentName, Content, FailureReason, Message, Performative};
 
@@ -13,7 +14,7 @@ use crate::model::{AgentName, Content, FailureReason, Message, Performative};
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
 /// The outcome of a message at its receiver.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     /// The receiver handled it.
     Handled,
@@ -36,7 +37,7 @@ impl Outcome {
 }
 
 /// A message at its receiver.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hop {
     /// The message; the beginning of its content as a text if it is long.
     pub(crate) message: Arc<Message>,
@@ -64,7 +65,7 @@ pub(super) fn reports_failure(performative: Performative) -> bool {
 impl Hop {
     /// The failure of the call, or else the failure that the message reports.
     pub(crate) fn failure(&self) -> Option<(FailureReason, String)> {
-        #[derive(serde::Deserialize)]
+        #[derive(Deserialize)]
         struct Report {
             reason: FailureReason,
             problem: String,

@@ -7,6 +7,7 @@
 mod analysis;
 mod cascades;
 mod hop;
+mod merging;
 mod page;
 mod pages;
 mod pattern;
@@ -18,11 +19,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bowline_types::{AgentId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 pub(crate) use self::analysis::Analysis;
 pub(crate) use self::cascades::Cascade;
 pub(crate) use self::hop::{Hop, Outcome};
+pub(crate) use self::merging::HopSelection;
 pub(crate) use self::page::Call;
 use self::page::{Entry, KeptHop, mark};
 use self::pages::{Pages, Snapshot};
@@ -51,7 +54,7 @@ struct Inner {
 }
 
 /// A query for hops; absent fields match everything.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct HopQuery {
     /// Of this organization.
     pub(crate) tenant: Option<TenantId>,
@@ -87,7 +90,11 @@ impl HopQuery {
 impl Traces {
     /// Empty traces of the size in the settings.
     pub(crate) fn new(config: &Config) -> Self {
-        let (pages, (live, _)) = (Pages::new(config.trace_hops_max), broadcast::channel(LIVE_HOPS_MAX));
+        Self::with_capacity(config.trace_hops_max)
+    }
+
+    fn with_capacity(hops_max: usize) -> Self {
+        let (pages, (live, _)) = (Pages::new(hops_max), broadcast::channel(LIVE_HOPS_MAX));
         Self(Arc::new(Inner {
             pages,
             is_followed: AtomicBool::new(false),

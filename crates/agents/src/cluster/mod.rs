@@ -1,0 +1,248 @@
+//! The host as a member of a cluster: how it joins, what it asks of other nodes, and its periodic work.
+//!
+//! The replicated store is in `store/replica`, and the host follows it in `host/ownership.rs`. This module has what needs both
+//! the host and the network: planned moves, the minority queue, the shared secret and backups.
+
+mod balance;
+mod live;
+mod moves;
+mod peers;
+mod queue;
+mod replay;
+mod secret;
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bowline_cluster::{
+    AgentMove, Cluster, Load, RebalanceStrategy, ReplayReport, Settings, Standing, Workload, WorkloadError,
+};
+use bowline_line::Handle as Line;
+use bowline_runtime::{Shutdown, Tasks, compute};
+use bowline_types::Secret;
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use self::live::LiveHops;
+pub(crate) use self::peers::call_json;
+use self::queue::MinorityQueue;
+pub(crate) use self::queue::QueuedWrite;
+use self::secret::SharedSecret;
+use crate::config::Config;
+use crate::host::{AgentPause, Host, OpenError};
+use crate::metrics::{AgentMetrics, rare_events};
+use crate::router::LINK_SERVICE;
+use crate::sandbox::Sandbox;
+use crate::store::{Change, ClusterChange, Found, Limits, Replica, ReplicaSettings};
+
+const TICK: Duration = Duration::from_millis(500);
+/// How long parked agents wait for their own node once another one could take them.
+const PARKING_TIME: Duration = Duration::from_secs(5);
+/// How long a request waits for a node that is starting or catching up.
+const STARTING_TIME: Duration = Duration::from_secs(10);
+
+/// A host in a cluster; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ClusterMember(Arc<Inner>);
+
+struct Inner {
+    host: Host,
+    cluster: Cluster,
+    secret: SharedSecret,
+    /// Cancelled once this node has the cluster's secret.
+    ready: CancellationToken,
+    queue: MinorityQueue,
+    replaying: tokio::sync::Mutex<()>,
+    moving: tokio::sync::Mutex<()>,
+    backup_pauses: Mutex<HashMap<Uuid, AgentPause>>,
+    live: LiveHops,
+}
+
+/// What a member is opened from.
+pub(crate) struct MemberOptions {
+    pub(crate) config: Config,
+    pub(crate) settings: Settings,
+    pub(crate) line: Line,
+    pub(crate) dir: PathBuf,
+    pub(crate) secret: Secret,
+    pub(crate) secret_file: PathBuf,
+}
+
+impl ClusterMember {
+    /// Opens the store and founds, joins or resumes the cluster. No agent runs yet.
+    pub(crate) async fn open(options: MemberOptions) -> Result<Self, OpenError> {
+        let MemberOptions { mut config, settings, line, dir, secret, secret_file } = options;
+        let began = Instant::now();
+        config.node.clone_from(&settings.name);
+        let replica = ReplicaSettings {
+            node: settings.name.clone(),
+            limits: limits(&config),
+            secret_fingerprint: secret::fingerprint(&secret),
+            is_member: bowline_cluster::saved_member(&settings.dir).map_err(failed)?.is_some(),
+        };
+        let (engine_config, clock, writes_max) =
+            (config.clone(), Arc::clone(&line.clock), settings.queued_writes_max);
+        let open_files = move || -> Result<_, OpenError> {
+            let replica = Replica::open(&dir, replica, clock)?;
+            Ok((replica, MinorityQueue::open(&dir, writes_max)?, Sandbox::new(&engine_config, Some(&dir))?))
+        };
+        let ((store, mut replica), queue, sandbox) = compute(open_files).await.map_err(failed)??;
+        let host = Host::assemble(config, line, &secret, (sandbox, store, Found::default())).await?;
+        let (observed, runtime) = (host.downgrade(), Handle::current());
+        let observer = move |update| {
+            let _runtime = runtime.enter();
+            if let Some(host) = observed.upgrade() {
+                host.observe(update);
+            }
+        };
+        let replica = compute(move || replica.start(observer).map(|()| Box::new(replica)))
+            .await
+            .map_err(failed)?
+            .map_err(failed)?;
+        rare_events::process_recovered(host.agents().len(), began.elapsed());
+        let cluster = Box::pin(Cluster::open(settings, replica)).await.map_err(failed)?;
+        host.store().connect(cluster.clone());
+        cluster.serve(LINK_SERVICE, Arc::new(host.router().clone()));
+        let member = Self(Arc::new(Inner {
+            host,
+            cluster,
+            secret: SharedSecret::new(secret, secret_file),
+            ready: CancellationToken::new(),
+            queue,
+            replaying: tokio::sync::Mutex::default(),
+            moving: tokio::sync::Mutex::default(),
+            backup_pauses: Mutex::default(),
+            live: LiveHops::new(),
+        }));
+        member.cluster().serve(peers::SERVICE, Arc::new(member.clone()));
+        Ok(member)
+    }
+
+    /// Starts the member's tasks. The host leaves the cluster when it has saved its agents.
+    pub(crate) fn start(&self, tasks: &Tasks, metrics: AgentMetrics) {
+        tasks.spawn("cluster", self.cluster().clone().run());
+        tasks.spawn("cluster member", Box::pin(self.clone().run(metrics, tasks.shutdown().clone())));
+    }
+
+    pub(crate) fn host(&self) -> &Host {
+        &self.0.host
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.0.cluster
+    }
+
+    /// The node's standing, after a bounded wait if it is still starting.
+    pub(crate) async fn settled_standing(&self) -> Standing {
+        if self.cluster().standing() == Standing::Majority && self.0.ready.is_cancelled() {
+            return Standing::Majority;
+        }
+        let settled = async {
+            let mut watch = self.cluster().watch_standing();
+            let standing = watch
+                .wait_for(|standing| *standing != Standing::Starting)
+                .await
+                .map_or(Standing::Starting, |standing| *standing);
+            if standing == Standing::Majority {
+                self.0.ready.cancelled().await;
+            }
+            standing
+        };
+        timeout(STARTING_TIME, settled).await.unwrap_or(Standing::Starting)
+    }
+
+    async fn run(self, metrics: AgentMetrics, shutdown: Shutdown) -> Result<(), Infallible> {
+        let hosting = async {
+            self.obtain_secret().await;
+            self.host().open_lease_gate(self.cluster().clone());
+            self.0.ready.cancel();
+            tokio::join!(
+                self.host().notices().clone().run(shutdown.clone()),
+                self.keep_units_together(),
+                self.keep_following()
+            )
+        };
+        tokio::select! {
+            () = shutdown.begun() => {}
+            _ = hosting => {}
+            () = self.tick(&metrics) => {}
+        }
+        Ok(())
+    }
+
+    /// Reports the load, and ends the wait of parked agents.
+    async fn tick(&self, metrics: &AgentMetrics) {
+        let mut parked_since: Option<Instant> = None;
+        loop {
+            let (machine, view) = (metrics.machine(), self.host().store().view());
+            self.cluster().set_load(Load {
+                cpu_percent: machine.process_percent,
+                memory_bytes: machine.used_bytes,
+                memory_limit_bytes: machine.limit_bytes,
+                mailbox_messages: self.host().local_agents().iter().map(|agent| agent.depth() as u64).sum(),
+                queued_writes: self.queued_writes(),
+            });
+            let could_place = view.parked > 0
+                && !view.eligible.is_empty()
+                && self.cluster().standing() == Standing::Majority;
+            parked_since = could_place.then(|| parked_since.unwrap_or_else(Instant::now));
+            if parked_since.take_if(|since| since.elapsed() > PARKING_TIME).is_some() {
+                self.host().store().commit(vec![Change::Cluster(ClusterChange::PlaceParked)], |_| {});
+            }
+            sleep(TICK).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Workload for ClusterMember {
+    fn agents_by_node(&self) -> BTreeMap<String, u64> {
+        self.host().store().view().agents_by_node.clone()
+    }
+
+    fn queued_writes(&self) -> u64 {
+        self.0.queue.len()
+    }
+
+    async fn replay_queued(&self) -> Result<ReplayReport, WorkloadError> {
+        self.replay().await.map_err(WorkloadError)
+    }
+
+    async fn evacuate(&self) -> Result<Vec<AgentMove>, WorkloadError> {
+        self.move_all_away().await.map_err(WorkloadError)
+    }
+
+    async fn rebalance(
+        &self,
+        strategy: RebalanceStrategy,
+        dry_run: bool,
+    ) -> Result<Vec<AgentMove>, WorkloadError> {
+        self.even_out(strategy, dry_run).await.map_err(WorkloadError)
+    }
+}
+
+impl fmt::Debug for ClusterMember {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ClusterMember").field(&self.cluster().name()).finish()
+    }
+}
+
+fn limits(config: &Config) -> Limits {
+    Limits {
+        remember_secs: config.remember_days.saturating_mul(86_400),
+        letters_max: config.letters_max,
+        agents_max: config.agents_max.into(),
+        per_tenant_max: config.per_tenant_max.into(),
+    }
+}
+
+fn failed(error: impl fmt::Display) -> OpenError {
+    OpenError::Failed(error.to_string())
+}

@@ -1,0 +1,136 @@
+//! The calls between the hosts of a cluster, and the pause of all hosts for a backup.
+//!
+//! Requests and responses are JSON, so that nodes of adjacent versions understand each other during an upgrade.
+
+use std::collections::HashMap;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_cluster::{CallError, Cluster, RebalanceStrategy, Service};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use uuid::Uuid;
+
+use super::ClusterMember;
+use super::balance::Transfer;
+use crate::host::AgentPause;
+use crate::traces::Hop;
+
+pub(super) const SERVICE: &str = "agents.host";
+const CALL_TIME: Duration = Duration::from_secs(5);
+const MOVE_TIME: Duration = Duration::from_secs(600);
+/// A node resumes its agents after this time even if the node that makes the backup has died.
+const PAUSE_TIME_MAX: Duration = Duration::from_secs(75);
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum PeerRequest {
+    Secret,
+    Units(RebalanceStrategy),
+    Move(Vec<Transfer>),
+    Pause(Uuid),
+    Resume(Uuid),
+    FollowHops,
+    Hops(Vec<Hop>),
+}
+
+pub(crate) async fn call_json<T: DeserializeOwned>(
+    cluster: &Cluster,
+    (node, service): (&str, &'static str),
+    request: &impl Serialize,
+    time_max: Duration,
+) -> Result<T, CallError> {
+    let request = serde_json::to_vec(request).map_err(|error| CallError::Failed(error.to_string()))?;
+    let response = cluster.call(node, service, request.into(), time_max).await?;
+    serde_json::from_slice(&response)
+        .map_err(|error| CallError::OutcomeUnknown(format!("the response of {node} is malformed: {error}")))
+}
+
+impl ClusterMember {
+    /// Saves the state of every agent in the cluster to the local replica. The agents are paused until the guard is dropped.
+    pub(crate) async fn checkpoint(&self) -> Result<DropGuard, String> {
+        let barrier = || async {
+            self.cluster().barrier().await.map_err(|error| format!("{error}; back up a node of the majority"))
+        };
+        barrier().await?;
+        let view = self.host().store().view();
+        let nodes: Vec<String> = view
+            .agents_by_node
+            .iter()
+            .filter(|(_, agents)| **agents > 0)
+            .map(|(node, _)| node.clone())
+            .collect();
+        let (id, done) = (Uuid::new_v4(), CancellationToken::new());
+        let (guard, member, paused) = (done.clone().drop_guard(), self.clone(), nodes.clone());
+        tokio::spawn(async move {
+            done.cancelled().await;
+            // A node that misses this resumes by its own timer.
+            drop(member.ask_each::<()>(&paused, &PeerRequest::Resume(id)).await);
+        });
+        self.ask_each::<()>(&nodes, &PeerRequest::Pause(id)).await?;
+        barrier().await.map(|()| guard)
+    }
+
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        node: &str,
+        request: &PeerRequest,
+    ) -> Result<T, String> {
+        let time_max = match request {
+            PeerRequest::Move(_) => MOVE_TIME,
+            PeerRequest::Pause(_) => PAUSE_TIME_MAX - CALL_TIME,
+            _ => CALL_TIME,
+        };
+        call_json(self.cluster(), (node, SERVICE), request, time_max)
+            .await
+            .map_err(|error| format!("{node}: {error}"))
+    }
+
+    /// Asks all of these nodes, and then fails if one of them did.
+    pub(super) async fn ask_each<T: DeserializeOwned>(
+        &self,
+        nodes: &[String],
+        request: &PeerRequest,
+    ) -> Result<Vec<T>, String> {
+        join_all(nodes.iter().map(|node| self.ask(node, request))).await.into_iter().collect()
+    }
+
+    async fn pause(&self, id: Uuid) -> Result<(), String> {
+        let pause = self.host().checkpoint().await.map_err(|fault| fault.to_string())?;
+        self.backup_pauses().insert(id, pause);
+        let member = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(PAUSE_TIME_MAX).await;
+            member.backup_pauses().remove(&id);
+        });
+        Ok(())
+    }
+
+    fn backup_pauses(&self) -> MutexGuard<'_, HashMap<Uuid, AgentPause>> {
+        self.0.backup_pauses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[async_trait]
+impl Service for ClusterMember {
+    async fn call(&self, from: &str, request: Bytes) -> Result<Bytes, String> {
+        match serde_json::from_slice(&request).map_err(|error| error.to_string())? {
+            PeerRequest::Secret => return respond(self.0.secret.get().reveal()),
+            PeerRequest::Units(strategy) => return respond(self.local_units(strategy)),
+            PeerRequest::Move(transfers) => return respond(self.transfer(transfers).await?),
+            PeerRequest::Pause(id) => self.pause(id).await?,
+            PeerRequest::Resume(id) => drop(self.backup_pauses().remove(&id)),
+            PeerRequest::FollowHops => self.relay_hops_to(from),
+            PeerRequest::Hops(hops) => self.0.live.announce(hops),
+        }
+        respond(())
+    }
+}
+
+fn respond(response: impl Serialize) -> Result<Bytes, String> {
+    serde_json::to_vec(&response).map(Bytes::from).map_err(|error| error.to_string())
+}

@@ -1,0 +1,90 @@
+//! Gives every member the founder's `agents.key`, which encrypts the secrets of tools and signs the events about agents.
+//!
+//! Only its fingerprint is replicated, so the key is in neither the log nor a snapshot. A node runs no agent before it has the key.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bowline_cluster::{EventLevel, Standing};
+use bowline_runtime::compute;
+use bowline_types::Secret;
+use sha2::{Digest as _, Sha256};
+
+use super::ClusterMember;
+use super::peers::PeerRequest;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct SharedSecret {
+    current: Mutex<Secret>,
+    file: PathBuf,
+}
+
+pub(super) fn fingerprint(secret: &Secret) -> String {
+    hex::encode(Sha256::digest(format!("bowline agents key fingerprint\n{}", secret.reveal().trim())))
+}
+
+impl SharedSecret {
+    pub(super) fn new(secret: Secret, file: PathBuf) -> Self {
+        Self { current: Mutex::new(secret), file }
+    }
+
+    pub(super) fn get(&self) -> Secret {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn replace(&self, secret: Secret) -> io::Result<()> {
+        let staged = self.file.with_extension("incoming");
+        let mut file =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&staged)?;
+        file.write_all(secret.reveal().as_bytes())?;
+        file.sync_all()?;
+        fs::rename(staged, &self.file)?;
+        self.file.parent().map_or(Ok(()), bowline_durable::sync_folder)?;
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = secret;
+        Ok(())
+    }
+}
+
+impl ClusterMember {
+    /// Returns once the host uses the cluster's secret.
+    pub(super) async fn obtain_secret(&self) {
+        let mut reported = Instant::now();
+        loop {
+            let expected = self.host().store().view().secret_fingerprint.clone();
+            if let Some(expected) = expected.filter(|_| self.cluster().standing() == Standing::Majority) {
+                let secret = self.0.secret.get();
+                if fingerprint(&secret) == expected {
+                    self.host().tools().secrets().rekey(&secret);
+                    return self.host().notices().rekey(&secret);
+                }
+                if let Err(problem) = self.fetch_secret(&expected).await
+                    && reported.elapsed() > REPORT_INTERVAL
+                {
+                    self.cluster().publish(
+                        EventLevel::Error,
+                        format!("Agents cannot run without the cluster's agents.key: {problem}"),
+                    );
+                    reported = Instant::now();
+                }
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn fetch_secret(&self, expected: &str) -> io::Result<()> {
+        for node in self.cluster().peers().iter().filter(|node| self.cluster().is_reachable(node)) {
+            let offered = self.ask::<String>(node, &PeerRequest::Secret).await.map(Secret::new);
+            if let Some(secret) = offered.ok().filter(|secret| fingerprint(secret) == expected) {
+                let member = self.clone();
+                return compute(move || member.0.secret.replace(secret)).await?;
+            }
+        }
+        Err(io::Error::other("no reachable member has it; restore the file from a backup"))
+    }
+}

@@ -1,0 +1,59 @@
+//! Deployments in a cluster: every node knows all of them, and an agent's owner drives its open one.
+//!
+//! The owner's records in memory may be ahead of the log. When an agent is placed again, every node returns to the committed
+//! records, and the new owner continues from there as it would after a restart.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{MutexGuard, PoisonError};
+
+use bowline_types::AgentId;
+use uuid::Uuid;
+
+use super::registry::DeploymentRegistry;
+use super::{DeploymentRecord, DeploymentState, Deployments};
+use crate::host::Host;
+
+impl Deployments {
+    pub(crate) fn reset(&self, records: Vec<DeploymentRecord>) {
+        *self.committed_records() = records.iter().map(|record| (record.id, record.clone())).collect();
+        *self.registry() = DeploymentRegistry::new(records);
+    }
+
+    pub(crate) fn committed(&self, record: DeploymentRecord, is_own: bool) {
+        if !is_own {
+            self.registry().put(record.clone());
+        }
+        self.committed_records().insert(record.id, record);
+    }
+
+    pub(crate) fn forgotten(&self, id: Uuid) {
+        self.registry().forget(id);
+        self.committed_records().remove(&id);
+    }
+
+    /// Follows agents to their new placements.
+    pub(crate) fn follow_agents(&self, host: &Host, agents: &HashSet<AgentId>) {
+        // A compilation belongs to the node that has the upload, wherever the agent goes.
+        let follows = |record: &DeploymentRecord| {
+            agents.contains(&record.agent_id) && record.state != DeploymentState::Validating
+        };
+        let committed: Vec<_> =
+            self.committed_records().values().filter(|record| follows(record)).cloned().collect();
+        self.registry().replace_where(follows, &committed);
+        for record in committed {
+            if record.state.is_open()
+                && host.agents().get(record.agent_id).is_some_and(|agent| agent.is_local())
+            {
+                self.begin(host, record);
+            }
+        }
+    }
+
+    pub(crate) fn is_deploying(&self, agent: AgentId) -> bool {
+        self.registry().open().iter().any(|record| record.agent_id == agent)
+    }
+
+    fn committed_records(&self) -> MutexGuard<'_, HashMap<Uuid, DeploymentRecord>> {
+        self.0.committed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

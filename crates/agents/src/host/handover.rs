@@ -1,0 +1,65 @@
+//! Hands agents to another node together with their exported state and their queued messages.
+//!
+//! The state and the move are consecutive writes of one session, and the agents are paused in between. An agent whose state
+//! cannot be exported stays where it is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::checkpoint::AgentPause;
+use super::lifecycle::LOOK;
+use super::{Agent, Host};
+use crate::deployments::first_of;
+use crate::store::{Change, ClusterChange, Unit};
+
+/// How long a move waits for tool calls. The new owner reports the outcome of later ones as unknown.
+const TOOL_DRAIN_TIME: Duration = Duration::from_secs(10);
+
+impl Host {
+    /// The agents that execute on this node.
+    pub(crate) fn local_agents(&self) -> Vec<Arc<Agent>> {
+        let mut agents = self.agents().of_tenant(None);
+        agents.retain(|agent| agent.is_local());
+        agents
+    }
+
+    /// Divides agents into the units that stay together, keeping their order.
+    pub(crate) fn units(&self, agents: Vec<Arc<Agent>>) -> BTreeMap<Unit, Vec<Arc<Agent>>> {
+        let mut units: BTreeMap<Unit, Vec<Arc<Agent>>> = BTreeMap::new();
+        for agent in agents {
+            let first = first_of(self.agents(), &agent)
+                .and_then(|name| self.agents().find(agent.tenant_id(), name.as_str()));
+            let first = first.as_ref().unwrap_or(&agent);
+            let group = first.manifest().supervision.group.clone();
+            let unit = group.map_or(Unit::Agent(first.id()), |group| Unit::Group(agent.tenant_id(), group));
+            units.entry(unit).or_default().push(agent);
+        }
+        units
+    }
+
+    /// Moves local agents to the node `to`. The caller MUST await it to its end.
+    pub(crate) async fn hand_over(&self, agents: Vec<Arc<Agent>>, to: &str) -> Result<(), String> {
+        let (_pause, exports) = AgentPause::begin(agents.clone());
+        for export in exports {
+            export.await.map_err(|_| "the agent is no longer on this node")??;
+        }
+        // Tool calls start when the writes of their calls are applied.
+        self.store().write(Vec::new()).await.map_err(|fault| fault.to_string())?;
+        let deadline = Instant::now() + TOOL_DRAIN_TIME;
+        while agents.iter().any(|agent| self.tools().is_calling(agent.id())) && Instant::now() < deadline {
+            tokio::time::sleep(LOOK).await;
+        }
+        self.save_mailboxes(&agents).await.map_err(|fault| fault.to_string())?;
+        if !agents.iter().all(|agent| agent.is_local()) {
+            return Err("the agent is no longer on this node".to_owned());
+        }
+        let ids: Vec<_> = agents.iter().map(|agent| agent.id()).collect();
+        let moved = ClusterChange::Move { agents: ids.clone(), to: to.to_owned() };
+        self.store().write(vec![Change::Cluster(moved)]).await.map_err(|fault| fault.to_string())?;
+        match ids.into_iter().filter_map(|id| self.agents().get(id)).any(|agent| agent.is_local()) {
+            true => Err(format!("{to} does not accept further agents")),
+            false => Ok(()),
+        }
+    }
+}

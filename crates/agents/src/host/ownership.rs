@@ -1,0 +1,180 @@
+//! Keeps the host's agents in step with the replicated store.
+//!
+//! Every node has an [`Agent`] for each agent of the cluster. On the owner it executes; elsewhere it only mirrors the record and
+//! the size of the mailbox. Each placement replaces it with a new one, so no instance or cached key outlives its epoch.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use bowline_cluster::EventLevel;
+
+use super::alarms::Alarm;
+use super::breaker::Breaker;
+use super::failures::ATTEMPTS_MAX;
+use super::revision::Current;
+use super::{Agent, Host};
+use crate::model::Message;
+use crate::store::{AgentRecord, PlacedAgent, PlacementCause, Update};
+
+/// The migrations of one log entry that are reported individually.
+const MIGRATIONS_REPORTED_MAX: usize = 100;
+
+impl Host {
+    /// Runs on the thread that applies the log, so it MUST NOT wait for a write.
+    pub(crate) fn observe(&self, update: Update) {
+        match update {
+            Update::Reset(deployments) => {
+                self.agents().clear().iter().for_each(|agent| self.retire(agent));
+                self.deployments().reset(deployments);
+            }
+            Update::Placed(agents, cause) => self.place(agents, cause),
+            Update::Record(record) => self.mirror(*record),
+            Update::AgentGone(id) => {
+                if let Some(agent) = self.agents().get(id) {
+                    self.agents().remove(&agent);
+                    self.retire(&agent);
+                }
+            }
+            Update::Message { message, is_own } => {
+                self.router().track(&message, is_own);
+                if let Some(agent) = message.receiver.agent().and_then(|id| self.agents().get(id)) {
+                    agent.accept_replicated(message, 0);
+                }
+            }
+            Update::MessageGone(id, message) => {
+                if let Some(agent) = self.agents().get(id) {
+                    let bytes = agent.schedule().remote_messages.remove(&message);
+                    bytes.into_iter().for_each(|bytes| agent.give_back(bytes));
+                }
+            }
+            Update::Notice(notice) => self.notices().announce(&notice),
+            Update::Deployment { record, is_own } => self.deployments().committed(*record, is_own),
+            Update::DeploymentGone(id) => self.deployments().forgotten(id),
+            Update::Stopped(is_stopped) => {
+                self.node().gate.stop(is_stopped);
+                self.node().queue.look_again();
+            }
+            Update::Breaker(switch) => {
+                self.node().gate.set_breaker(Breaker::new(switch, self.clock().now(), Instant::now()));
+                self.node().queue.look_again();
+            }
+        }
+    }
+
+    fn place(&self, agents: Vec<PlacedAgent>, cause: PlacementCause) {
+        let began = Instant::now();
+        let is_redistribution = self.report_migrations(&agents, cause);
+        let ids: HashSet<_> = agents.iter().map(|placed| placed.record.id).collect();
+        agents.into_iter().for_each(|placed| self.place_agent(placed));
+        if cause != PlacementCause::Created {
+            self.deployments().follow_agents(self, &ids);
+        }
+        if is_redistribution {
+            self.publish(format!(
+                "All agents successfully redistributed ({:.1}s)",
+                began.elapsed().as_secs_f64()
+            ));
+        }
+    }
+
+    fn place_agent(&self, placed: PlacedAgent) {
+        let PlacedAgent { record, placement, is_local, messages, timers, tool_calls } = placed;
+        let is_failover = placement.is_failover;
+        let agent = self.stored_agent(record, Some(placement));
+        {
+            let mut schedule = agent.schedule();
+            schedule.is_remote = !is_local;
+            // It must not run before its mailbox and timers are complete.
+            schedule.pauses += 1;
+            if is_local && is_failover {
+                schedule.inherited = messages.iter().map(|(message, _)| message.id).collect();
+            }
+        }
+        for (message, attempts) in messages {
+            match is_local && attempts >= ATTEMPTS_MAX {
+                true => self.give_up_stored(message, attempts, true),
+                false => agent.accept_replicated(message, attempts),
+            }
+        }
+        if let Some(previous) = self.agents().replace(&agent) {
+            self.retire(&previous);
+        }
+        timers.iter().for_each(|timer| self.restore_timer(timer));
+        tool_calls.into_iter().for_each(|call| self.tools().interrupted(Arc::clone(&agent), call));
+        agent.schedule().pauses -= 1;
+        agent.request_start();
+    }
+
+    /// Ends a placement. Messages that exist only in its mailbox go on to the new owner.
+    fn retire(&self, agent: &Arc<Agent>) {
+        agent.retired.cancel();
+        let (mut mailbox, timers) = agent.adjust(|schedule| (schedule.retire(), schedule.take_timers()));
+        for (id, timer) in timers {
+            self.node().alarms.cancel(timer.at, Alarm::Timer(id), agent.id());
+        }
+        while let Some(waiting) = mailbox.take() {
+            agent.give_back(waiting.bytes);
+            if !waiting.message.delivery.is_durable() {
+                self.router().redirect(waiting.message);
+            }
+        }
+    }
+
+    fn mirror(&self, record: AgentRecord) {
+        let Some(agent) = self.agents().get(record.id) else { return };
+        let running = agent.current().version;
+        if let Some(next) =
+            record.versions.iter().find(|kept| kept.version == record.current && kept.version != running)
+        {
+            self.agents().offer_anew(&agent, &next.manifest);
+            agent.replace(Current {
+                version: next.version,
+                manifest: Arc::new(next.manifest.clone()),
+                module: None,
+            });
+        }
+        agent.adjust(|schedule| schedule.state = record.state);
+        *agent.record_mut() = record;
+    }
+
+    /// Returns whether agents leave a node whose session has ended.
+    fn report_migrations(&self, agents: &[PlacedAgent], cause: PlacementCause) -> bool {
+        let mut by_source: BTreeMap<String, Vec<&PlacedAgent>> = BTreeMap::new();
+        for placed in agents {
+            let previous =
+                self.agents().get(placed.record.id).and_then(|agent| Some(agent.placement()?.node.clone()));
+            if let Some(from) = previous.filter(|from| !from.is_empty() && *from != placed.placement.node) {
+                by_source.entry(from).or_default().push(placed);
+            }
+        }
+        for (from, moved) in &by_source {
+            if cause == PlacementCause::SessionEnded {
+                self.publish(format!("Redistributing {} agents from {from}", moved.len()));
+            }
+            for PlacedAgent { record, placement, .. } in moved.iter().take(MIGRATIONS_REPORTED_MAX) {
+                self.publish(format!("Agent '{}' migrated to {}", record.name, placement.node));
+            }
+        }
+        cause == PlacementCause::SessionEnded && !by_source.is_empty()
+    }
+
+    fn publish(&self, text: String) {
+        if let Some(cluster) = self.store().cluster() {
+            cluster.publish(EventLevel::Info, text);
+        }
+    }
+}
+
+impl Agent {
+    /// Queues a committed message on the owner. Other nodes count it, so that they enforce the mailbox's limits too.
+    fn accept_replicated(self: &Arc<Self>, message: Arc<Message>, attempts: u32) {
+        let bytes = message.bytes();
+        if self.is_local() {
+            self.reserve_again(bytes, attempts).fill(message);
+        } else if self.schedule().remote_messages.insert(message.id, bytes).is_none() {
+            self.room.take_anyway(bytes);
+            self.node.budget.take_anyway(&self.share, bytes);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Routes the messages that a node accepted while it was in a minority.
+//!
+//! Their clients have been acknowledged and will not retry, so each one overflows a full mailbox or becomes a dead letter.
+
+use std::sync::Arc;
+
+use bowline_cluster::ReplayReport;
+
+use super::network::{ThisNode, Transport};
+use super::{Origin, Routed, Router, compose, identify, reservation, rules};
+use crate::host::{Agent, MailboxSlot};
+use crate::model::{ConversationId, Draft, FailureReason, Message, MessageId, SendError};
+use crate::store::{Change, StoreFault};
+
+/// Mailboxes that accept messages up to the tenant's quota.
+struct Overflowing<'n>(&'n ThisNode);
+
+impl Router {
+    /// Fixes the ids of a draft, so that every attempt sends the same message.
+    pub(crate) fn assign_ids(origin: &Origin, draft: &mut Draft) -> (MessageId, ConversationId) {
+        identify(origin, draft)
+    }
+
+    /// Validates a draft against the local replica without sending it.
+    pub(crate) fn validate(&self, origin: &Origin, draft: &Draft) -> Result<(), SendError> {
+        rules::check(draft)?;
+        self.0.addressing.receivers(&self.0.network, origin, draft).map(drop)
+    }
+
+    /// Sends messages in one write, in their order. The flag says whether a message's credential is still valid.
+    pub(crate) async fn send_queued(
+        &self,
+        queued: Vec<(Origin, Draft, bool)>,
+        report: &mut ReplayReport,
+    ) -> Result<(), StoreFault> {
+        let (mut changes, mut slots, mut attempts) = (Vec::new(), Vec::new(), Vec::new());
+        for (origin, draft, is_authorized) in queued {
+            let revoked = || {
+                SendError::new(
+                    FailureReason::NotAllowed,
+                    "its API key was revoked or expired while the message was queued",
+                )
+            };
+            let routed = if is_authorized { self.route_queued(&origin, &draft) } else { Err(revoked()) };
+            match routed {
+                Ok(routed) => {
+                    attempts.extend(routed.first().map(|first| (first.message.id, true)));
+                    changes.extend(routed.iter().map(|one| Change::Message(Arc::clone(&one.message))));
+                    slots.extend(routed);
+                }
+                Err(error) => {
+                    let Some(Change::Letter(letter)) = self.bury_draft(&origin, draft, &error) else {
+                        return Err(StoreFault::Internal(format!(
+                            "a queued message has no receiver: {error}"
+                        )));
+                    };
+                    attempts.push((letter.message.id, false));
+                    changes.push(Change::Undeliverable(letter));
+                }
+            }
+        }
+        let mut duplicates = self.0.store.write(changes).await?.duplicates;
+        drop(slots);
+        // Of two messages with one id, the later one is the duplicate.
+        for (id, is_routed) in attempts.into_iter().rev() {
+            match duplicates
+                .iter()
+                .position(|duplicate| *duplicate == id)
+                .map(|at| duplicates.swap_remove(at))
+            {
+                Some(_) => report.duplicates += 1,
+                None if is_routed => report.delivered += 1,
+                None => report.dead_letters += 1,
+            }
+        }
+        Ok(())
+    }
+
+    fn route_queued(&self, origin: &Origin, draft: &Draft) -> Result<Vec<Routed>, SendError> {
+        let receivers = self.0.addressing.receivers(&self.0.network, origin, draft)?;
+        let message = compose(origin, draft.clone(), 0, self.0.clock.now());
+        let routed =
+            reservation::reserve(&Overflowing(&self.0.network), receivers, message, &mut Vec::new())?;
+        self.0.counts.routed(routed.len());
+        Ok(routed)
+    }
+}
+
+impl Transport<Arc<Agent>> for Overflowing<'_> {
+    type Slot = MailboxSlot;
+
+    fn reserve(&self, agent: &Arc<Agent>, bytes: usize) -> Result<MailboxSlot, FailureReason> {
+        match self.0.reserve(agent, bytes) {
+            Err(FailureReason::QueueFull) => self.overflow(agent, bytes).ok_or(FailureReason::QueueFull),
+            reserved => reserved,
+        }
+    }
+
+    fn overflow(&self, agent: &Arc<Agent>, bytes: usize) -> Option<MailboxSlot> {
+        self.0.overflow(agent, bytes)
+    }
+
+    fn deliver(&self, slot: MailboxSlot, message: Arc<Message>) {
+        self.0.deliver(slot, message);
+    }
+}

@@ -1,0 +1,229 @@
+//! The parts of requests that depend on one node's memory, and their execution on that node.
+//!
+//! They are already authorized. A change is reported as done only after the cluster has committed it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_http::ApiError;
+use bowline_types::{AgentId, TenantId};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+use uuid::Uuid;
+
+use super::answers::{AgentAnswer, Details};
+use super::deploy::DeployCall;
+use super::forwarding::node_unavailable;
+use super::logs::LogRequest;
+use super::operators::AgentsChoice;
+use super::{Open, defect, read, whole};
+use crate::host::{Agent, HostError, LifecycleCommand};
+use crate::model::{AgentState, ConversationId};
+use crate::profile::profile;
+use crate::store::{BreakerSwitch, StoreFault, Update};
+use crate::traces::HopSelection;
+
+const READ_TIME: Duration = Duration::from_secs(10);
+const SWITCH_TIME: Duration = Duration::from_secs(3);
+/// Changes and waits end with the client's request, or when gossip declares the node failed.
+const CHANGE_TIME: Duration = Duration::from_secs(3_600);
+
+/// A response body that one node has serialized and another passes on unchanged.
+pub(super) type Rendered = Box<RawValue>;
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum NodeRequest {
+    Owner(AgentId, OwnerRequest),
+    Deploy(Box<DeployCall>),
+    /// Cancels the first deployment of an agent, if this node is compiling it.
+    CancelDeployment {
+        id: Uuid,
+        by: String,
+    },
+    /// Those of these agents that the node runs.
+    Agents(Vec<AgentId>),
+    /// The ids of the node's agents that have an instance.
+    Running(Option<TenantId>),
+    Figures,
+    /// Stops the agents or opens the breaker before that is committed, unless a switch has changed since that log index.
+    Halt {
+        is_breaker: bool,
+        since_index: u64,
+    },
+    /// Returns when the node has applied what the caller has.
+    CatchUp,
+    Drain(Duration),
+    Collect {
+        aggressive: bool,
+    },
+    ChangeAll {
+        choice: AgentsChoice,
+        command: LifecycleCommand,
+        by: String,
+    },
+    Hops(Option<TenantId>, HopSelection),
+    Analysis {
+        tenant: Option<TenantId>,
+        pattern: String,
+        last: Duration,
+    },
+    Conversations(Option<TenantId>, usize),
+    Conversation(Option<TenantId>, ConversationId),
+    Job(Option<TenantId>, Uuid),
+    Tasks(Option<TenantId>, usize),
+    Task(Option<TenantId>, Uuid),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum OwnerRequest {
+    Show { is_administrator: bool },
+    Deployment(Uuid),
+    Logs(LogRequest),
+    Profile(Duration),
+    Remove { force: bool, by: String },
+    Change { command: LifecycleCommand, by: String, wait: Duration },
+    Revert { allow_state_loss: bool, by: String },
+    RollBack { id: Uuid, by: String },
+}
+
+impl NodeRequest {
+    pub(super) fn time_max(&self) -> Duration {
+        match self {
+            Self::Halt { .. } | Self::CatchUp => SWITCH_TIME,
+            Self::Owner(_, OwnerRequest::Show { .. } | OwnerRequest::Deployment(_)) => READ_TIME,
+            Self::Owner(..)
+            | Self::Deploy(_)
+            | Self::Drain(_)
+            | Self::Collect { .. }
+            | Self::ChangeAll { .. } => CHANGE_TIME,
+            _ => READ_TIME,
+        }
+    }
+
+    /// The others also work on a node that is isolated or damaged.
+    pub(super) fn needs_current_replica(&self) -> bool {
+        matches!(
+            self,
+            Self::Owner(..) | Self::Deploy(_) | Self::CatchUp | Self::Drain(_) | Self::ChangeAll { .. }
+        )
+    }
+}
+
+impl Open {
+    pub(super) fn execute(
+        self: &Arc<Self>,
+        request: NodeRequest,
+    ) -> BoxFuture<'_, Result<Rendered, ApiError>> {
+        let host = self.host.clone();
+        Box::pin(async move {
+            match request {
+                NodeRequest::Owner(id, request) => self.execute_as_owner(self.owned(id)?, request).await,
+                NodeRequest::Deploy(call) => render(self.deploy_here(*call).await?),
+                NodeRequest::CancelDeployment { id, by } => render(self.roll_back_here(id, by).await.ok()),
+                NodeRequest::Agents(ids) => {
+                    let agents = ids.into_iter().filter_map(|id| self.owned(id).ok());
+                    render(
+                        agents.map(|agent| (agent.id(), AgentAnswer::of(&host, &agent))).collect::<Vec<_>>(),
+                    )
+                }
+                NodeRequest::Running(tenant) => {
+                    let agents = host.agents().of_tenant(tenant).into_iter();
+                    render(
+                        agents
+                            .filter(|agent| agent.state() == AgentState::Running)
+                            .map(|agent| agent.id())
+                            .collect::<Vec<_>>(),
+                    )
+                }
+                NodeRequest::Figures => render((&host.config().node, self.figures().await?)),
+                NodeRequest::Halt { is_breaker, since_index } => {
+                    if host.store().view().switched_at <= since_index {
+                        let open = BreakerSwitch::Open { since: host.clock().now() };
+                        host.observe(if is_breaker { Update::Breaker(open) } else { Update::Stopped(true) });
+                    }
+                    render(())
+                }
+                NodeRequest::CatchUp => render(()),
+                NodeRequest::Drain(time_max) => render(host.drain(time_max).await),
+                NodeRequest::Collect { aggressive } => {
+                    render(whole(async move { Ok(host.collect(aggressive).await) }).await?)
+                }
+                NodeRequest::ChangeAll { choice, command, by } => {
+                    render(self.change_all(&choice, command, &by).await?)
+                }
+                NodeRequest::Hops(tenant, selection) => {
+                    read(move || render(host.traces().select(tenant, &selection))).await?
+                }
+                NodeRequest::Analysis { tenant, pattern, last } => {
+                    render(self.analyze(tenant, pattern, last).await?)
+                }
+                NodeRequest::Conversations(tenant, limit) => {
+                    render(read(move || host.router().conversations(tenant, limit)).await?)
+                }
+                NodeRequest::Conversation(tenant, id) => render(host.router().conversation(tenant, &id)),
+                NodeRequest::Job(tenant, id) => render(self.jobs.get(tenant, id)),
+                NodeRequest::Tasks(tenant, limit) => render(
+                    host.tasks()
+                        .list(tenant, limit)
+                        .iter()
+                        .map(|task| (task.began_at, task))
+                        .collect::<Vec<_>>(),
+                ),
+                NodeRequest::Task(tenant, id) => render(host.tasks().get(tenant, id)),
+            }
+        })
+    }
+
+    /// The agent, if this node runs it.
+    pub(super) fn owned(&self, id: AgentId) -> Result<Arc<Agent>, ApiError> {
+        let agent = self.host.agents().get(id).ok_or(HostError::NoSuchAgent)?;
+        let is_leaving = self.member.is_some() && self.host.agents().is_ending();
+        if agent.is_local() && !is_leaving {
+            Ok(agent)
+        } else {
+            Err(node_unavailable("the agent is moving to another node"))
+        }
+    }
+
+    pub(super) async fn committed(&self) -> Result<(), ApiError> {
+        self.host.store().replicated().await.map_err(|fault| HostError::Store(fault).into())
+    }
+
+    async fn execute_as_owner(&self, agent: Arc<Agent>, request: OwnerRequest) -> Result<Rendered, ApiError> {
+        let (host, subject) = (self.host.clone(), Arc::clone(&agent));
+        let changed = match request {
+            OwnerRequest::Show { is_administrator } => {
+                return render(Details::of(&host, &agent, is_administrator));
+            }
+            OwnerRequest::Deployment(id) => return render(self.deployment(None, &id.to_string())?.1),
+            OwnerRequest::Logs(request) => return render(self.log_lines(&agent, request).await),
+            OwnerRequest::Profile(last) => {
+                return render(read(move || profile(host.traces(), &subject, last)).await?);
+            }
+            OwnerRequest::RollBack { id, by } => self.roll_back_here(id, by).await.and_then(render),
+            OwnerRequest::Remove { force, by } => {
+                whole(async move { host.remove(&subject, force, &by).await }).await.and_then(render)
+            }
+            OwnerRequest::Revert { allow_state_loss, by } => {
+                self.revert_here(subject, by, allow_state_loss).await.and_then(render)
+            }
+            OwnerRequest::Change { command, by, wait } => {
+                let change = whole(async move { host.change_state(&subject, command, &by).await.map(drop) });
+                // A change that takes longer continues, and the response shows the state so far.
+                let changed = tokio::time::timeout(wait, change).await.unwrap_or(Ok(()));
+                changed.and_then(|()| render(AgentAnswer::of(&self.host, &agent)))
+            }
+        };
+        if changed.is_ok() {
+            self.committed().await?;
+        }
+        if agent.is_local() { changed } else { Err(HostError::Store(StoreFault::OutcomeUnknown).into()) }
+    }
+}
+
+pub(super) fn render(body: impl Serialize) -> Result<Rendered, ApiError> {
+    to_raw_value(&body).map_err(|error| defect(&error))
+}

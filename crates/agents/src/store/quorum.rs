@@ -1,0 +1,48 @@
+//! Bounds how long a caller waits for the cluster.
+//!
+//! A proposal is resent until its session ends, which a partitioned node learns only after the partition heals. Callers that
+//! must respond stop waiting earlier, and report the outcome as unknown.
+
+use std::time::Duration;
+
+use bowline_cluster::Standing;
+use tokio::time::timeout;
+
+use super::{Store, StoreFault};
+
+/// Covers several elections.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(15);
+
+impl Store {
+    /// Waits for work that depends on writes, unless this node loses its majority. An unclustered node just waits.
+    pub(crate) async fn confirmed<T>(&self, work: impl Future<Output = T>) -> Result<T, StoreFault> {
+        let Some(cluster) = self.cluster() else { return Ok(work.await) };
+        let mut standing = cluster.watch_standing();
+        let lost = async {
+            standing
+                .wait_for(|standing| !matches!(standing, Standing::Majority | Standing::Starting))
+                .await
+                .is_ok()
+        };
+        tokio::select! {
+            biased;
+            result = work => Ok(result),
+            _ = timeout(CONFIRMATION_TIME, lost) => Err(StoreFault::OutcomeUnknown),
+        }
+    }
+
+    /// In a cluster, waits until all earlier writes of this node are committed.
+    pub(crate) async fn replicated(&self) -> Result<(), StoreFault> {
+        if self.is_replicated() {
+            self.confirmed(self.write(Vec::new())).await?.map_err(|_| StoreFault::OutcomeUnknown)?;
+        }
+        Ok(())
+    }
+
+    /// Rejects new data before a member's disk is full, because a failed write of the log is fatal.
+    pub(crate) fn check_capacity(&self) -> Result<(), StoreFault> {
+        self.cluster()
+            .and_then(|cluster| cluster.disk_problem())
+            .map_or(Ok(()), |problem| Err(StoreFault::Stuck(problem)))
+    }
+}

@@ -1,0 +1,147 @@
+//! A replica as files: snapshots, digests, checksum verification, and copies that no longer belong to a cluster.
+//!
+//! Digests cover logical rows, because the pages of equal replicas differ.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use bowline_cluster::{Frozen, StorageCheck, TableDigest};
+use bowline_durable::{Integrity, sync_folder};
+use redb::{
+    Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _, Value,
+};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use super::io_error;
+use super::state::{CLUSTER, PLACEMENTS, REPLICA};
+use crate::store::code::CodeFolder;
+use crate::store::copy::{CACHE_BYTES, Copier, present};
+use crate::store::tables::{self, META, TableVisitor};
+use crate::store::{CODE, FILE, faults};
+
+/// The folder of the copies that a deep verification checks.
+pub(super) const CHECKS: &str = "verify";
+/// The problems that one check reports.
+const PROBLEMS_MAX: usize = 20;
+
+pub(super) struct FrozenReplica {
+    pub(super) transaction: ReadTransaction,
+    pub(super) code: CodeFolder,
+}
+
+impl Frozen for FrozenReplica {
+    fn write_snapshot(&self, folder: &Path) -> io::Result<()> {
+        let path = folder.join(FILE);
+        let copy = || {
+            let mut copier = Copier::create(&self.transaction, &path, &|| None)?;
+            tables::visit_all(&mut copier)?;
+            copier.visit(REPLICA)?;
+            copier.visit(PLACEMENTS)?;
+            copier.visit(CLUSTER)?;
+            copier.finish()?;
+            self.code.copy(&folder.join(CODE))
+        };
+        copy().map_err(io::Error::other)
+    }
+
+    fn digests(&self) -> io::Result<BTreeMap<String, TableDigest>> {
+        let mut digests = Digests { from: &self.transaction, tables: BTreeMap::new() };
+        tables::visit_all(&mut digests)
+            .and_then(|()| digests.visit(REPLICA))
+            .and_then(|()| digests.visit(PLACEMENTS))
+            .map_err(io_error)?;
+        Ok(digests.tables)
+    }
+}
+
+struct Digests<'d> {
+    from: &'d ReadTransaction,
+    tables: BTreeMap<String, TableDigest>,
+}
+
+impl TableVisitor for Digests<'_> {
+    type Error = redb::Error;
+
+    fn visit<K: Key + 'static, V: Value + 'static>(
+        &mut self,
+        definition: TableDefinition<'static, K, V>,
+    ) -> Result<(), redb::Error> {
+        let (mut hash, mut rows) = (Sha256::new(), 0);
+        if let Some(table) = present(self.from, definition)? {
+            for row in table.iter()? {
+                let (key, value) = row?;
+                for part in [K::as_bytes(&key.value()).as_ref(), V::as_bytes(&value.value()).as_ref()] {
+                    hash.update((part.len() as u64).to_be_bytes());
+                    hash.update(part);
+                }
+                rows += 1;
+            }
+        }
+        self.tables
+            .insert(definition.name().to_owned(), TableDigest { rows, sha256: hex::encode(hash.finalize()) });
+        Ok(())
+    }
+}
+
+/// Turns a copy of a member's file into an unclustered store. Any other store stays as it is.
+pub(in crate::store) fn detach(path: &Path) -> Result<(), redb::Error> {
+    // Writing to damaged pages would give them valid checksums.
+    let database = bowline_durable::open(path, CACHE_BYTES, Integrity::Verify)?;
+    if tables::format_of(&database.begin_read()?)? == super::FORMAT {
+        let transaction = database.begin_write()?;
+        transaction.delete_table(CLUSTER)?;
+        transaction.delete_table(REPLICA)?;
+        transaction.delete_table(PLACEMENTS)?;
+        transaction.open_table(META)?.insert("format", tables::FORMAT)?;
+        transaction.commit()?;
+    }
+    Ok(database.close()?)
+}
+
+/// Copies the store, which MUST be synced and idle, and returns the check of the copy.
+pub(super) fn prepare_check(dir: &Path, code: &CodeFolder) -> io::Result<StorageCheck> {
+    let folder = dir.join(CHECKS).join(Uuid::new_v4().to_string());
+    let copied = code
+        .copy(&folder.join(CODE))
+        .map_err(io::Error::other)
+        .and_then(|()| fs::copy(dir.join(FILE), folder.join(FILE)));
+    copied.inspect_err(|_| drop(fs::remove_dir_all(&folder)))?;
+    Ok(Box::new(move || {
+        let problems = match detach(&folder.join(FILE)) {
+            Err(error) if bowline_durable::is_damage(&error) => Ok(vec![format!("{FILE}: {error}")]),
+            Err(error) => Err(io_error(error)),
+            Ok(()) => faults(&folder, PROBLEMS_MAX)
+                .map(|found| {
+                    found.iter().map(|fault| format!("{}: {}", fault.subject, fault.found)).collect()
+                })
+                .map_err(io::Error::other),
+        };
+        fs::remove_dir_all(&folder).and(problems)
+    }))
+}
+
+/// Replaces the closed store in `dir`. The modules come first, so that a crash leaves a complete store either way.
+pub(super) fn install(snapshot: &Path, dir: &Path, code: &CodeFolder) -> io::Result<()> {
+    if snapshot.join(CODE).try_exists()? {
+        for module in fs::read_dir(snapshot.join(CODE))? {
+            code.put(&fs::read(module?.path())?).map_err(io::Error::other)?;
+        }
+    }
+    let staged = dir.join(FILE).with_extension("incoming");
+    fs::rename(snapshot.join(FILE), &staged).or_else(|_| fs::copy(snapshot.join(FILE), &staged).map(drop))?;
+    File::open(&staged)?.sync_all()?;
+    fs::rename(staged, dir.join(FILE))?;
+    sync_folder(dir)
+}
+
+/// Keeps the closed store for inspection, in place of the one that the previous rebuild kept.
+pub(super) fn set_aside(dir: &Path) -> io::Result<()> {
+    let path = dir.join(FILE);
+    if path.try_exists()? {
+        fs::rename(&path, path.with_extension("before-rebuild"))?;
+    }
+    sync_folder(dir)
+}

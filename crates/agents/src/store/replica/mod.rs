@@ -1,0 +1,397 @@
+//! The agents' store as the state machine of a cluster.
+//!
+//! Writes become proposals, and every member applies the committed log to its own file. Equal logs give equal tables, whatever
+//! the restarts, clocks and batching. The host learns of a change, and its caller of the result, only after the local apply.
+
+mod apply;
+mod command;
+mod files;
+mod membership;
+mod placement;
+mod proposer;
+mod state;
+#[cfg(test)]
+mod tests;
+mod updates;
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Instant;
+
+use bowline_cluster::{Batch, Committed, Frozen, Input, SessionId, StateMachine, StorageCheck};
+use bowline_durable::Integrity;
+use bowline_runtime::Clock;
+use bowline_types::AgentId;
+use redb::{Database, Durability, ReadableDatabase as _, ReadableTable as _, WriteTransaction};
+
+use self::apply::{Application, JobResult};
+pub(crate) use self::command::{ClusterChange, Fence};
+pub(super) use self::files::detach;
+pub(crate) use self::placement::{Placement, Unit};
+pub(super) use self::proposer::Proposer;
+use self::state::{CLUSTER, ReplicaState, ReplicaTables, Summary};
+pub(crate) use self::state::{Limits, ReplicaView};
+pub(crate) use self::updates::{PlacedAgent, PlacementCause, Update};
+use super::code::CodeFolder;
+use super::copy::present;
+use super::crash_journal::DEATH_ATTEMPTS;
+use super::engine::{StoreFile, count};
+use super::{Change, Inner, Sink, Store, StoreFault, tables};
+use crate::model::MessageId;
+
+/// The format of a member's file. An unclustered node rejects it, because its writes would diverge from the log.
+pub(super) const FORMAT: u64 = 2;
+
+/// What a replica needs to know about its node.
+#[derive(Debug, Clone)]
+pub(crate) struct ReplicaSettings {
+    pub(crate) node: String,
+    pub(crate) limits: Limits,
+    pub(crate) secret_fingerprint: String,
+    /// Whether the node already belongs to a cluster.
+    pub(crate) is_member: bool,
+}
+
+pub(crate) struct Replica {
+    dir: PathBuf,
+    settings: ReplicaSettings,
+    store: Store,
+    proposer: Arc<Proposer>,
+    /// The error describes why the file is unusable.
+    state: Result<ReplicaState, String>,
+    local: Option<SessionId>,
+    /// The messages that were being handled when the previous process died.
+    died_with: HashSet<(AgentId, MessageId)>,
+    observer: Box<dyn FnMut(Update) + Send>,
+}
+
+/// What follows from one input once its transaction is committed.
+struct Outcome {
+    updates: Vec<Update>,
+    /// The results of a group that this process proposed.
+    results: Option<Vec<JobResult>>,
+    /// The new local session, if it changed.
+    session: Option<Option<SessionId>>,
+}
+
+impl Replica {
+    /// Prepares the store below `dir`. It is usable after [`Self::start`]. Blocks.
+    pub(crate) fn open(
+        dir: &Path,
+        settings: ReplicaSettings,
+        clock: Arc<dyn Clock>,
+    ) -> Result<(Store, Self), StoreFault> {
+        if !settings.is_member {
+            // Data that is about to be adopted gets the recovery of an ordinary start.
+            match Store::open(dir, settings.limits.settings(), clock) {
+                Ok(_) | Err(StoreFault::Clustered(_)) => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        let (code, crash_journal, file) = Store::open_folder(dir)?;
+        // These are the remains of an interrupted verification, if the folder exists.
+        drop(std::fs::remove_dir_all(dir.join(files::CHECKS)));
+        let died_with = crash_journal.all();
+        crash_journal.clear().map_err(super::failed(dir))?;
+        let proposer = Arc::new(Proposer::new(Arc::clone(&file)));
+        let store =
+            Store(Arc::new(Inner { sink: Sink::Log(Arc::clone(&proposer)), file, code, crash_journal }));
+        let state = Err("the store is not open".to_owned());
+        Ok((
+            store.clone(),
+            Self {
+                dir: dir.to_owned(),
+                settings,
+                store,
+                proposer,
+                state,
+                local: None,
+                died_with,
+                observer: Box::new(drop),
+            },
+        ))
+    }
+
+    /// Loads the file and reports its contents. Damage is not an error here, since a damaged member starts in order to be rebuilt.
+    pub(crate) fn start(&mut self, observer: impl FnMut(Update) + Send + 'static) -> io::Result<()> {
+        self.observer = Box::new(observer);
+        self.reopen()
+            .or_else(|error| if error.kind() == io::ErrorKind::InvalidData { Ok(()) } else { Err(error) })
+    }
+
+    fn reopen(&mut self) -> io::Result<()> {
+        self.file().clear_damage();
+        let opened = bowline_durable::open(&self.file().path, tables::CACHE_BYTES, Integrity::Verify)
+            .map_err(redb::Error::from);
+        let opened = opened.and_then(|database| match tables::format(&database)? {
+            found if found > FORMAT => Err(io::Error::other(StoreFault::Format {
+                path: self.file().path.clone(),
+                found,
+                known: FORMAT,
+            })
+            .into()),
+            _ => Ok(database),
+        });
+        let loaded = opened.and_then(|database| {
+            self.file().set_database(Some(database));
+            self.load()
+        });
+        loaded.map_err(|error| self.unusable(error))
+    }
+
+    fn load(&mut self) -> Result<(), redb::Error> {
+        let ReplicaSettings { limits, secret_fingerprint, .. } = self.settings.clone();
+        let transaction = self.begin_write()?;
+        let mut tables = ReplicaTables::open(&transaction)?;
+        let (mut state, found) =
+            ReplicaState::load(&mut tables, Summary { limits, secret_fingerprint, ..Summary::default() })?;
+        if !state.is_adopted {
+            // A module that was lost before the cluster existed fails its agent, not every node that inherits the agent.
+            state.summary.modules.retain(|hash, _| self.code().get(hash).is_ok());
+        }
+        let mut agents = Vec::new();
+        for record in found.agents {
+            let placement = state.directory.placement(record.id).cloned().unwrap_or_default();
+            agents.push(PlacedAgent::read((&tables.store, &state.indexes), record, placement, None)?);
+        }
+        count(&tables.store, self.file())?;
+        drop(tables);
+        transaction.abort()?;
+        self.file().publish(state.view(&self.settings.node));
+        self.state = Ok(state);
+        self.end_session(vec![
+            Update::Reset(found.deployments),
+            Update::Placed(agents, PlacementCause::Loaded),
+            Update::Stopped(found.switches.agents_stopped),
+            Update::Breaker(found.switches.breaker),
+        ]);
+        Ok(())
+    }
+
+    /// Stops using the file after an error, since the indexes no longer match it.
+    fn unusable(&mut self, error: redb::Error) -> io::Error {
+        self.state = Err(format!("{}: {error}", super::FILE));
+        self.end_session(vec![Update::Reset(Vec::new())]);
+        io_error(error)
+    }
+
+    fn end_session(&mut self, updates: Vec<Update>) {
+        self.local = None;
+        self.report(Outcome { updates, results: None, session: Some(None) });
+    }
+
+    fn write(&mut self, batch: Batch) -> Result<Vec<Outcome>, redb::Error> {
+        let mut transaction = self.begin_write()?;
+        if batch.sync {
+            // With one phase, recovery would take a damaged commit for a torn one, and return to a state whose log is purged.
+            transaction.set_two_phase_commit(true);
+        } else {
+            transaction.set_durability(Durability::None)?;
+        }
+        let mut outcomes = Vec::with_capacity(batch.inputs.len());
+        if !batch.inputs.is_empty() || !self.state()?.is_adopted {
+            let mut tables = ReplicaTables::open(&transaction)?;
+            for input in batch.inputs {
+                outcomes.push(self.apply_input(&mut tables, input)?);
+            }
+            self.state()?.save(&mut tables)?;
+            count(&tables.store, self.file())?;
+        }
+        let mut rows = transaction.open_table(CLUSTER)?;
+        for (key, value) in batch.rows {
+            match value {
+                Some(value) => rows.insert(key.as_str(), value.as_slice())?,
+                None => rows.remove(key.as_str())?,
+            };
+        }
+        drop(rows);
+        transaction.commit()?;
+        Ok(outcomes)
+    }
+
+    fn apply_input(
+        &mut self,
+        tables: &mut ReplicaTables<'_>,
+        Committed { index, time, input }: Committed,
+    ) -> Result<Outcome, redb::Error> {
+        let before = self.local;
+        if let Input::Hosts { local, .. } = &input {
+            self.local = *local;
+        }
+        let (store, local) = (self.store.clone(), self.local);
+        let mut application = Application {
+            tables,
+            state: self.state()?,
+            code: &store.0.code,
+            local,
+            index,
+            time,
+            updates: Vec::new(),
+        };
+        if local != before {
+            // A switch that was set only in memory ends with the session that should have committed it.
+            let switches = application.state.switches.clone();
+            application.updates =
+                vec![Update::Stopped(switches.agents_stopped), Update::Breaker(switches.breaker)];
+        }
+        let results = match input {
+            Input::Command { session, payload } => {
+                let unknown = |error| {
+                    io::Error::other(format!(
+                        "log entry {index} cannot be decoded ({error}); upgrade this node"
+                    ))
+                };
+                Some(application.command(session, command::decode(&payload).map_err(unknown)?)?)
+                    .filter(|_| local == Some(session))
+            }
+            Input::Hosts { hosts, resigned, .. } => {
+                application.hosts_changed(hosts, resigned).map(|()| None)?
+            }
+        };
+        Ok(Outcome { updates: application.updates, results, session: (local != before).then_some(local) })
+    }
+
+    fn report(&mut self, Outcome { updates, results, session }: Outcome) {
+        // Agents are retired before they learn that their writes failed, and adopted after the new session accepts writes.
+        let abandoned = session.map(|session| self.proposer.switch(session));
+        for mut update in updates {
+            if let Update::Placed(agents, _) = &mut update {
+                agents.iter_mut().filter(|agent| agent.is_local).for_each(|agent| self.count_deaths(agent));
+            }
+            (self.observer)(update);
+        }
+        drop(abandoned);
+        if let Some(results) = results {
+            self.proposer.applied().into_iter().zip(results).for_each(|(answer, result)| answer.give(result));
+        }
+        if session.flatten().is_some() {
+            self.store.commit(vec![Change::Cluster(ClusterChange::Limits(self.settings.limits))], |_| {});
+        }
+    }
+
+    fn count_deaths(&mut self, agent: &mut PlacedAgent) {
+        for (message, attempts) in &mut agent.messages {
+            if self.died_with.remove(&(agent.record.id, message.id)) {
+                *attempts = DEATH_ATTEMPTS.max(*attempts);
+            }
+        }
+    }
+
+    fn state(&mut self) -> io::Result<&mut ReplicaState> {
+        self.state.as_mut().map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem.clone()))
+    }
+
+    fn file(&self) -> &StoreFile {
+        &self.store.0.file
+    }
+
+    fn code(&self) -> &CodeFolder {
+        &self.store.0.code
+    }
+
+    fn begin_write(&self) -> Result<WriteTransaction, redb::Error> {
+        self.with_database(|database| Ok(database.begin_write()?))
+    }
+
+    fn with_database<T>(
+        &self,
+        work: impl FnOnce(&Database) -> Result<T, redb::Error>,
+    ) -> Result<T, redb::Error> {
+        let database = self.file().database.read().unwrap_or_else(PoisonError::into_inner);
+        work(database.as_ref().ok_or_else(|| io::Error::other(StoreFault::Closed))?)
+    }
+}
+
+impl StateMachine for Replica {
+    fn rows(&mut self) -> io::Result<BTreeMap<String, Vec<u8>>> {
+        self.state()?;
+        let rows = self.with_database(|database| {
+            let Some(table) = present(&database.begin_read()?, CLUSTER)? else { return Ok(BTreeMap::new()) };
+            let rows = table
+                .iter()?
+                .map(|row| row.map(|(key, value)| (key.value().to_owned(), value.value().to_vec())));
+            Ok(rows.collect::<Result<_, _>>()?)
+        });
+        rows.map_err(io_error)
+    }
+
+    fn is_empty(&mut self) -> io::Result<bool> {
+        let figures = self.file().figures();
+        Ok(self.state()?.directory.is_empty() && figures.letters + figures.notices == 0)
+    }
+
+    fn apply(&mut self, batch: Batch) -> io::Result<()> {
+        self.state()?;
+        let (began, last) = (Instant::now(), batch.inputs.last().map(|input| input.index));
+        let outcomes = self.write(batch).map_err(|error| self.unusable(error))?;
+        let file = &self.store.0.file;
+        if let Ok(state) = &mut self.state {
+            file.report_evictions(&mut state.indexes);
+            if std::mem::take(&mut state.is_dirty) {
+                file.publish(state.view(&self.settings.node));
+            }
+        }
+        if let Some(index) = last {
+            file.applied_index.store(index, Ordering::Release);
+            file.note_write(began);
+        }
+        outcomes.into_iter().for_each(|outcome| self.report(outcome));
+        self.proposer.flush();
+        Ok(())
+    }
+
+    fn freeze(&mut self) -> io::Result<Box<dyn Frozen>> {
+        self.state()?;
+        let transaction = self.with_database(|database| Ok(database.begin_read()?)).map_err(io_error)?;
+        Ok(Box::new(files::FrozenReplica { transaction, code: self.code().clone() }))
+    }
+
+    fn prepare_storage_check(&mut self) -> io::Result<StorageCheck> {
+        self.apply(Batch { sync: true, ..Batch::default() })?;
+        files::prepare_check(&self.dir, self.code())
+    }
+
+    fn install(&mut self, snapshot: &Path) -> io::Result<()> {
+        self.file().set_database(None);
+        files::install(snapshot, &self.dir, self.code()).map_err(|error| self.unusable(error.into()))?;
+        self.reopen()
+    }
+
+    fn reset(&mut self) -> io::Result<()> {
+        self.file().set_database(None);
+        files::set_aside(&self.dir).map_err(|error| self.unusable(error.into()))?;
+        self.reopen()
+    }
+
+    fn abandon_session(&mut self) {
+        if self.local.is_some()
+            && let Err(error) = self.load()
+        {
+            let error = self.unusable(error);
+            tracing::error!(component = "agents", %error, "The agents' store cannot be read");
+        }
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        self.file().is_closing.store(true, Ordering::Release);
+        if self.local.is_some() {
+            self.end_session(vec![Update::Reset(Vec::new())]);
+        }
+        self.file().set_database(None);
+    }
+}
+
+fn io_error(error: redb::Error) -> io::Error {
+    match error {
+        error if bowline_durable::is_damage(&error) => {
+            io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+        }
+        redb::Error::Io(error) => error,
+        error => io::Error::other(error.to_string()),
+    }
+}

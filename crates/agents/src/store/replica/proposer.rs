@@ -1,0 +1,109 @@
+//! Groups this node's jobs into proposals, and holds their callers until the jobs are applied.
+//!
+//! The log applies a session's proposals once and in order, so the oldest group in flight is always the next one applied. A
+//! job never outlives the session in which it was submitted.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bowline_cluster::SessionId;
+
+use super::command::{self, Fence, WireJob};
+use crate::store::StoreFault;
+use crate::store::engine::StoreFile;
+use crate::store::indexes::EncodedChange;
+use crate::store::writer::Answer;
+
+/// While this many groups are in flight, further jobs accumulate, so that groups grow with the load.
+const IN_FLIGHT_MAX: usize = 2;
+/// Full groups gain nothing from waiting, and may exceed that number up to this one.
+const FULL_IN_FLIGHT_MAX: usize = 16;
+/// Keeps a group of small jobs within one chunk of the log.
+const GROUP_BYTES: usize = 192 << 10;
+
+pub(in crate::store) struct Proposer {
+    file: Arc<StoreFile>,
+    pending: Mutex<Pending>,
+}
+
+#[derive(Default)]
+struct Pending {
+    session: Option<SessionId>,
+    waiting: VecDeque<Group>,
+    in_flight: VecDeque<Vec<Answer>>,
+}
+
+#[derive(Default)]
+struct Group {
+    jobs: Vec<WireJob>,
+    answers: Vec<Answer>,
+    bytes: usize,
+}
+
+/// The callers of a session that has ended. Dropping this notifies them.
+#[must_use]
+pub(super) struct Abandoned(Vec<Answer>);
+
+impl Proposer {
+    pub(in crate::store) fn new(file: Arc<StoreFile>) -> Self {
+        Self { file, pending: Mutex::default() }
+    }
+
+    pub(in crate::store) fn submit(&self, fence: Option<Fence>, changes: Vec<EncodedChange>, answer: Answer) {
+        let job = WireJob::new(fence, changes);
+        let mut pending = self.lock();
+        if pending.session.is_none() {
+            drop(pending);
+            return answer.give(Err(StoreFault::NoSession));
+        }
+        let mut group = pending.waiting.pop_back_if(|group| group.bytes < GROUP_BYTES).unwrap_or_default();
+        group.bytes += job.bytes();
+        group.jobs.push(job);
+        group.answers.push(answer);
+        pending.waiting.push_back(group);
+        self.send(&mut pending);
+    }
+
+    /// Proposes waiting groups if there is capacity.
+    pub(in crate::store) fn flush(&self) {
+        self.send(&mut self.lock());
+    }
+
+    /// The callers of the group that has just been applied.
+    pub(super) fn applied(&self) -> Vec<Answer> {
+        self.lock().in_flight.pop_front().unwrap_or_default()
+    }
+
+    /// Continues under another session, or none.
+    pub(super) fn switch(&self, session: Option<SessionId>) -> Abandoned {
+        let ended = std::mem::replace(&mut *self.lock(), Pending { session, ..Pending::default() });
+        let waiting = ended.waiting.into_iter().map(|group| group.answers);
+        Abandoned(ended.in_flight.into_iter().chain(waiting).flatten().collect())
+    }
+
+    fn send(&self, pending: &mut Pending) {
+        let (Some(cluster), Some(session)) = (self.file.cluster.get(), pending.session) else { return };
+        while let Some(group) = pending.waiting.front() {
+            let limit = if group.bytes < GROUP_BYTES { IN_FLIGHT_MAX } else { FULL_IN_FLIGHT_MAX };
+            if pending.in_flight.len() >= limit {
+                return;
+            }
+            match command::encode(&group.jobs) {
+                Ok(payload) => cluster.propose(session, payload),
+                // Skipping the group would leave a gap in an agent's effects.
+                Err(error) => return cluster.report_damage(format!("a write cannot be encoded: {error}")),
+            }
+            pending.in_flight.extend(pending.waiting.pop_front().map(|group| group.answers));
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Abandoned {
+    fn drop(&mut self) {
+        self.0.drain(..).for_each(|answer| answer.give(Err(StoreFault::OutcomeUnknown)));
+    }
+}

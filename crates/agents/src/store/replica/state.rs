@@ -1,0 +1,207 @@
+//! The tables that only a cluster member has, and the indexes that a replica keeps in memory.
+//!
+//! Everything that influences a later write is stored, so a replica that restarts continues exactly like one that does not.
+//! Loading repairs nothing: damage means that the replica must be rebuilt.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::time::Duration;
+
+use bowline_cluster::{HostStatus, SessionId};
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use redb::{ReadableTable as _, Table, TableDefinition, WriteTransaction};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::placement::{Directory, Placement, accepts_work};
+use crate::store::encoding::{Damage, json, read_json};
+use crate::store::indexes::StoreIndexes;
+use crate::store::quarantine::Damages;
+use crate::store::tables::Tables;
+use crate::store::{Found, StoreSettings, Switches};
+
+type Record = &'static [u8];
+
+/// The rows of the consensus layer.
+pub(super) const CLUSTER: TableDefinition<'static, &str, Record> = TableDefinition::new("cluster");
+/// The [`Summary`] and the counters.
+pub(super) const REPLICA: TableDefinition<'static, &str, Record> = TableDefinition::new("replica");
+pub(super) const PLACEMENTS: TableDefinition<'static, u128, Record> = TableDefinition::new("placements");
+
+pub(super) struct ReplicaTables<'t> {
+    pub(super) store: Tables<'t>,
+    pub(super) placements: Table<'t, u128, Record>,
+    replica: Table<'t, &'static str, Record>,
+}
+
+/// The settings that influence what is stored. The cluster uses the largest value of any member.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Limits {
+    pub(crate) remember_secs: u64,
+    pub(crate) letters_max: u64,
+    pub(crate) agents_max: u64,
+    pub(crate) per_tenant_max: u64,
+}
+
+/// Replicated state that belongs to no agent.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Summary {
+    pub(super) hosts: Vec<HostStatus>,
+    pub(super) limits: Limits,
+    pub(super) limits_by_node: BTreeMap<String, Limits>,
+    /// For each node, the first notice that its line lacks.
+    pub(super) notice_cursors: BTreeMap<String, u64>,
+    /// The session that last wrote each open deployment.
+    pub(super) open_deployments: BTreeMap<Uuid, SessionId>,
+    /// The stored modules, each with the time since which no agent has named it.
+    pub(super) modules: BTreeMap<Hash, Option<Timestamp>>,
+    /// Identifies the founder's `agents.key`.
+    pub(super) secret_fingerprint: String,
+    pub(super) next_position: u64,
+    /// The log index of the last change of the emergency stop or the breaker.
+    pub(super) switched_at: u64,
+}
+
+/// The part of the replicated state that other threads read.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplicaView {
+    pub(crate) agents_by_node: BTreeMap<String, u64>,
+    /// The nodes that accept further agents.
+    pub(crate) eligible: BTreeSet<String>,
+    pub(crate) parked: u64,
+    pub(crate) modules: BTreeSet<Hash>,
+    pub(crate) secret_fingerprint: Option<String>,
+    pub(crate) notice_cursor: u64,
+    pub(crate) switched_at: u64,
+}
+
+pub(super) struct ReplicaState {
+    pub(super) indexes: StoreIndexes,
+    pub(super) directory: Directory,
+    pub(super) summary: Summary,
+    pub(super) switches: Switches,
+    /// Whether the summary or the directory has changed since they were saved and published.
+    pub(super) is_dirty: bool,
+    /// False until the first batch has adopted the store.
+    pub(super) is_adopted: bool,
+}
+
+impl<'t> ReplicaTables<'t> {
+    pub(super) fn open(transaction: &'t WriteTransaction) -> Result<Self, redb::Error> {
+        Ok(Self {
+            store: Tables::open(transaction)?,
+            placements: transaction.open_table(PLACEMENTS)?,
+            replica: transaction.open_table(REPLICA)?,
+        })
+    }
+}
+
+impl Limits {
+    pub(super) fn widest(self, other: Self) -> Self {
+        Self {
+            remember_secs: self.remember_secs.max(other.remember_secs),
+            letters_max: self.letters_max.max(other.letters_max),
+            agents_max: self.agents_max.max(other.agents_max),
+            per_tenant_max: self.per_tenant_max.max(other.per_tenant_max),
+        }
+    }
+
+    pub(in crate::store) fn settings(self) -> StoreSettings {
+        StoreSettings { remember: Duration::from_secs(self.remember_secs), letters_max: self.letters_max }
+    }
+}
+
+impl ReplicaState {
+    /// Reads and validates the store. `initial` is the summary of a store that has none. The transaction MUST be aborted.
+    pub(super) fn load(
+        tables: &mut ReplicaTables<'_>,
+        initial: Summary,
+    ) -> Result<(Self, Found), redb::Error> {
+        let saved: Option<Summary> =
+            tables.replica.get("summary")?.map(|row| read_json(row.value())).transpose()?;
+        let (is_adopted, mut summary) = (saved.is_some(), saved.unwrap_or(initial));
+        let mut damages = Damages::default();
+        tables.store.scan(&mut damages)?;
+        let found = tables.store.found(&mut damages)?;
+        let mut indexes = StoreIndexes::load(
+            &mut tables.store,
+            summary.limits.settings(),
+            &HashSet::new(),
+            &mut damages,
+            |_, _| {},
+        )?;
+        if let Some(damaged) = damages.records.first() {
+            return Err(redb::Error::Corrupted(format!(
+                "a record in the table `{}` is damaged",
+                damaged.table
+            )));
+        }
+        let mut directory = Directory::default();
+        for record in &found.agents {
+            let placement = tables.placements.get(record.id.uuid().as_u128())?;
+            let placement: Option<Placement> = placement.map(|row| read_json(row.value())).transpose()?;
+            directory.insert(record, placement.unwrap_or_default());
+        }
+        if is_adopted {
+            let counters = tables.replica.get("counters")?.ok_or(Damage::Short)?;
+            indexes.set_counters(read_json(counters.value())?);
+        } else {
+            summary.next_position = found.agents.last().map_or(1, |last| last.position + 1);
+            summary.modules = directory.modules().into_iter().map(|hash| (hash, None)).collect();
+            let open = found.deployments.iter().filter(|record| record.state.is_open());
+            summary.open_deployments = open.map(|record| (record.id, SessionId(0))).collect();
+        }
+        let switches = found.switches.clone();
+        Ok((Self { indexes, directory, summary, switches, is_dirty: !is_adopted, is_adopted }, found))
+    }
+
+    pub(super) fn save(&mut self, tables: &mut ReplicaTables<'_>) -> Result<(), redb::Error> {
+        if !std::mem::replace(&mut self.is_adopted, true) {
+            tables.store.meta.insert("format", super::FORMAT)?;
+        }
+        if self.is_dirty {
+            tables.replica.insert("summary", record_of(&self.summary)?.as_slice())?;
+        }
+        tables.replica.insert("counters", record_of(&self.indexes.counters())?.as_slice())?;
+        Ok(())
+    }
+
+    pub(super) fn view(&self, node: &str) -> ReplicaView {
+        let Self { summary, directory, .. } = self;
+        ReplicaView {
+            agents_by_node: summary
+                .hosts
+                .iter()
+                .map(|host| (host.name.clone(), directory.count_on(&host.name)))
+                .collect(),
+            eligible: summary
+                .hosts
+                .iter()
+                .filter(|host| accepts_work(host))
+                .map(|host| host.name.clone())
+                .collect(),
+            parked: directory.parked(),
+            // An unused module may be swept at any time, so a deployment must send it again.
+            modules: summary
+                .modules
+                .iter()
+                .filter(|(_, unused)| unused.is_none())
+                .map(|(hash, _)| *hash)
+                .collect(),
+            secret_fingerprint: self.is_adopted.then(|| summary.secret_fingerprint.clone()),
+            notice_cursor: summary.notice_cursors.get(node).copied().unwrap_or(0),
+            switched_at: summary.switched_at,
+        }
+    }
+}
+
+pub(super) fn record_of(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    json(value).map_err(io::Error::other)
+}
+
+impl From<Damage> for redb::Error {
+    fn from(damage: Damage) -> Self {
+        Self::Corrupted(format!("a record is damaged: {damage}"))
+    }
+}

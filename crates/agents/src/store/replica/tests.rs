@@ -1,0 +1,311 @@
+//! Replicas fed by a scripted log, without consensus or a network.
+//!
+//! The property test gives two replicas the same inputs under different batching, restarts and snapshots.
+
+use bowline_cluster::{HostStatus, TableDigest};
+use bowline_runtime::ManualClock;
+use bowline_types::{EventId, TenantId, Timestamp};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use tempfile::TempDir;
+use uuid::Uuid;
+
+use super::command::WireJob;
+use super::*;
+use crate::deployments::instance_id;
+use crate::model::Message;
+use crate::sandbox::KeyChange;
+use crate::store::encoding::encoded;
+use crate::store::indexes::EncodedChange;
+use crate::store::tests::{message, record};
+use crate::store::{LetterQuery, NoticeRecord, TimerRecord, archive_at_rest};
+
+const LIMITS: Limits = Limits { remember_secs: 8, letters_max: 3, agents_max: 100, per_tenant_max: 6 };
+
+struct Node {
+    replica: Replica,
+    dir: TempDir,
+}
+
+impl Node {
+    fn new() -> Self {
+        Self::open(tempfile::tempdir().unwrap())
+    }
+
+    fn open(dir: TempDir) -> Self {
+        let settings = ReplicaSettings {
+            node: "a".to_owned(),
+            limits: LIMITS,
+            secret_fingerprint: String::new(),
+            is_member: true,
+        };
+        let (_, mut replica) = Replica::open(dir.path(), settings, Arc::new(ManualClock::default())).unwrap();
+        replica.start(drop).unwrap();
+        Self { replica, dir }
+    }
+
+    fn close(self) -> TempDir {
+        self.dir
+    }
+
+    fn through_snapshot(mut self) -> Self {
+        let (folder, mut next) = (tempfile::tempdir().unwrap(), Self::new());
+        self.replica.freeze().unwrap().write_snapshot(folder.path()).unwrap();
+        next.replica.install(folder.path()).unwrap();
+        next
+    }
+
+    fn apply(&mut self, inputs: impl IntoIterator<Item = Input>) {
+        self.batch(inputs.into_iter().map(|input| committed(1, input)).collect());
+    }
+
+    fn batch(&mut self, inputs: Vec<Committed>) {
+        self.replica.apply(Batch { inputs, ..Batch::default() }).unwrap();
+    }
+
+    fn digests(&mut self) -> BTreeMap<String, TableDigest> {
+        self.replica.freeze().unwrap().digests().unwrap()
+    }
+
+    fn placement(&mut self, agent: AgentId) -> Option<Placement> {
+        self.replica.state().unwrap().directory.placement(agent).cloned()
+    }
+
+    fn keys(&self, agent: AgentId) -> Vec<u8> {
+        self.replica.store.keys(agent).unwrap().into_iter().map(|(key, _)| key[0]).collect()
+    }
+}
+
+fn committed(index: u64, input: Input) -> Committed {
+    Committed { index, time: Timestamp::from_micros(index as i64 * 1_000_000), input }
+}
+
+/// The sessions of the nodes `a`, `b` and `c`; 0 is none.
+fn hosts(sessions: [u64; 3]) -> Input {
+    let host = |(name, session): (&str, u64)| HostStatus {
+        name: name.to_owned(),
+        session: (session > 0).then_some(SessionId(session)),
+        is_cordoned: false,
+    };
+    Input::Hosts {
+        hosts: ["a", "b", "c"].into_iter().zip(sessions).map(host).collect(),
+        resigned: None,
+        local: None,
+    }
+}
+
+fn job(session: u64, fence: Option<Fence>, changes: Vec<Change>) -> Input {
+    let changes = changes
+        .into_iter()
+        .map(|change| EncodedChange { record: encoded(&change).unwrap(), change })
+        .collect();
+    Input::Command {
+        session: SessionId(session),
+        payload: command::encode(&[WireJob::new(fence, changes)]).unwrap().into(),
+    }
+}
+
+fn agent(number: u64) -> AgentId {
+    AgentId::new(Uuid::from_u128(number.into()))
+}
+
+fn create(session: u64, id: AgentId, name: &str, group: Option<&str>) -> Input {
+    let Change::Agent(mut record) = record(id, 0) else { unreachable!() };
+    record.name = name.parse().unwrap();
+    record.versions[0].manifest.supervision.group = group.map(str::to_owned);
+    job(session, None, vec![Change::Agent(record)])
+}
+
+fn key(agent: AgentId, key: u8) -> Change {
+    Change::Key { agent, change: KeyChange { key: vec![key], value: Some(Arc::from(*b"the stored value")) } }
+}
+
+fn moved(agent: AgentId, to: &str) -> Change {
+    Change::Cluster(ClusterChange::Move { agents: vec![agent], to: to.to_owned() })
+}
+
+fn notice() -> Change {
+    let text = String::new;
+    Change::Notice(Box::new(NoticeRecord {
+        tenant_id: TenantId::NIL,
+        event_id: EventId::random(),
+        entity_type: text(),
+        entity_id: text(),
+        event_type: text(),
+        created_at: Timestamp::from_micros(0),
+        payload: text(),
+    }))
+}
+
+fn scripted(sessions: &mut [u64; 3], index: u64, (kind, node, number): (u8, usize, u64)) -> Input {
+    let (id, message_id) = (agent(number % 2), MessageId::new(Uuid::from_u128(number.into())));
+    let change = match kind {
+        0 => {
+            sessions[node] = if number < 2 { 0 } else { index + 10 };
+            return hosts(*sessions);
+        }
+        1 | 2 => return create(sessions[node], id, &format!("agent{}", number % 2), None),
+        3..=5 => Change::Message(Arc::new(Message { id: message_id, ..Message::clone(&message(id)) })),
+        6..=8 => Change::MessageGone(id, message_id),
+        9 => Change::Attempts { agent: id, message: message_id, count: 1 },
+        10 => key(id, number as u8),
+        11 => Change::Timer(TimerRecord {
+            agent: id,
+            id: number,
+            due_at: Timestamp::from_micros(5),
+            slot: None,
+        }),
+        12 => notice(),
+        13 => Change::Cluster(ClusterChange::NoticesWritten(index)),
+        14 => Change::Cluster(ClusterChange::Limits(Limits {
+            remember_secs: number * 4,
+            letters_max: number,
+            ..LIMITS
+        })),
+        15 => moved(id, "b"),
+        _ => Change::AgentGone(id),
+    };
+    job(sessions[node], None, vec![change])
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 0, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn equal_logs_give_equal_digests(steps in prop::collection::vec(((0_u8..17, 0_usize..3, 0_u64..4), 0_u8..24), 80)) {
+        let (mut steady, mut restless, mut sessions) = (Node::new(), Node::new(), [1, 2, 3]);
+        let mut log = vec![committed(0, hosts(sessions))];
+        let mut applied = 0;
+        for (step, disturbance) in steps {
+            let index = log.len() as u64;
+            log.push(committed(index, scripted(&mut sessions, index, step)));
+            if disturbance < 12 {
+                restless.batch(log[std::mem::replace(&mut applied, log.len())..].to_vec());
+            }
+            restless = match disturbance {
+                0 => restless.through_snapshot(),
+                1..=3 => Node::open(restless.close()),
+                _ => restless,
+            };
+        }
+        restless.batch(log[applied..].to_vec());
+        steady.batch(log);
+        prop_assert_eq!(steady.digests(), restless.digests());
+    }
+
+    #[test]
+    fn a_truncated_command_is_an_error(cut in 1_usize..200) {
+        let Input::Command { payload, .. } = job(1, None, vec![key(agent(1), 1), Change::Message(message(agent(1)))]) else { unreachable!() };
+        prop_assert!(command::decode(&payload[..payload.len().saturating_sub(cut)]).is_err());
+    }
+}
+
+#[test]
+fn a_job_of_an_earlier_epoch_is_rejected_whole_even_on_the_same_node() {
+    let (mut node, id) = (Node::new(), agent(1));
+    node.apply([hosts([1, 2, 3]), create(1, id, "one", None)]);
+    let first = Some(Fence { agent: id, epoch: node.placement(id).unwrap().epoch });
+    node.apply([job(1, first, vec![key(id, 1)]), job(1, None, vec![moved(id, "b")])]);
+    node.apply([job(1, None, vec![key(id, 2)]), job(2, None, vec![moved(id, "a")])]);
+    node.apply([job(1, first, vec![Change::Message(message(id)), key(id, 3)])]);
+    let third = Some(Fence { agent: id, epoch: node.placement(id).unwrap().epoch });
+    node.apply([job(1, third, vec![key(id, 4)])]);
+    assert_eq!((node.keys(id), node.replica.store.figures().messages), (vec![1, 4], 0));
+}
+
+#[test]
+fn names_and_quotas_are_decided_by_the_log() {
+    let mut node = Node::new();
+    node.apply([hosts([1, 2, 3]), create(1, agent(0), "same", None), create(2, agent(1), "same", None)]);
+    node.apply((2..9).map(|number| create(number % 3 + 1, agent(number), &format!("agent{number}"), None)));
+    assert_eq!(
+        (0..9).filter(|number| node.placement(agent(*number)).is_some()).collect::<Vec<_>>(),
+        [0, 2, 3, 4, 5, 6]
+    );
+}
+
+#[test]
+fn groups_and_instances_fail_over_together_and_parked_agents_wait_for_their_node() {
+    let (mut node, ids) = (Node::new(), [agent(1), agent(2), agent(3), instance_id(agent(3), 2)]);
+    node.apply([
+        hosts([1, 2, 3]),
+        create(1, ids[0], "left", Some("pair")),
+        create(1, ids[1], "right", Some("pair")),
+    ]);
+    node.apply([create(1, ids[2], "worker", None), create(1, ids[3], "worker-2", None)]);
+    let mut after = |input| {
+        node.apply([input]);
+        ids.map(|id| node.placement(id).unwrap().session.map_or(0, |session| session.0))
+    };
+    assert_eq!(after(hosts([0, 2, 3])), [2, 2, 3, 3]);
+    assert_eq!(after(hosts([0, 0, 0])), [0, 0, 0, 0]);
+    assert_eq!(after(hosts([0, 4, 0])), [4, 4, 0, 0]);
+    assert_eq!(after(job(4, None, vec![Change::Cluster(ClusterChange::PlaceParked)])), [4, 4, 4, 4]);
+}
+
+#[test]
+fn messages_that_race_a_removal_become_dead_letters_once() {
+    let (mut node, id) = (Node::new(), agent(1));
+    let (before, after) = (message(id), message(id));
+    let send = |message: &Arc<Message>| job(2, None, vec![Change::Message(Arc::clone(message))]);
+    node.apply([
+        hosts([1, 2, 3]),
+        create(1, id, "one", None),
+        send(&before),
+        job(1, None, vec![Change::AgentGone(id)]),
+    ]);
+    node.apply([
+        send(&after),
+        job(1, None, vec![Change::LetterGone(after.id)]),
+        send(&after),
+        send(&message(id)),
+    ]);
+    let letters =
+        node.replica.store.letters(LetterQuery { limit: 9, ..LetterQuery::default() }).unwrap().letters;
+    assert_eq!(letters.len(), 2);
+    assert!(
+        letters.iter().any(|letter| letter.message == before)
+            && letters.iter().all(|letter| letter.message != after)
+    );
+}
+
+#[test]
+fn a_members_file_opens_unclustered_only_through_a_backup() {
+    let (mut node, backup) = (Node::new(), tempfile::tempdir().unwrap());
+    node.apply([
+        hosts([1, 2, 3]),
+        create(1, agent(1), "one", None),
+        job(2, None, vec![Change::Message(message(agent(1)))]),
+    ]);
+    let dir = node.close();
+    let open = |dir: &TempDir| Store::open(dir.path(), LIMITS.settings(), Arc::new(ManualClock::default()));
+    assert!(matches!(open(&dir), Err(StoreFault::Clustered(_))));
+    archive_at_rest(dir.path(), backup.path()).unwrap();
+    let (_, found) = open(&backup).unwrap();
+    assert_eq!((found.agents.len(), found.messages.len()), (1, 1));
+}
+
+#[test]
+fn a_flipped_bit_is_found_while_running_and_at_the_next_start() {
+    let mut node = Node::new();
+    node.apply([hosts([1, 2, 3]), create(1, agent(1), "one", None), job(1, None, vec![key(agent(1), 1)])]);
+    let file_problems = |node: &mut Node| {
+        node.replica.prepare_storage_check().unwrap()()
+            .unwrap()
+            .into_iter()
+            .filter(|problem| !problem.starts_with("module"))
+            .count()
+    };
+    assert_eq!(file_problems(&mut node), 0);
+    let path = node.replica.file().path.clone();
+    let mut bytes = std::fs::read(&path).unwrap();
+    let at = bytes.windows(16).position(|window| window == b"the stored value").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    assert_eq!(file_problems(&mut node), 1);
+
+    let mut node = Node::open(node.close());
+    assert_eq!(node.replica.rows().unwrap_err().kind(), io::ErrorKind::InvalidData);
+    node.replica.reset().unwrap();
+    assert!(node.replica.is_empty().unwrap());
+}

@@ -1,0 +1,69 @@
+//! Where each waiting message is in the file.
+//!
+//! A message that waits longer than its id is remembered can be accepted again, so one id may have several rows. They are
+//! handled and removed in the order of their arrival.
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+
+use bowline_types::AgentId;
+
+use crate::model::MessageId;
+
+#[derive(Default)]
+pub(super) struct WaitingMessages(HashMap<AgentId, AgentMessages>);
+
+pub(super) struct MessageLocation {
+    pub(super) arrival: u64,
+    /// Whether its end must be on the disk at once: it is delivered exactly once.
+    pub(super) is_once: bool,
+    pub(super) was_tried: bool,
+}
+
+#[derive(Default)]
+struct AgentMessages {
+    oldest: HashMap<MessageId, MessageLocation>,
+    repeats: HashMap<MessageId, VecDeque<MessageLocation>>,
+}
+
+impl WaitingMessages {
+    pub(super) fn push(&mut self, agent: AgentId, message: MessageId, location: MessageLocation) {
+        let own = self.0.entry(agent).or_default();
+        match own.oldest.entry(message) {
+            Entry::Vacant(entry) => {
+                entry.insert(location);
+            }
+            Entry::Occupied(_) => own.repeats.entry(message).or_default().push_back(location),
+        }
+    }
+
+    pub(super) fn pop(&mut self, agent: AgentId, message: MessageId) -> Option<MessageLocation> {
+        let own = self.0.get_mut(&agent)?;
+        let Some(repeats) = own.repeats.get_mut(&message) else { return own.oldest.remove(&message) };
+        let next = repeats.pop_front()?;
+        if repeats.is_empty() {
+            own.repeats.remove(&message);
+        }
+        own.oldest.insert(message, next)
+    }
+
+    pub(super) fn forget(&mut self, agent: AgentId) {
+        self.0.remove(&agent);
+    }
+
+    pub(super) fn get(&self, agent: AgentId, message: MessageId) -> Option<&MessageLocation> {
+        self.0.get(&agent)?.oldest.get(&message)
+    }
+
+    pub(super) fn get_mut(&mut self, agent: AgentId, message: MessageId) -> Option<&mut MessageLocation> {
+        self.0.get_mut(&agent)?.oldest.get_mut(&message)
+    }
+
+    /// In no particular order.
+    pub(super) fn of(&self, agent: AgentId) -> impl Iterator<Item = &MessageLocation> {
+        self.0
+            .get(&agent)
+            .into_iter()
+            .flat_map(|own| own.oldest.values().chain(own.repeats.values().flatten()))
+    }
+}

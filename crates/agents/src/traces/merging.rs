@@ -1,0 +1,67 @@
+//! Selects the hops that another node needs for a query, and combines the hops of several nodes.
+//!
+//! The combination is an ordinary [`Traces`], so each query has one implementation for a node and for a cluster.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use bowline_types::TenantId;
+use serde::{Deserialize, Serialize};
+
+use super::page::{KeptHop, mark};
+use super::{Hop, HopQuery, Traces, cascades, gather, is_of};
+use crate::model::{ConversationId, MessageId};
+
+/// The hops that one node contributes to a selection; the newest are kept.
+const SELECTED_MAX: usize = 10_000;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HopSelection {
+    Recent(HopQuery),
+    /// A message, its causes and its effects.
+    Chain(MessageId),
+    Failures(Duration),
+    /// The hops of these conversations, optionally within a time.
+    Conversations(HashSet<ConversationId>, Option<Duration>),
+}
+
+impl HopSelection {
+    /// The selection that finds the links between hops that were found on different nodes.
+    pub(crate) fn context(&self, found: &[Hop]) -> Option<Self> {
+        let conversations = || found.iter().map(|hop| hop.message.conversation_id.clone()).collect();
+        match self {
+            Self::Chain(_) => Some(Self::Conversations(conversations(), None)),
+            Self::Failures(last) => Some(Self::Conversations(conversations(), Some(*last))),
+            Self::Recent(_) | Self::Conversations(..) => None,
+        }
+    }
+}
+
+impl Traces {
+    pub(crate) fn select(&self, tenant: Option<TenantId>, selection: &HopSelection) -> Vec<Hop> {
+        let pages = self.0.pages.snapshot();
+        let found = match selection {
+            HopSelection::Recent(query) => return self.recent(query),
+            HopSelection::Chain(message) => return self.message(tenant, *message),
+            HopSelection::Failures(last) => gather(&pages, Some(*last), |hop| is_of(tenant, hop))
+                .into_iter()
+                .filter(cascades::is_failure)
+                .collect(),
+            HopSelection::Conversations(ids, last) => {
+                let marks: HashSet<_> = ids.iter().map(mark).collect();
+                gather(&pages, *last, |hop| is_of(tenant, hop) && marks.contains(&hop.conversation))
+            }
+        };
+        found.into_iter().rev().take(SELECTED_MAX).filter_map(KeptHop::decode).collect()
+    }
+
+    /// Traces with each of these hops once.
+    pub(crate) fn merged(hops: Vec<Hop>) -> Self {
+        let (traces, mut seen) = (Self::with_capacity(usize::MAX), HashSet::new());
+        for hop in hops.iter().filter(|hop| seen.insert((hop.message.id, hop.at.micros()))) {
+            traces.0.pages.push(Instant::now(), hop);
+        }
+        traces
+    }
+}
