@@ -179,6 +179,8 @@ impl Router {
             if let Some(reply_by) = message.reply_by {
                 self.0.expected.expect(message, self.due(reply_by));
             }
+        } else {
+            self.0.replies.watch(message);
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 
 use super::quota::Quota;
 use super::{Origin, PendingReply, Router, identify};
-use crate::model::{Draft, Message, MessageId, SendError};
+use crate::model::{Draft, Message, MessageId, Party, SendError};
 
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 
@@ -49,6 +49,8 @@ struct TenantRequests {
 struct CachedRequest {
     /// Set once the request is accepted; to `None` if it was accepted before this entry existed.
     fingerprint: OnceCell<Option<u64>>,
+    /// The fingerprint of a request that another node of the cluster accepted.
+    remote_fingerprint: OnceLock<u64>,
     reply: OnceLock<Arc<Message>>,
 }
 
@@ -74,6 +76,9 @@ impl Router {
             self.send(origin, draft).await.map(|sent| (!sent.is_duplicate).then_some(fingerprint))
         };
         let first = *request.fingerprint.get_or_try_init(send).await?;
+        if request.remote_fingerprint.get().is_some_and(|remote| *remote != fingerprint) {
+            return Err(RepeatError::KeyReused);
+        }
         match (first, request.reply.get().filter(|reply| reply.receiver == asker)) {
             (Some(first), _) if first != fingerprint => return Err(RepeatError::KeyReused),
             (None, None) => return Err(RepeatError::Duplicate),
@@ -91,6 +96,26 @@ impl ReplyCache {
             bytes: Quota::new(CACHE_BYTES_MAX),
             hashing: RandomState::new(),
             is_used: AtomicBool::new(false),
+        }
+    }
+
+    /// Prepares to cache the reply to a client's request on another node, since the client may repeat it here.
+    pub(super) fn watch(&self, request: &Message) {
+        if matches!(request.sender, Party::Client(_))
+            && request.delivery.is_durable()
+            && request.performative.wants_reply()
+        {
+            let to = request.receiver.agent().map(|agent| agent.to_string());
+            let identity = (
+                &request.sender,
+                &to,
+                request.performative.as_str(),
+                request.content.as_str(),
+                &request.conversation_id,
+            );
+            self.entry(request.tenant_id, request.id)
+                .remote_fingerprint
+                .get_or_init(|| self.hashing.hash_one(identity));
         }
     }
 

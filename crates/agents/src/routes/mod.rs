@@ -24,6 +24,7 @@ mod node;
 mod node_request;
 mod operators;
 mod socket;
+mod switches;
 mod tasks;
 mod traces;
 mod troubled;

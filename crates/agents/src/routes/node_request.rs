@@ -17,11 +17,12 @@ use super::deploy::DeployCall;
 use super::forwarding::node_unavailable;
 use super::logs::LogRequest;
 use super::operators::AgentsChoice;
+use super::switches::Halt;
 use super::{Open, defect, read, whole};
 use crate::host::{Agent, HostError, LifecycleCommand};
 use crate::model::{AgentState, ConversationId};
 use crate::profile::profile;
-use crate::store::{BreakerSwitch, StoreFault, Update};
+use crate::store::StoreFault;
 use crate::traces::HopSelection;
 
 const READ_TIME: Duration = Duration::from_secs(10);
@@ -47,11 +48,7 @@ pub(super) enum NodeRequest {
     /// The ids of the node's agents that have an instance.
     Running(Option<TenantId>),
     Figures,
-    /// Stops the agents or opens the breaker before that is committed, unless a switch has changed since that log index.
-    Halt {
-        is_breaker: bool,
-        since_index: u64,
-    },
+    Halt(Halt),
     /// Returns when the node has applied what the caller has.
     CatchUp,
     Drain(Duration),
@@ -92,7 +89,7 @@ pub(super) enum OwnerRequest {
 impl NodeRequest {
     pub(super) fn time_max(&self) -> Duration {
         match self {
-            Self::Halt { .. } | Self::CatchUp => SWITCH_TIME,
+            Self::Halt(_) | Self::CatchUp => SWITCH_TIME,
             Self::Owner(_, OwnerRequest::Show { .. } | OwnerRequest::Deployment(_)) => READ_TIME,
             Self::Owner(..)
             | Self::Deploy(_)
@@ -139,11 +136,8 @@ impl Open {
                     )
                 }
                 NodeRequest::Figures => render((&host.config().node, self.figures().await?)),
-                NodeRequest::Halt { is_breaker, since_index } => {
-                    if host.store().view().switched_at <= since_index {
-                        let open = BreakerSwitch::Open { since: host.clock().now() };
-                        host.observe(if is_breaker { Update::Breaker(open) } else { Update::Stopped(true) });
-                    }
+                NodeRequest::Halt(halt) => {
+                    halt.apply_in_memory(&host);
                     render(())
                 }
                 NodeRequest::CatchUp => render(()),

@@ -16,10 +16,11 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use utoipa::ToSchema;
 
-use super::consistency::{SilentNodes, require_majority};
+use super::consistency::SilentNodes;
 use super::letters::Count;
 use super::node::Breaker;
 use super::node_request::NodeRequest;
+use super::switches::Switch;
 use super::{AgentRoutes, Open, wait_max, whole};
 use crate::host::{self, Agent, BreakerCommand, HostError, LifecycleCommand};
 use crate::model::Priority;
@@ -28,33 +29,6 @@ use crate::model::Priority;
 const RAMP_SECS_MAX: u64 = 24 * 60 * 60;
 
 impl Open {
-    /// Changes the emergency stop or the breaker. `halt` reaches the other nodes without waiting for the commit.
-    async fn switch<T: Send + 'static>(
-        self: &Arc<Self>,
-        halt: Option<NodeRequest>,
-        change: impl Future<Output = Result<T, HostError>> + Send + 'static,
-    ) -> Result<(SilentNodes, T), ApiError> {
-        let mut silent = SilentNodes::default();
-        let halting = async {
-            if let Some(halt) = &halt {
-                self.gather_peers::<()>(halt, &mut silent).await;
-            }
-        };
-        let ((), changed) = tokio::join!(halting, whole(change));
-        self.committed().await.map_err(|_| {
-let problem = "only the reachable nodes have this change, because no majority confirmed it; repeat it on a node of the majority";
-ApiError::new(Code::OutcomeUnknown, problem)
-})?;
-        if halt.is_none() {
-            self.gather_peers::<()>(&NodeRequest::CatchUp, &mut silent).await;
-        }
-        Ok((silent, changed?))
-    }
-
-    fn halt(&self, is_breaker: bool) -> NodeRequest {
-        NodeRequest::Halt { is_breaker, since_index: self.host.store().applied_index() }
-    }
-
     /// Writes an operator's action into the audit log. The operator does not wait for the store.
     fn record_later(&self, principal: Principal, name: &'static str, subject: String) {
         let line = self.host.line().clone();
@@ -78,7 +52,7 @@ pub(super) async fn stop(
     NoMembers::parse(&body)?;
     let (host, by) = (open.host.clone(), principal.who());
     let (silent, count) =
-        open.switch(Some(open.halt(false)), async move { host.stop_all(&by).await }).await?;
+        open.halt(Switch::EmergencyStop, by.clone(), async move { host.stop_all(&by).await }).await?;
     open.record_later(principal, "agents.stopped", count.to_string());
     Ok((silent, Json(Count { count })))
 }
@@ -93,10 +67,10 @@ pub(super) async fn start(
     RawBody(body): RawBody,
 ) -> Result<(SilentNodes, Json<Count>), ApiError> {
     principal.require_everything()?;
-    let open = state.writable().await?;
+    let open = state.open()?;
     NoMembers::parse(&body)?;
     let (host, by) = (open.host.clone(), principal.who());
-    let (silent, count) = open.switch(None, async move { host.start_all(&by).await }).await?;
+    let (silent, count) = open.release(async move { host.start_all(&by).await }).await?;
     open.record_later(principal, "agents.started", count.to_string());
     Ok((silent, Json(Count { count })))
 }
@@ -151,11 +125,11 @@ pub(super) async fn switch_breaker(
     let request: BreakerRequest = parse_json(&body)?;
     let name = if request.state == Position::Open { "breaker.activated" } else { "breaker.reset" };
     let (host, by, command) = (open.host.clone(), principal.who(), request.command()?);
-    let halt = (command == BreakerCommand::Activate).then(|| open.halt(true));
-    if halt.is_none() {
-        require_majority(open.catch_up().await)?;
-    }
-    let (silent, status) = open.switch(halt, async move { host.set_breaker(command, &by).await }).await?;
+    let change = async move { host.set_breaker(command, &by).await };
+    let (silent, status) = match command {
+        BreakerCommand::Activate => open.halt(Switch::Breaker, principal.who(), change).await?,
+        BreakerCommand::Reset { .. } => open.release(change).await?,
+    };
     open.record_later(principal, name, "agents".to_owned());
     Ok((silent, Json(status.into())))
 }

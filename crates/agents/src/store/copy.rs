@@ -11,7 +11,7 @@ use redb::{Builder, Database, Key, ReadOnlyTable, ReadTransaction, TableDefiniti
 
 use super::code::CodeFolder;
 use super::records::StoreFault;
-use super::replica::detach;
+use super::replica::{UNSYNCED_MARKER, detach};
 use super::tables::TableVisitor;
 use super::{CODE, FILE, tables};
 
@@ -45,9 +45,16 @@ pub(crate) fn archive_at_rest(dir: &Path, folder: &Path) -> Result<bool, StoreFa
     }
     // A byte copy keeps the page checksums, so that the check of the copy finds damage of the original.
     std::fs::copy(&path, folder.join(FILE)).map_err(|error| fault(&path, error))?;
-    if let Err(error) = detach(&folder.join(FILE)) {
+    match detach(&folder.join(FILE)) {
+        Ok(true) if dir.join(UNSYNCED_MARKER).exists() => {
+            let problem = "this cluster member did not stop cleanly, and its latest writes are only in its log; start it, or back up another member";
+            return Err(StoreFault::File { path, problem: problem.to_owned() });
+        }
+        Ok(_) => {}
         // The check of the copy rejects it, and describes the damage.
-        tracing::warn!(component = "agents", %error, "The copy of the agents' store cannot be opened");
+        Err(error) => {
+            tracing::warn!(component = "agents", %error, "The copy of the agents' store cannot be opened")
+        }
     }
     CodeFolder::open(dir.join(CODE))?.copy(&folder.join(CODE))?;
     Ok(true)

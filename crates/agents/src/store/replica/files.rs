@@ -86,11 +86,12 @@ impl TableVisitor for Digests<'_> {
     }
 }
 
-/// Turns a copy of a member's file into an unclustered store. Any other store stays as it is.
-pub(in crate::store) fn detach(path: &Path) -> Result<(), redb::Error> {
+/// Turns a copy of a member's file into an unclustered store. Returns false for any other store, which stays as it is.
+pub(in crate::store) fn detach(path: &Path) -> Result<bool, redb::Error> {
     // Writing to damaged pages would give them valid checksums.
     let database = bowline_durable::open(path, CACHE_BYTES, Integrity::Verify)?;
-    if tables::format_of(&database.begin_read()?)? == super::FORMAT {
+    let is_replica = tables::format_of(&database.begin_read()?)? == super::FORMAT;
+    if is_replica {
         let transaction = database.begin_write()?;
         transaction.delete_table(CLUSTER)?;
         transaction.delete_table(REPLICA)?;
@@ -98,7 +99,8 @@ pub(in crate::store) fn detach(path: &Path) -> Result<(), redb::Error> {
         transaction.open_table(META)?.insert("format", tables::FORMAT)?;
         transaction.commit()?;
     }
-    Ok(database.close()?)
+    database.close()?;
+    Ok(is_replica)
 }
 
 /// Copies the store, which MUST be synced and idle, and returns the check of the copy.
@@ -113,7 +115,7 @@ pub(super) fn prepare_check(dir: &Path, code: &CodeFolder) -> io::Result<Storage
         let problems = match detach(&folder.join(FILE)) {
             Err(error) if bowline_durable::is_damage(&error) => Ok(vec![format!("{FILE}: {error}")]),
             Err(error) => Err(io_error(error)),
-            Ok(()) => faults(&folder, PROBLEMS_MAX)
+            Ok(_) => faults(&folder, PROBLEMS_MAX)
                 .map(|found| {
                     found.iter().map(|fault| format!("{}: {}", fault.subject, fault.found)).collect()
                 })

@@ -62,10 +62,12 @@ impl Application<'_, '_> {
             }
             ClusterChange::Stopped(is_stopped) => {
                 self.state.switches.agents_stopped = is_stopped;
+                self.state.summary.stop_index = self.index;
                 self.save_switches(Update::Stopped(is_stopped))
             }
             ClusterChange::Breaker(switch) => {
                 self.state.switches.breaker = switch.clone();
+                self.state.summary.breaker_index = self.index;
                 self.save_switches(Update::Breaker(switch))
             }
         }
@@ -108,7 +110,6 @@ impl Application<'_, '_> {
     }
 
     fn save_switches(&mut self, update: Update) -> Result<(), redb::Error> {
-        self.state.summary.switched_at = self.index;
         self.updates.push(update);
         self.write(Change::Switches(self.state.switches.clone()), &mut Written::default())
     }

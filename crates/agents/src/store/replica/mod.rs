@@ -45,6 +45,9 @@ use crate::model::MessageId;
 /// The format of a member's file. An unclustered node rejects it, because its writes would diverge from the log.
 pub(super) const FORMAT: u64 = 2;
 
+/// Exists from the start of a replica to its orderly end. Meanwhile the file on the disk may lag behind the log.
+pub(super) const UNSYNCED_MARKER: &str = "unsynced";
+
 /// What a replica needs to know about its node.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplicaSettings {
@@ -96,6 +99,7 @@ impl Replica {
         drop(std::fs::remove_dir_all(dir.join(files::CHECKS)));
         let died_with = crash_journal.all();
         crash_journal.clear().map_err(super::failed(dir))?;
+        std::fs::write(dir.join(UNSYNCED_MARKER), "").map_err(super::failed(dir))?;
         let proposer = Arc::new(Proposer::new(Arc::clone(&file)));
         let store =
             Store(Arc::new(Inner { sink: Sink::Log(Arc::clone(&proposer)), file, code, crash_journal }));
@@ -383,6 +387,10 @@ impl Drop for Replica {
             self.end_session(vec![Update::Reset(Vec::new())]);
         }
         self.file().set_database(None);
+        if self.state.is_ok() && self.file().sync_failure().is_none() {
+            // If the marker stays, only a backup at rest is refused.
+            drop(std::fs::remove_file(self.dir.join(UNSYNCED_MARKER)));
+        }
     }
 }
 

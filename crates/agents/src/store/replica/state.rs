@@ -59,8 +59,9 @@ pub(super) struct Summary {
     /// Identifies the founder's `agents.key`.
     pub(super) secret_fingerprint: String,
     pub(super) next_position: u64,
-    /// The log index of the last change of the emergency stop or the breaker.
-    pub(super) switched_at: u64,
+    /// The log indexes of the last changes of the emergency stop and of the breaker.
+    pub(super) stop_index: u64,
+    pub(super) breaker_index: u64,
 }
 
 /// The part of the replicated state that other threads read.
@@ -73,7 +74,8 @@ pub(crate) struct ReplicaView {
     pub(crate) modules: BTreeSet<Hash>,
     pub(crate) secret_fingerprint: Option<String>,
     pub(crate) notice_cursor: u64,
-    pub(crate) switched_at: u64,
+    pub(crate) stop_index: u64,
+    pub(crate) breaker_index: u64,
 }
 
 pub(super) struct ReplicaState {
@@ -191,7 +193,8 @@ impl ReplicaState {
                 .collect(),
             secret_fingerprint: self.is_adopted.then(|| summary.secret_fingerprint.clone()),
             notice_cursor: summary.notice_cursors.get(node).copied().unwrap_or(0),
-            switched_at: summary.switched_at,
+            stop_index: summary.stop_index,
+            breaker_index: summary.breaker_index,
         }
     }
 }

@@ -277,6 +277,9 @@ fn a_members_file_opens_unclustered_only_through_a_backup() {
         create(1, agent(1), "one", None),
         job(2, None, vec![Change::Message(message(agent(1)))]),
     ]);
+    node.replica.apply(Batch { sync: true, ..Batch::default() }).unwrap();
+    let as_if_killed = archive_at_rest(node.dir.path(), backup.path());
+    assert!(as_if_killed.unwrap_err().to_string().contains("did not stop cleanly"));
     let dir = node.close();
     let open = |dir: &TempDir| Store::open(dir.path(), LIMITS.settings(), Arc::new(ManualClock::default()));
     assert!(matches!(open(&dir), Err(StoreFault::Clustered(_))));

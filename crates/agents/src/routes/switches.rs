@@ -1,0 +1,114 @@
+//! Changes the emergency stop and the circuit breaker on every node.
+//!
+//! Stopping acts on the reachable nodes at once, and is committed as soon as there is a majority. A late stop never overrides a
+//! later change of the same switch. Starting again needs a majority.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_cluster::Standing;
+use bowline_http::ApiError;
+use bowline_types::Code;
+use serde::{Deserialize, Serialize};
+
+use super::consistency::{SilentNodes, require_majority};
+use super::node_request::NodeRequest;
+use super::{Open, whole};
+use crate::host::{BreakerCommand, Host, HostError};
+use crate::store::{BreakerSwitch, Update};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Switch {
+    EmergencyStop,
+    Breaker,
+}
+
+/// An order to stop agents that may not be committed yet.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Halt {
+    switch: Switch,
+    /// The log index of the switch's last change, as the ordering node knew it.
+    after_index: u64,
+}
+
+impl Switch {
+    fn last_index(self, host: &Host) -> u64 {
+        match self {
+            Self::EmergencyStop => host.store().view().stop_index,
+            Self::Breaker => host.store().view().breaker_index,
+        }
+    }
+}
+
+impl Halt {
+    pub(super) fn apply_in_memory(self, host: &Host) {
+        if !self.is_superseded(host) {
+            host.observe(match self.switch {
+                Switch::EmergencyStop => Update::Stopped(true),
+                Switch::Breaker => Update::Breaker(BreakerSwitch::Open { since: host.clock().now() }),
+            });
+        }
+    }
+
+    fn is_superseded(self, host: &Host) -> bool {
+        self.switch.last_index(host) > self.after_index
+    }
+
+    async fn commit_when_possible(self, host: Host, by: String) {
+        let Some(cluster) = host.store().cluster() else { return };
+        while !host.agents().is_ending() {
+            // The standing comes first: in the majority, the replica has the changes that were made meanwhile.
+            let has_majority = cluster.standing() == Standing::Majority;
+            if self.is_superseded(&host) {
+                return;
+            }
+            if has_majority {
+                let set = match self.switch {
+                    Switch::EmergencyStop => host.stop_all(&by).await.map(drop),
+                    Switch::Breaker => host.set_breaker(BreakerCommand::Activate, &by).await.map(drop),
+                };
+                if let Err(error) = set {
+                    tracing::warn!(component = "agents", %error, "A pending stop was not committed; retrying");
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Open {
+    /// Stops agents with `change`, which sets the switch on this node.
+    pub(super) async fn halt<T: Send + 'static>(
+        self: &Arc<Self>,
+        switch: Switch,
+        by: String,
+        change: impl Future<Output = Result<T, HostError>> + Send + 'static,
+    ) -> Result<(SilentNodes, T), ApiError> {
+        let (halt, mut silent) =
+            (Halt { switch, after_index: switch.last_index(&self.host) }, SilentNodes::default());
+        let request = NodeRequest::Halt(halt);
+        let (_, changed) = tokio::join!(self.gather_peers::<()>(&request, &mut silent), whole(change));
+        if self.member.is_some() && !(self.committed().await.is_ok() && halt.is_superseded(&self.host)) {
+            tokio::spawn(halt.commit_when_possible(self.host.clone(), by));
+            let problem = "only the reachable nodes have stopped their agents, because this node has no majority; the others \
+                           stop when it rejoins them, or when you repeat the command there";
+            return Err(ApiError::new(Code::OutcomeUnknown, problem));
+        }
+        Ok((silent, changed?))
+    }
+
+    /// Lets agents continue with `change`, and waits until the reachable nodes have applied it.
+    pub(super) async fn release<T: Send + 'static>(
+        self: &Arc<Self>,
+        change: impl Future<Output = Result<T, HostError>> + Send + 'static,
+    ) -> Result<(SilentNodes, T), ApiError> {
+        require_majority(self.catch_up().await)?;
+        let (changed, mut silent) = (whole(change).await?, SilentNodes::default());
+        self.committed().await?;
+        self.gather_peers::<()>(&NodeRequest::CatchUp, &mut silent).await;
+        Ok((silent, changed))
+    }
+}
