@@ -11,6 +11,7 @@ mod casper_node;
 mod casper_port;
 mod provision;
 mod reputation;
+mod switchboard;
 mod waiting;
 
 pub use anvil::{Anvil, CHAIN, KEYS, Refusal, number};
@@ -20,4 +21,5 @@ pub use casper_node::{CASPER_NETWORK, CasperNode};
 pub use casper_port::{CasperPort, Exchange, PortFault, casper_exchanges};
 pub use provision::from_xtask;
 pub use reputation::{Feedback, ReputationRegistry};
+pub use switchboard::Switchboard;
 pub use waiting::soon;
