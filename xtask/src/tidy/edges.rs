@@ -40,6 +40,8 @@ const APPROVALS: &str = "bowline-approvals";
 const CASPER: &str = "bowline-casper";
 const CENSUS: &str = "bowline-census";
 const CHAIN: &str = "bowline-chain";
+const CLUSTER: &str = "bowline-cluster";
+const COORDINATOR: &str = "bowline-coordinator";
 const CONSUMERS: &str = "bowline-consumers";
 const INDEXER: &str = "bowline-indexer";
 const TRIGGERS: &str = "bowline-triggers";
@@ -68,12 +70,26 @@ const LAYERS: &[Row] = &[
     Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
     Row { name: LINE, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
+    Row { name: CLUSTER, layer: 2, may_use: &[TYPES, RUNTIME, DURABLE] },
     Row { name: PART, layer: 2, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE] },
     Row { name: DELIVERIES, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE, PART] },
     Row {
         name: AGENTS,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, DURABLE, HTTP, WASM, LINE, PART, DELIVERIES, ROUTE_MACROS],
+        may_use: &[
+            TYPES,
+            VES,
+            RUNTIME,
+            STORE,
+            DURABLE,
+            HTTP,
+            WASM,
+            LINE,
+            PART,
+            CLUSTER,
+            DELIVERIES,
+            ROUTE_MACROS,
+        ],
     },
     Row {
         name: ANCHOR,
@@ -118,6 +134,11 @@ const LAYERS: &[Row] = &[
             ROUTE_MACROS,
         ],
     },
+    Row {
+        name: COORDINATOR,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, CLUSTER, ROUTE_MACROS],
+    },
     Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
     Row {
         name: TRIGGERS,
@@ -133,8 +154,27 @@ const LAYERS: &[Row] = &[
         name: NODE,
         layer: 5,
         may_use: &[
-            TYPES, VES, RUNTIME, STORE, HTTP, EVM, LINE, SCHEMAS, PART, DELIVERIES, AGENTS, ANCHOR,
-            APPROVALS, CASPER, CENSUS, CHAIN, CONSUMERS, INDEXER, TRIGGERS, GATEWAY,
+            TYPES,
+            VES,
+            RUNTIME,
+            STORE,
+            HTTP,
+            EVM,
+            LINE,
+            SCHEMAS,
+            PART,
+            DELIVERIES,
+            AGENTS,
+            ANCHOR,
+            APPROVALS,
+            CASPER,
+            CENSUS,
+            CHAIN,
+            CONSUMERS,
+            COORDINATOR,
+            INDEXER,
+            TRIGGERS,
+            GATEWAY,
         ],
     },
     Row { name: CLIENT, layer: 6, may_use: &[TYPES, VES] },
@@ -142,8 +182,26 @@ const LAYERS: &[Row] = &[
         name: CLI,
         layer: 6,
         may_use: &[
-            TYPES, VES, RUNTIME, STORE, HTTP, EVM, WASM, ACCUMULATE, LINE, PART, DELIVERIES, AGENTS, ANCHOR,
-            APPROVALS, CHAIN, INDEXER, TRIGGERS, NODE, CLIENT,
+            TYPES,
+            VES,
+            RUNTIME,
+            STORE,
+            HTTP,
+            EVM,
+            WASM,
+            ACCUMULATE,
+            LINE,
+            PART,
+            DELIVERIES,
+            AGENTS,
+            ANCHOR,
+            APPROVALS,
+            CHAIN,
+            COORDINATOR,
+            INDEXER,
+            TRIGGERS,
+            NODE,
+            CLIENT,
         ],
     },
     Row {

@@ -16,7 +16,8 @@ const SHORT_HEAD_LINES_MAX: usize = 100;
 const LONG: &[(&str, &str)] = &[];
 
 /// The files that may read the process environment, besides tests.
-const ENVIRONMENT_READERS: [&str; 6] = [
+const ENVIRONMENT_READERS: [&str; 7] = [
+    "crates/cluster/src/defect.rs",
     "crates/node/src/config/",
     "crates/node/src/config.rs",
     "crates/cli/",

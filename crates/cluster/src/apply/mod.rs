@@ -1,0 +1,179 @@
+//! Connects `openraft` to the apply thread.
+//!
+//! No snapshot is kept on disk. The synced state is the snapshot, and its files are written only when a member needs them.
+
+mod worker;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::{fs, io, thread};
+
+use futures_util::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedRwLockReadGuard, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use self::worker::Worker;
+use crate::replica::Replica;
+use crate::types::{LogId, Membership, Snapshot, SnapshotMeta, Types};
+use crate::{Frozen, StateMachine, random_id};
+
+/// The subfolder for snapshots in transit, emptied at every start.
+pub(crate) const STAGING: &str = "staging";
+
+type Job = Box<dyn FnOnce(&mut Worker) + Send>;
+
+/// The handle of the apply thread.
+#[derive(Clone)]
+pub(crate) struct Applier {
+    /// `None` ends the thread.
+    jobs: mpsc::Sender<Option<Job>>,
+    closed: CancellationToken,
+}
+
+/// The state machine of one consensus instance.
+#[derive(Clone)]
+pub(crate) struct RaftMachine {
+    pub(crate) applier: Applier,
+    pub(crate) dir: PathBuf,
+    /// `openraft` drains its queue after shutdown, which must not reach a state that has been reset since.
+    pub(crate) stop: CancellationToken,
+}
+
+pub(crate) enum SnapshotData {
+    Live(FrozenState),
+    Files(StagingFolder),
+}
+
+/// A view that delays installs and resets until it is dropped.
+pub(crate) struct FrozenState {
+    view: Box<dyn Frozen>,
+    _reader: OwnedRwLockReadGuard<()>,
+}
+
+/// A folder that is removed when dropped.
+pub(crate) struct StagingFolder(pub(crate) PathBuf);
+
+impl Applier {
+    /// The thread enters the current runtime.
+    pub(crate) fn spawn(
+        name: String,
+        machine: Box<dyn StateMachine>,
+        replica: Arc<Replica>,
+    ) -> io::Result<Self> {
+        let (jobs, queue) = mpsc::channel();
+        let (closed, runtime) = (CancellationToken::new(), Handle::current());
+        let guard = closed.clone().drop_guard();
+        thread::Builder::new().name("cluster-apply".to_owned()).spawn(move || {
+            let _context = (guard, runtime.enter());
+            Worker::new(name, machine, replica).serve(&queue);
+        })?;
+        Ok(Self { jobs, closed })
+    }
+
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut Worker) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (sender, receiver) = oneshot::channel();
+        let _ = self.jobs.send(Some(Box::new(move |worker| drop(sender.send(job(worker))))));
+        receiver.await.map_err(|_| io::Error::other("the state machine has stopped"))?
+    }
+
+    /// Syncs and drops the state machine.
+    pub(crate) async fn close(&self) {
+        let _ = self.jobs.send(None);
+        self.closed.cancelled().await;
+    }
+}
+
+impl RaftMachine {
+    async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut Worker) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let stop = self.stop.clone();
+        let guarded = move |worker: &mut Worker| {
+            if stop.is_cancelled() {
+                return Err(io::Error::other("consensus has stopped"));
+            }
+            worker.guarded(job)
+        };
+        self.applier.run(guarded).await
+    }
+}
+
+impl RaftStateMachine<Types> for RaftMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
+        self.run(|worker| Ok((worker.state.applied, worker.state.membership.clone()))).await
+    }
+
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        let outcomes = self.run(|worker| worker.apply(entries)).await?;
+        for (responder, outcome) in responders.into_iter().zip(outcomes) {
+            if let Some(responder) = responder {
+                responder.send(outcome);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        let (expected, dir) = (meta.last_log_id, self.dir.clone());
+        self.run(move |worker| worker.install(&data.into_files(&dir)?.0, expected)).await
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        self.run(|worker| worker.state.applied.map(|_| worker.snapshot()).transpose()).await
+    }
+}
+
+impl RaftSnapshotBuilder<Types> for RaftMachine {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        self.run(Worker::snapshot).await
+    }
+}
+
+impl SnapshotData {
+    /// Blocks. The view is released before the transfer, because a long reader makes the database grow.
+    pub(crate) fn into_files(self, dir: &Path) -> io::Result<StagingFolder> {
+        match self {
+            Self::Files(folder) => Ok(folder),
+            Self::Live(frozen) => {
+                let folder = StagingFolder::create(dir)?;
+                frozen.view.write_snapshot(&folder.0)?;
+                Ok(folder)
+            }
+        }
+    }
+}
+
+impl StagingFolder {
+    pub(crate) fn create(dir: &Path) -> io::Result<Self> {
+        let path = dir.join(STAGING).join(format!("{:016x}", random_id()));
+        fs::create_dir_all(&path)?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for StagingFolder {
+    fn drop(&mut self) {
+        // Deleting gigabytes must not stall the consensus thread.
+        let path = std::mem::take(&mut self.0);
+        let _ = thread::Builder::new().spawn(move || fs::remove_dir_all(path));
+    }
+}

@@ -1,0 +1,199 @@
+//! The handle through which a process uses its cluster: lifecycle, proposals, calls and observation.
+//!
+//! Administration, the registry and verification add their methods in their own files. Dropping the last handle stops the
+//! member without resigning its session.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio_util::sync::DropGuard;
+
+use crate::net::wire::{Request, Response};
+use crate::node::Node;
+use crate::{
+    CallError, ClusterError, Event, EventLevel, Load, OpenError, SessionId, Settings, Standing, StateMachine,
+    View, lock, startup,
+};
+
+/// Handles calls from other nodes, on the runtime that opened the cluster.
+#[async_trait]
+pub trait Service: Send + Sync + 'static {
+    /// `from` is the name in the caller's certificate. The call runs to completion even if the caller stops waiting.
+    async fn call(&self, from: &str, request: Bytes) -> Result<Bytes, String>;
+}
+
+/// A running member; cheap to clone.
+#[derive(Clone)]
+pub struct Cluster {
+    pub(crate) node: Arc<Node>,
+    _stop: Arc<DropGuard>,
+}
+
+impl Cluster {
+    /// Binds the port and opens the log. A sole voter and a node that joins for the first time return with a session;
+    /// other nodes return at once. Damaged files result in [`Standing::Damaged`], not in an error.
+    pub async fn open(settings: Settings, machine: Box<dyn StateMachine>) -> Result<Self, OpenError> {
+        let (node, listener) = startup::launch(settings, machine)?;
+        let cluster = Self { _stop: Arc::new(node.stop.clone().drop_guard()), node: node.clone() };
+        let started = node.consensus.spawn(node.clone().start(listener)).await;
+        let Err(error) = started.unwrap_or_else(|error| Err(ClusterError::failed(error).into())) else {
+            return Ok(cluster);
+        };
+        node.stop.cancel();
+        cluster.run().await?;
+        Err(error)
+    }
+
+    /// Resolves when the member has stopped, with an error if consensus or storage failed.
+    pub async fn run(self) -> Result<(), ClusterError> {
+        self.node.stopped.cancelled().await;
+        self.node.replica.faults.fatal().map_or(Ok(()), |problem| Err(ClusterError::Failed(problem)))
+    }
+
+    /// Cordons this session and tells the peers that the node is stopping.
+    pub fn begin_shutdown(&self) {
+        self.node.stopping.cancel();
+    }
+
+    /// Resigns the session, hands over leadership, syncs and closes everything, within ten seconds.
+    pub async fn shutdown(&self) {
+        self.begin_shutdown();
+        Box::pin(self.node.shut_down()).await;
+    }
+
+    /// This node's name.
+    pub fn name(&self) -> &str {
+        &self.node.settings.name
+    }
+
+    /// The settings with which it was opened.
+    pub fn settings(&self) -> &Settings {
+        &self.node.settings
+    }
+
+    /// The address on which it listens.
+    pub fn local_address(&self) -> SocketAddr {
+        self.node.address
+    }
+
+    /// Queues a command without blocking. It is resent in order until it is applied or the session ends, and ignored if
+    /// `session` is not the current one. The caller bounds what it has in flight.
+    pub fn propose(&self, session: SessionId, payload: Vec<u8>) {
+        self.node.replica.session.propose(session, payload.into());
+    }
+
+    /// Whether this node may start work at `now`.
+    pub fn has_lease(&self, now: Instant) -> bool {
+        self.node.replica.session.has_lease(now)
+    }
+
+    /// This node's relation to the cluster.
+    pub fn standing(&self) -> Standing {
+        self.node.standing()
+    }
+
+    /// Reports changes of the standing.
+    pub fn watch_standing(&self) -> watch::Receiver<Standing> {
+        self.node.standing.subscribe()
+    }
+
+    /// Why new intake must be refused, if this node or a majority of the voters is short of disk space.
+    pub fn disk_problem(&self) -> Option<String> {
+        lock(&self.node.status).disk_problem.clone()
+    }
+
+    /// Waits until the local state contains everything that was committed before the call.
+    pub async fn barrier(&self) -> Result<(), ClusterError> {
+        self.node.require_quorum()?;
+        Box::pin(self.node.barrier()).await
+    }
+
+    /// The index of the last entry that the state machine has applied.
+    pub fn applied_index(&self) -> u64 {
+        self.node.replica.applied_index()
+    }
+
+    /// Waits, without a time limit, until the state machine has applied `index`.
+    pub async fn wait_applied(&self, index: u64) {
+        self.node.replica.wait_applied(index).await;
+    }
+
+    /// The names of all other members.
+    pub fn peers(&self) -> Vec<String> {
+        self.node.peer_names()
+    }
+
+    /// Whether `node` is this node, or a peer whose last probe did not fail.
+    pub fn is_reachable(&self, node: &str) -> bool {
+        node == self.name() || (self.node.host(node).is_ok() && self.node.is_reachable(node))
+    }
+
+    /// Whether this node leads and a majority has recently confirmed it.
+    pub fn is_leader(&self) -> bool {
+        self.node.active_leader().as_deref() == Some(self.name())
+    }
+
+    /// Registers the handler of a service until shutdown.
+    pub fn serve(&self, service: &'static str, handler: Arc<dyn Service>) {
+        let mut services = lock(&self.node.services);
+        if !self.node.stop.is_cancelled() {
+            services.insert(service, handler);
+        }
+    }
+
+    /// Calls a service on any member, with up to 100 MiB each way. It needs no majority and is never retried.
+    pub async fn call(
+        &self,
+        node: &str,
+        service: &'static str,
+        request: Bytes,
+        time_max: Duration,
+    ) -> Result<Bytes, CallError> {
+        let request = Request::Call { service: service.to_owned(), body: request };
+        Ok(self.node.request(node, request, time_max).await.and_then(Response::into_body)?)
+    }
+
+    /// Sets the load that gossip reports.
+    pub fn set_load(&self, load: Load) {
+        lock(&self.node.status).load = load;
+    }
+
+    /// Stops hosting and replicating until a rebuild. Calls and gossip continue.
+    pub fn report_damage(&self, problem: String) {
+        self.node.replica.faults.set_damage(problem);
+        self.node.replica.session.end();
+        self.node.update_standing();
+    }
+
+    /// Logs an event and keeps it for [`Self::events`].
+    pub fn publish(&self, level: EventLevel, text: String) {
+        self.node.publish(level, text);
+    }
+
+    /// The retained events whose sequence number is greater than `after`.
+    pub fn events(&self, after: u64) -> Vec<Event> {
+        self.node.replica.events.after(after)
+    }
+
+    /// Like [`Self::events`], but waits without a time limit until there is one.
+    pub async fn wait_events(&self, after: u64) -> Vec<Event> {
+        self.node.replica.events.wait(after).await;
+        self.events(after)
+    }
+
+    /// Membership and reachability, from memory.
+    pub fn view(&self) -> View {
+        self.node.view()
+    }
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Cluster").field("name", &self.name()).finish_non_exhaustive()
+    }
+}

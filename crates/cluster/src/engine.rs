@@ -1,0 +1,176 @@
+//! One consensus instance with its log and tasks, and the compaction of that log.
+//!
+//! The log is purged only up to what is applied and synced. A leader also keeps what a live member still needs, so a
+//! snapshot transfer is not overtaken, but only up to a multiple of the configured limits.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
+use openraft::{Config, Instant as _, SnapshotPolicy};
+use tokio_util::sync::CancellationToken;
+
+use crate::apply::RaftMachine;
+use crate::codec::damaged;
+use crate::log::{Log, LogSize};
+use crate::net::raft::Network;
+use crate::node::Node;
+use crate::types::{MemberId, Metrics, Raft, Vote};
+use crate::{Settings, blocking, lock};
+
+const COMPACTION_INTERVAL: Duration = Duration::from_millis(250);
+/// The state is synced for a purge once in this many intervals.
+const INTERVALS_PER_SNAPSHOT: u64 = 4;
+const CATCH_UP_LOG_FACTOR: u64 = 16;
+
+pub(crate) struct Engine {
+    pub(crate) id: MemberId,
+    pub(crate) raft: Raft,
+    pub(crate) log: Log,
+    pub(crate) started: Instant,
+    /// Held during a membership change.
+    pub(crate) changing: tokio::sync::Mutex<()>,
+    /// Held while a snapshot arrives.
+    pub(crate) receiving: tokio::sync::Mutex<()>,
+    stop: CancellationToken,
+}
+
+impl Engine {
+    pub(crate) fn metrics<T>(&self, read: impl FnOnce(&Metrics) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
+    }
+
+    /// The leader, if within `age_max` this follower has heard from it, or a majority has confirmed this leader.
+    pub(crate) fn leader(&self, age_max: Duration) -> Option<String> {
+        self.metrics(|metrics| {
+            let contact = if metrics.state.is_leader() {
+                metrics.last_quorum_acked
+            } else {
+                metrics.last_leader_contact
+            };
+            let is_alone = metrics.membership_config.voter_ids().eq([self.id]);
+            let is_recent = is_alone || contact.is_some_and(|time| time.into_inner().elapsed() < age_max);
+            metrics.membership_config.get_node(&metrics.current_leader.filter(|_| is_recent)?).cloned()
+        })
+    }
+}
+
+impl Node {
+    /// Runs on the consensus thread, with `transition` held. A founder passes the first vote of its new log.
+    pub(crate) async fn start_engine(self: &Arc<Self>, vote: Option<Vote>) -> io::Result<()> {
+        let (dir, faults) = (self.settings.dir.clone(), self.replica.faults.clone());
+        let log = blocking(move || Log::open(&dir, faults)).await?;
+        let engine = match Box::pin(self.build_engine(log.clone(), vote)).await {
+            Ok(engine) => Arc::new(engine),
+            Err(error) => {
+                log.close().await;
+                return Err(error);
+            }
+        };
+        *lock(&self.engine) = Some(engine.clone());
+        let tasks: [BoxFuture<'static, ()>; 5] = [
+            Box::pin(self.clone().keep_session(engine.clone())),
+            Box::pin(self.clone().send_proposals(engine.clone())),
+            Box::pin(self.clone().expire_sessions(engine.clone())),
+            Box::pin(self.clone().reconcile_voters(engine.clone())),
+            Box::pin(self.clone().compact_log(engine.clone())),
+        ];
+        tasks.into_iter().for_each(|task| self.spawn_essential(&engine.stop, task));
+        Ok(())
+    }
+
+    async fn build_engine(self: &Arc<Self>, mut log: Log, vote: Option<Vote>) -> io::Result<Engine> {
+        if let Some(vote) = vote {
+            log.save_vote(&vote).await?;
+        }
+        let applied = self.replica.applied_index();
+        if applied > 0 && log.read_vote().await?.is_none() {
+            return Err(damaged("the cluster log is missing"));
+        }
+        if log.get_log_state().await?.last_purged_log_id.is_some_and(|purged| purged.index > applied) {
+            return Err(damaged("the agents' store is older than the cluster log"));
+        }
+        let (id, stop) = (self.id(), CancellationToken::new());
+        let config = Arc::new(config(&self.settings).validate().map_err(io::Error::other)?);
+        let machine =
+            RaftMachine { applier: self.applier.clone(), dir: self.settings.dir.clone(), stop: stop.clone() };
+        let raft = Raft::new(id, config, Network { node: self.clone(), id }, log.clone(), machine)
+            .await
+            .map_err(damaged)?;
+        Ok(Engine {
+            id,
+            raft,
+            log,
+            started: Instant::now(),
+            changing: Default::default(),
+            receiving: Default::default(),
+            stop,
+        })
+    }
+
+    pub(crate) async fn stop_engine(&self) {
+        let Some(engine) = lock(&self.engine).take() else { return };
+        engine.stop.cancel();
+        self.replica.session.end();
+        let _ = engine.raft.shutdown().await;
+        engine.log.close().await;
+        let abandoned = self.applier.run(|worker| {
+            worker.machine.abandon_session();
+            Ok(())
+        });
+        // It fails only if the state machine is already gone.
+        let _ = abandoned.await;
+    }
+
+    async fn compact_log(self: Arc<Self>, engine: Arc<Engine>) {
+        let limit = |factor: u64| LogSize {
+            entries: self.settings.log_entries_max.saturating_mul(factor),
+            bytes: self.settings.log_bytes_max.saturating_mul(factor),
+        };
+        for interval in 0_u64.. {
+            tokio::time::sleep(COMPACTION_INTERVAL).await;
+            let Some(excess) = engine.log.excess(limit(1)) else { continue };
+            let metrics = engine.metrics(Clone::clone);
+            let live = metrics.replication.iter().flatten().filter(|(id, _)| {
+                let peer = metrics.membership_config.get_node(id).and_then(|name| self.peers.get(name));
+                peer.is_some_and(|peer| peer.reports(|report| report.damage.is_none() && !report.is_disk_low))
+            });
+            let unneeded = live.map(|(_, matched)| matched.map_or(0, |id| id.index)).fold(excess, u64::min);
+            let target = unneeded.max(engine.log.excess(limit(CATCH_UP_LOG_FACTOR)).unwrap_or(0));
+            let durable = metrics.snapshot.min(metrics.last_applied).map_or(0, |id| id.index);
+            // An error means that consensus has stopped, which the supervisor handles.
+            if durable < target && interval.is_multiple_of(INTERVALS_PER_SNAPSHOT) {
+                let _ = engine.raft.trigger().snapshot().await;
+            }
+            let _ = engine.raft.trigger().purge_log(target.min(durable)).await;
+        }
+    }
+}
+
+fn config(settings: &Settings) -> Config {
+    let election = settings.election_timeout.as_millis() as u64;
+    Config {
+        cluster_name: "bowline".to_owned(),
+        heartbeat_interval: settings.heartbeat_interval.as_millis() as u64,
+        // A follower waits for the maximum, which is the leader's lease, and then for a random time in this range.
+        election_timeout_min: election * 2 / 5,
+        election_timeout_max: election,
+        // A returning member must not depose a healthy leader.
+        enable_pre_vote: Some(true),
+        // A leader that reaches only a minority must fall silent, or those followers would never vote for another.
+        quorum_loss_probe_interval: Some(election * 2),
+        // A follower whose disk was rolled back must not stop the leader.
+        allow_log_reversion: Some(true),
+        // The buffer holds index ranges, not entries. A slow state machine must not delay heartbeats.
+        enable_unbounded_state_machine_buffer: Some(true),
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        install_snapshot_timeout: 6 * 3_600_000,
+        max_payload_entries: 2_048,
+        backoff: Some("25ms 50ms ...250ms".to_owned()),
+        ..Config::default()
+    }
+}

@@ -1,0 +1,123 @@
+//! The member's identity file: who it is, how it was started and where its peers were last seen.
+//!
+//! The file is replaced atomically. Its phase is written before each step that changes other files, so a start after a crash
+//! finishes that step. A member ID is never used with a second log.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::damaged;
+use crate::state::Hosts;
+use crate::types::MemberId;
+use crate::{TlsFiles, random_id};
+
+const FILE: &str = "member.json";
+const FORMAT: u32 = 1;
+
+/// What a restart needs to know.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedMember {
+    /// The node's name.
+    pub name: String,
+    /// `None` between a reset and the next start.
+    pub cluster_id: Option<String>,
+    /// The address on which it last listened.
+    pub bind: SocketAddr,
+    /// The address that it advertised.
+    pub advertise: Option<String>,
+    /// The number of members that the operator expects.
+    pub bootstrap_expect: u32,
+    /// Its certificates and key.
+    pub tls: TlsFiles,
+    /// The last known address of each other member, by name.
+    pub peers: BTreeMap<String, String>,
+}
+
+/// What a stopped member does at its next start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reset {
+    /// Discard the log and found a new cluster with the current state, whether restored or a former member's.
+    Found,
+    /// Set the state aside and join through these addresses.
+    Join(Vec<String>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Phase {
+    /// No cluster is known to have admitted the node.
+    New,
+    /// The state becomes the first state of a new cluster.
+    Founding,
+    /// The state and the log must be discarded.
+    Resetting,
+    /// The first snapshot may not have arrived.
+    Joining,
+    /// The state and the log must both exist.
+    Member,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    format: u32,
+    pub(crate) id: MemberId,
+    pub(crate) phase: Phase,
+    pub(crate) member: SavedMember,
+    pub(crate) seeds: Vec<String>,
+    /// Lets a node whose state is unreadable find its peers.
+    pub(crate) hosts: Hosts,
+}
+
+/// Reads the identity in a cluster folder. Returns `None` if the node has never been a member.
+pub fn saved_member(dir: &Path) -> io::Result<Option<SavedMember>> {
+    Ok(Identity::read(dir)?.filter(|identity| identity.phase != Phase::New).map(|identity| identity.member))
+}
+
+/// Makes a stopped member leave its cluster at the next start. The folder is created if a restore has removed it.
+pub fn reset_member(dir: &Path, member: &SavedMember, reset: Reset) -> io::Result<()> {
+    let mut identity = Identity::new(SavedMember { cluster_id: None, ..member.clone() });
+    (identity.phase, identity.seeds) = match reset {
+        Reset::Found => (Phase::Founding, Vec::new()),
+        Reset::Join(seeds) => (Phase::Resetting, seeds),
+    };
+    identity.write(dir)
+}
+
+impl Identity {
+    pub(crate) fn new(member: SavedMember) -> Self {
+        Self {
+            format: FORMAT,
+            id: random_id(),
+            phase: Phase::New,
+            member,
+            seeds: Vec::new(),
+            hosts: Hosts::new(),
+        }
+    }
+
+    pub(crate) fn read(dir: &Path) -> io::Result<Option<Self>> {
+        let path = dir.join(FILE);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes?,
+        };
+        match serde_json::from_slice::<Self>(&bytes) {
+            Ok(identity) if identity.format == FORMAT => Ok(Some(identity)),
+            Ok(_) => Err(io::Error::other(format!("{} was written by a newer version", path.display()))),
+            Err(error) => Err(damaged(format!("{} is damaged: {error}", path.display()))),
+        }
+    }
+
+    pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
+        fs::create_dir_all(dir)?;
+        let draft = dir.join("member.json.new");
+        bowline_durable::write_file(&draft, &serde_json::to_vec_pretty(self)?)?;
+        fs::rename(draft, dir.join(FILE))?;
+        bowline_durable::sync_folder(dir)?;
+        bowline_durable::sync_folder(&dir.join(".."))
+    }
+}

@@ -1,0 +1,235 @@
+//! How a node becomes a member: joining, being invited, rebuilding and rejoining.
+//!
+//! The node contacts any member, which forwards the request to the leader. Local data is discarded only after the cluster
+//! has admitted the new ID.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::identity::Phase;
+use crate::membership::voter_count;
+use crate::net::server::{Caller, Endpoint as _};
+use crate::net::wire::{Admission, Applicant, Lane, LeaderRequest, Reply, Request, Response};
+use crate::node::Node;
+use crate::settings::{DEFAULT_PORT, with_port};
+use crate::types::{Change, MemberId};
+use crate::{
+    ClusterError, EventLevel, POLL_INTERVAL, RefusalReason, Standing, blocking, lock, log, poll_until,
+    random_id,
+};
+
+const ADMISSION_TIME_MAX: Duration = Duration::from_secs(15);
+const SEED_BACKOFF: Duration = Duration::from_millis(250);
+
+impl Node {
+    /// Forwards a node's request to join.
+    pub(crate) async fn sponsor(self: &Arc<Self>, caller: &Caller, id: MemberId, is_rebuild: bool) -> Reply {
+        self.require_peers()?;
+        let applicant = Applicant {
+            name: caller.name.clone(),
+            id,
+            start_id: caller.hello.start_id,
+            address: caller.address.clone(),
+            is_rebuild,
+        };
+        let reply = self.ask_leader(LeaderRequest::Admit(applicant), ADMISSION_TIME_MAX).await;
+        let mut response = reply.inspect_err(|error| self.connection_failed(&caller.name, error))?;
+        if let Response::Admitted(admission) = &mut response {
+            admission.addresses.extend(self.peer_addresses());
+        }
+        Ok(response)
+    }
+
+    pub(crate) async fn accept_invitation(self: &Arc<Self>, seed: &str) -> Result<(), ClusterError> {
+        if self.standing() == Standing::Removed {
+            return Err(RefusalReason::Removed
+                .because("the node was removed; start it with an empty data folder to add it again"));
+        }
+        let transition = self.transition.lock().await;
+        if self.cluster_id().is_none() {
+            self.join(&[seed.to_owned()]).await?;
+        }
+        drop(transition);
+        self.catch_up().await
+    }
+
+    /// Joins with an empty state. The caller holds `transition`.
+    pub(crate) async fn join(self: &Arc<Self>, seeds: &[String]) -> Result<(), ClusterError> {
+        self.require_empty().await?;
+        // With the ID on the disk, a node that crashes after its admission is not mistaken for a wiped member.
+        self.save_identity(|_| ()).await.map_err(ClusterError::failed)?;
+        let is_rebuild = lock(&self.identity).phase != Phase::New;
+        let admission = self.seek_admission(seeds, self.id(), is_rebuild).await?;
+        self.enter(admission, self.id(), Phase::Joining).await
+    }
+
+    pub(crate) async fn require_empty(&self) -> Result<(), ClusterError> {
+        if self.applier.run(|worker| worker.machine.is_empty()).await.map_err(ClusterError::failed)? {
+            return Ok(());
+        }
+        Err(RefusalReason::NotEmpty.because(format!("{} has agents of its own, which joining would overwrite; join with an empty data folder, or start it with --bootstrap", self.settings.name)))
+    }
+
+    pub(crate) async fn rebuild(self: Arc<Self>) -> Result<(), ClusterError> {
+        let seeds: Vec<_> = self.peer_addresses().into_values().collect();
+        if seeds.is_empty() {
+            return Err(ClusterError::Conflict(
+                "there is no peer to rebuild from; restore a backup instead".to_owned(),
+            ));
+        }
+        if self.standing() != Standing::Removed {
+            self.ask_leader(LeaderRequest::ReadIndex, self.settings.lease * 2)
+                .await
+                .map_err(|_| ClusterError::NoQuorum)?;
+        }
+        let (transition, id) = (self.transition.lock().await, random_id());
+        lock(&self.status).is_rebuilding = true;
+        let entered =
+            async { self.enter(self.seek_admission(&seeds, id, true).await?, id, Phase::Resetting).await }
+                .await;
+        lock(&self.status).is_rebuilding = false;
+        drop(transition);
+        entered?;
+        self.catch_up().await?;
+        self.publish(EventLevel::Info, format!("Node {} was rebuilt from its peers", self.settings.name));
+        Ok(())
+    }
+
+    pub(crate) async fn rejoin(self: &Arc<Self>) -> Result<(), ClusterError> {
+        self.require_sound()?;
+        self.change(Change::Rejoin { name: self.settings.name.clone() }).await?;
+        self.catch_up().await
+    }
+
+    /// Completes [`Phase::Resetting`].
+    pub(crate) async fn discard_state(&self) -> io::Result<()> {
+        self.applier.run(|worker| worker.reset()).await?;
+        self.remove_log().await?;
+        self.save_identity(|identity| identity.phase = Phase::Joining).await
+    }
+
+    pub(crate) async fn remove_log(&self) -> io::Result<()> {
+        let dir = self.settings.dir.clone();
+        blocking(move || log::remove(&dir)).await
+    }
+
+    /// Waits for a session, or for a current state if the node is isolated, and briefly for its promotion.
+    pub(crate) async fn catch_up(self: &Arc<Self>) -> Result<(), ClusterError> {
+        let mut progress = (self.replica.applied_index(), Instant::now());
+        loop {
+            self.update_standing();
+            self.require_sound()?;
+            if self.standing() == Standing::Majority
+                || (self.standing() == Standing::Isolated && self.barrier().await.is_ok())
+            {
+                break;
+            }
+            if progress.0 != self.replica.applied_index()
+                || self.engine().is_ok_and(|engine| engine.receiving.try_lock().is_err())
+            {
+                progress = (self.replica.applied_index(), Instant::now());
+            } else if progress.1.elapsed() > self.settings.join_timeout || self.stop.is_cancelled() {
+                return Err(ClusterError::OutcomeUnknown(format!(
+                    "{} is a member, but is not catching up; check its disk and the leader's log",
+                    self.settings.name
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        poll_until(self.settings.lease, || {
+            let hosts = self.replica.hosts();
+            let eligible = hosts.values().filter(|host| host.is_voter || host.session.is_some()).count();
+            let is_uniform = self.engine().is_ok_and(|engine| {
+                engine.metrics(|metrics| metrics.committed_membership_config.get_joint_config().len() == 1)
+            });
+            is_uniform && hosts.values().filter(|host| host.is_voter).count() >= voter_count(eligible)
+        })
+        .await;
+        self.refresh_reports().await;
+        let _transition = self.transition.lock().await;
+        self.save_members().await.map_err(ClusterError::failed)
+    }
+
+    fn require_sound(&self) -> Result<(), ClusterError> {
+        let (name, standing) = (&self.settings.name, self.standing());
+        if matches!(standing, Standing::Damaged | Standing::Removed) {
+            return Err(ClusterError::Conflict(format!(
+                "{name} is {}; run `cluster rebuild --node {name} --from-peers` first",
+                standing.as_str()
+            )));
+        }
+        Ok(())
+    }
+
+    async fn seek_admission(
+        &self,
+        seeds: &[String],
+        id: MemberId,
+        is_rebuild: bool,
+    ) -> Result<Admission, ClusterError> {
+        let start = Instant::now();
+        loop {
+            let mut errors = Vec::new();
+            for seed in seeds {
+                match Box::pin(self.ask_seed(seed, &Request::Join { id, is_rebuild })).await {
+                    Ok(admission) => return Ok(admission),
+                    Err(error) => errors.push(error),
+                }
+            }
+            let error =
+                errors.into_iter().min_by_key(ClusterError::is_transient).unwrap_or(ClusterError::NoQuorum);
+            if !error.is_transient() || start.elapsed() >= self.settings.join_timeout {
+                return Err(error);
+            }
+            tokio::time::sleep(SEED_BACKOFF).await;
+        }
+    }
+
+    async fn ask_seed(&self, seed: &str, request: &Request) -> Result<Admission, ClusterError> {
+        let address = with_port(seed, DEFAULT_PORT).map_err(ClusterError::Invalid)?;
+        let connection = self.connect(&address, None, Lane::Admission).await?;
+        let Response::Admitted(admission) = connection.request(request, ADMISSION_TIME_MAX * 2).await? else {
+            return Err(ClusterError::unexpected_response());
+        };
+        let sponsor = self.peers.ensure(&connection.name);
+        sponsor.prefer_address(&address);
+        for name in admission.hosts.keys().filter(|name| **name != self.settings.name) {
+            self.peers.ensure(name);
+        }
+        self.learn_addresses(&sponsor, &admission.addresses);
+        Ok(admission)
+    }
+
+    /// Starts replicating under an admitted ID. A failure stops the node, whose next start continues from `phase`.
+    async fn enter(
+        self: &Arc<Self>,
+        admission: Admission,
+        id: MemberId,
+        phase: Phase,
+    ) -> Result<(), ClusterError> {
+        self.stop_engine().await;
+        lock(&self.replica.hosts).clone_from(&admission.hosts);
+        let steps = async {
+            if phase == Phase::Joining {
+                self.remove_log().await?;
+            }
+            self.save_identity(|identity| {
+                (identity.id, identity.phase, identity.hosts) = (id, phase, admission.hosts);
+                (identity.member.cluster_id, identity.member.peers) =
+                    (Some(admission.cluster_id), self.peer_addresses());
+            })
+            .await?;
+            if phase == Phase::Resetting {
+                self.discard_state().await?;
+            }
+            self.member_peers().iter().for_each(|peer| peer.probe_soon());
+            lock(&self.status).is_paused = false;
+            self.start_engine(None).await
+        };
+        Box::pin(steps)
+            .await
+            .inspect_err(|error| self.replica.faults.record(error))
+            .map_err(ClusterError::failed)
+    }
+}

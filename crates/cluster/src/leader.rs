@@ -1,0 +1,112 @@
+//! The leader's duties: it stamps and appends commands, confirms reads, and ends silent sessions.
+//!
+//! Every member notes when it applied each renewal, which is after the renewal was sent. A new leader can therefore continue
+//! the countdown without comparing clocks. An expiry names the last renewal, so a later one in the log cancels it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::ReadPolicy;
+
+use crate::ClusterError;
+use crate::engine::Engine;
+use crate::net::wire::{LeaderRequest, Reply, Response};
+use crate::node::Node;
+use crate::supervisor::TICK;
+use crate::types::{CHUNK_BYTES, Command, Stamped};
+
+/// Any entry has to fit into an append request.
+const COMMAND_BYTES_MAX: usize = 4 * CHUNK_BYTES;
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How long a session survives without a renewal.
+pub(crate) fn expiry_time(lease: Duration) -> Duration {
+    lease + lease / 3
+}
+
+impl Node {
+    pub(crate) async fn handle_as_leader(self: &Arc<Self>, request: LeaderRequest) -> Reply {
+        let engine = self.engine().ok().filter(|engine| self.leads(engine)).ok_or(ClusterError::NoQuorum)?;
+        let work = async {
+            match request {
+                LeaderRequest::Submit(command) => self.append(&engine, command).await?,
+                LeaderRequest::Commit(command) => return self.append_and_apply(&engine, command).await,
+                LeaderRequest::ReadIndex => {
+                    let read = engine.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+                    return Ok(Response::Index(
+                        read.map_err(|_| ClusterError::NoQuorum)?.read_log_id().log_id().index,
+                    ));
+                }
+                LeaderRequest::Admit(applicant) => {
+                    return Box::pin(self.add_member(&engine, applicant)).await;
+                }
+                LeaderRequest::Remove(id) => Box::pin(self.remove_member(&engine, id)).await?,
+                LeaderRequest::Isolate(name) => Box::pin(self.isolate_member(&engine, name)).await?,
+                LeaderRequest::HandOver { from, to } => {
+                    // A retry that reaches the successor must not move the leadership again.
+                    if to.as_ref().map_or(from == self.settings.name, |to| *to != self.settings.name) {
+                        Box::pin(self.hand_over(&engine, to.as_deref())).await?;
+                    }
+                }
+            }
+            Ok(Response::Done)
+        };
+        tokio::time::timeout(REQUEST_TIME_MAX, work).await.map_err(interrupted)?
+    }
+
+    pub(crate) fn leads(&self, engine: &Engine) -> bool {
+        engine.leader(self.settings.election_timeout).as_ref() == Some(&self.settings.name)
+    }
+
+    async fn append(&self, engine: &Engine, command: Command) -> Result<(), ClusterError> {
+        engine.raft.client_write_ff(self.stamp(command)?, None).await.map_err(interrupted)
+    }
+
+    pub(crate) async fn append_and_apply(&self, engine: &Engine, command: Command) -> Reply {
+        let written = engine.raft.client_write(self.stamp(command)?).await.map_err(interrupted)?;
+        Ok(Response::Committed(written.log_id.index, written.data))
+    }
+
+    fn stamp(&self, command: Command) -> Result<Stamped, ClusterError> {
+        if command.size() > COMMAND_BYTES_MAX {
+            return Err(ClusterError::Invalid("the command is too large for a log entry".to_owned()));
+        }
+        Ok(Stamped { time_micros: self.cluster_time(), command })
+    }
+
+    pub(crate) async fn expire_sessions(self: Arc<Self>, engine: Arc<Engine>) {
+        let (grace, mut deadlines) = (self.settings.lease / 3, BTreeMap::new());
+        let mut available_since = Instant::now();
+        loop {
+            let before = Instant::now();
+            tokio::time::sleep(TICK).await;
+            let (hosts, now) = (self.replica.hosts(), Instant::now());
+            // Nobody could renew during an election or a pause of this process.
+            if !self.leads(&engine) || now - before > TICK + grace {
+                available_since = now;
+            }
+            let previous = std::mem::take(&mut deadlines);
+            for session in hosts.values().filter_map(|host| host.session) {
+                let key = (session.id, session.renewal);
+                let mut deadline = previous
+                    .get(&key)
+                    .copied()
+                    .unwrap_or(now + expiry_time(Duration::from_millis(session.lease_ms)));
+                if now >= deadline.max(available_since + grace) {
+                    let _ = self
+                        .append(&engine, Command::Expire { session: session.id, renewal: session.renewal })
+                        .await;
+                    deadline = now + grace;
+                }
+                deadlines.insert(key, deadline);
+            }
+        }
+    }
+}
+
+/// `openraft` reports a write as failed when it loses leadership, but the next leader may still commit it.
+pub(crate) fn interrupted(cause: impl std::fmt::Display) -> ClusterError {
+    tracing::debug!(component = "cluster", %cause, "A request to the leader was interrupted");
+    ClusterError::OutcomeUnknown("the leader could not confirm the change".to_owned())
+}

@@ -1,0 +1,157 @@
+//! The log's files. Everything here blocks.
+//!
+//! One redb table holds the entries by index, and the header under the last key, so an append changes one path of the tree.
+//! After a crash redb treats a damaged last commit as unfinished and rolls it back, which would silently drop acknowledged
+//! entries. A second file therefore records the number of each finished commit. It is not synced, so it may lag but never leads.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+use bowline_durable::Integrity;
+use redb::{Database, ReadOnlyTable, ReadableDatabase as _, TableDefinition};
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{damaged, seal, unseal};
+use crate::types::{Entry, LogId, Vote};
+
+pub(super) const DATABASE: &str = "log.redb";
+pub(super) const MARKER: &str = "log.commit";
+const TABLE: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
+const HEADER_KEY: u64 = u64::MAX;
+const CACHE_BYTES: usize = 4 << 20;
+/// The consensus group of the agents, which is the only one.
+const GROUP: u32 = 0;
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Header {
+    commits: u64,
+    pub(super) vote: Option<Vote>,
+    pub(super) purged: Option<LogId>,
+}
+
+pub(super) enum Edit {
+    Append(Vec<Entry>),
+    Vote(Vote),
+    /// Removes this index and all later ones.
+    Truncate(u64),
+    Purge(LogId),
+}
+
+pub(super) struct LogFile {
+    database: Database,
+    marker: File,
+}
+
+/// A consistent view of the file.
+pub(super) struct Reader(ReadOnlyTable<u64, &'static [u8]>);
+
+impl LogFile {
+    /// Verifies the whole log, and passes each entry to `visit`.
+    pub(super) fn open(dir: &Path, visit: &mut dyn FnMut(&Entry)) -> io::Result<(Self, Header)> {
+        let database =
+            bowline_durable::open(&dir.join(DATABASE), CACHE_BYTES, Integrity::Verify).map_err(storage)?;
+        let transaction = database.begin_write().map_err(storage)?;
+        transaction.open_table(TABLE).map_err(storage)?;
+        transaction.commit().map_err(storage)?;
+        let marker = File::options().write(true).create(true).truncate(false).open(dir.join(MARKER))?;
+        let file = Self { database, marker };
+        let header = file.reader()?.scan(visit)?;
+        if unseal(&fs::read(dir.join(MARKER))?)
+            .is_ok_and(|commits| u64::from_le_bytes(commits) > header.commits)
+        {
+            return Err(damaged("the cluster log has lost writes that it acknowledged"));
+        }
+        Ok((file, header))
+    }
+
+    pub(super) fn reader(&self) -> io::Result<Reader> {
+        self.database.begin_read().map_err(storage)?.open_table(TABLE).map(Reader).map_err(storage)
+    }
+
+    /// Writes and syncs the edits in one transaction.
+    pub(super) fn commit(&self, header: &mut Header, edits: &[Edit]) -> io::Result<()> {
+        contained(|| self.write(header, edits).map_err(storage))?;
+        self.marker.write_all_at(&seal(&header.commits.to_le_bytes())?, 0)
+    }
+
+    fn write(&self, header: &mut Header, edits: &[Edit]) -> Result<(), redb::Error> {
+        let transaction = self.database.begin_write()?;
+        let mut table = transaction.open_table(TABLE)?;
+        for edit in edits {
+            match edit {
+                Edit::Append(entries) => {
+                    for entry in entries {
+                        table.insert(entry.log_id.index, seal(&(GROUP, entry))?.as_slice())?;
+                    }
+                }
+                Edit::Vote(vote) => header.vote = Some(*vote),
+                Edit::Truncate(first) => table.retain_in(*first..HEADER_KEY, |_, _| false)?,
+                Edit::Purge(last) => {
+                    table.retain_in(..=last.index, |_, _| false)?;
+                    header.purged = Some(*last);
+                }
+            }
+        }
+        header.commits += 1;
+        table.insert(HEADER_KEY, seal(header)?.as_slice())?;
+        drop(table);
+        Ok(transaction.commit()?)
+    }
+}
+
+impl Reader {
+    /// Reads an entry that must exist.
+    pub(super) fn entry(&self, index: u64) -> io::Result<Entry> {
+        contained(|| {
+            decode(index, self.0.get(index).map_err(storage)?.ok_or_else(|| missing(index))?.value())
+        })
+    }
+
+    fn scan(&self, visit: &mut dyn FnMut(&Entry)) -> io::Result<Header> {
+        let header = self.0.get(HEADER_KEY).map_err(storage)?;
+        let header: Header = header.map(|record| unseal(record.value())).transpose()?.unwrap_or_default();
+        let first = header.purged.map_or(0, |last| last.index + 1);
+        for (index, row) in (first..).zip(self.0.range(..HEADER_KEY).map_err(storage)?) {
+            visit(&decode(index, row.map_err(storage)?.1.value())?);
+        }
+        Ok(header)
+    }
+}
+
+/// Deletes a closed log.
+pub(crate) fn remove(dir: &Path) -> io::Result<()> {
+    for path in [MARKER, DATABASE].map(|name| dir.join(name)) {
+        if path.try_exists()? {
+            fs::remove_file(path)?;
+        }
+    }
+    bowline_durable::sync_folder(dir)
+}
+
+fn decode(index: u64, record: &[u8]) -> io::Result<Entry> {
+    let (group, entry): (u32, Entry) = unseal(record)?;
+    if group == GROUP && entry.log_id.index == index { Ok(entry) } else { Err(missing(index)) }
+}
+
+fn missing(index: u64) -> io::Error {
+    damaged(format!("entry {index} of the cluster log is missing"))
+}
+
+/// redb may panic on a page that was altered after the file was opened.
+fn contained<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| Err(damaged("the cluster log has a malformed page")))
+}
+
+fn storage(error: impl Into<redb::Error>) -> io::Error {
+    match error.into() {
+        error if bowline_durable::is_damage(&error) || matches!(error, redb::Error::UpgradeRequired(_)) => {
+            damaged(format!("the cluster log is damaged: {error}"))
+        }
+        redb::Error::Io(error) => error,
+        error => io::Error::other(error.to_string()),
+    }
+}

@@ -1,0 +1,145 @@
+//! Carries `openraft`'s messages.
+//!
+//! The deadline that `openraft` suggests is one heartbeat interval, which a slow disk exceeds. Requests get a longer one, and
+//! the failure detector closes connections that have died.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
+use openraft::{RaftNetworkFactory, RaftNetworkV2};
+
+use super::wire::{RaftRequest, Reply, Request, Response, Route};
+use crate::ClusterError;
+use crate::apply::SnapshotData;
+use crate::engine::Engine;
+use crate::node::Node;
+use crate::types::{MemberId, Snapshot, Types, Vote};
+
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) struct Network {
+    pub(crate) node: Arc<Node>,
+    pub(crate) id: MemberId,
+}
+
+pub(crate) struct Link {
+    pub(super) node: Arc<Node>,
+    pub(super) name: String,
+    pub(super) route: Route,
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Link;
+
+    async fn new_client(&mut self, to: MemberId, name: &String) -> Link {
+        Link { node: self.node.clone(), name: name.clone(), route: Route { from: self.id, to } }
+    }
+}
+
+impl Link {
+    async fn send(&self, request: RaftRequest) -> Result<Response, Unreachable<Types>> {
+        let (peer, request) = (self.node.peers.ensure(&self.name), Request::Raft(self.route, request));
+        self.node.send(&peer, &request, REQUEST_TIME_MAX).await.map_err(Unreachable::from_string)
+    }
+}
+
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let Response::Append(result) = self.send(RaftRequest::Append(request)).await? else {
+            return Err(unexpected());
+        };
+        Ok(result.map_err(Into::into))
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let Response::Vote(vote) = self.send(RaftRequest::Vote(request)).await? else {
+            return Err(unexpected());
+        };
+        Ok(vote)
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let Response::Vote(vote) = self.send(RaftRequest::PreVote(request)).await? else {
+            return Err(unexpected());
+        };
+        Ok(vote)
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let Response::Transfer(result) = self.send(RaftRequest::Transfer(request)).await? else {
+            return Err(unexpected());
+        };
+        Ok(result)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            sent = Box::pin(self.send_snapshot(vote, snapshot)) => Ok(SnapshotResponse::new(sent.map_err(Unreachable::<Types>::from_string)?)),
+        }
+    }
+}
+
+impl Node {
+    pub(super) async fn handle_raft(&self, from: &str, route: Route, request: RaftRequest) -> Reply {
+        let raft = &self.routed_engine(from, route)?.raft;
+        let response = match request {
+            RaftRequest::Append(request) => {
+                // `openraft` asserts this, so a malformed request would stop the node.
+                let first = request.prev_log_id.map_or(0, |id| id.index.saturating_add(1));
+                let indexes = request.entries.iter().map(|entry| entry.log_id.index);
+                if !request.vote.committed || !indexes.eq((first..u64::MAX).take(request.entries.len())) {
+                    return Err(ClusterError::Invalid("the append request is inconsistent".to_owned()));
+                }
+                raft.append_entries(request).await.map(|result| Response::Append(result.map_err(Into::into)))
+            }
+            RaftRequest::Vote(request) => raft.vote(request).await.map(Response::Vote),
+            RaftRequest::PreVote(request) => raft.pre_vote(request).await.map(Response::Vote),
+            RaftRequest::Transfer(request) => {
+                raft.handle_transfer_leader(request).await.map(Response::Transfer).map_err(Into::into)
+            }
+        };
+        response.map_err(ClusterError::failed)
+    }
+
+    /// The consensus instance that a message is addressed to. A rebuilt member never responds for its former ID.
+    pub(super) fn routed_engine(&self, from: &str, route: Route) -> Result<Arc<Engine>, ClusterError> {
+        self.require_current(from, route.from)?;
+        let engine = self.engine().ok().filter(|engine| engine.id == route.to);
+        engine.ok_or_else(|| ClusterError::Unreachable(format!("{} is not replicating", self.settings.name)))
+    }
+}
+
+fn unexpected() -> RPCError<Types> {
+    Unreachable::from_string(ClusterError::unexpected_response()).into()
+}

@@ -1,0 +1,175 @@
+//! Incoming connections.
+//!
+//! Nothing is parsed before the peer has presented a node certificate. Handshakes are limited in time and number; at the
+//! limit the oldest is dropped, so idle sockets cannot lock out the members.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::client::{HANDSHAKE_TIME_MAX, configure};
+use super::tls::{self, Tls};
+use super::wire::{
+    self, HELLO_BYTES_MAX, Hello, QUEUED_FRAMES_MAX, Reply, Request, Stream, VERSION, Welcome,
+};
+use crate::settings::with_port;
+use crate::{ClusterError, POLL_INTERVAL, RefusalReason};
+
+const HANDSHAKES_MAX: usize = 256;
+const CONNECTIONS_MAX: usize = 1_024;
+/// Per connection. Further requests are rejected, because waiting could deadlock handlers that call each other.
+const REQUESTS_MAX: usize = 16_384;
+
+/// An authenticated peer.
+pub(crate) struct Caller {
+    pub(crate) name: String,
+    /// Where it listens.
+    pub(crate) address: String,
+    pub(crate) hello: Hello,
+}
+
+/// What listens on the cluster port.
+#[async_trait]
+pub(crate) trait Endpoint: Send + Sync + 'static {
+    fn admit(&self, caller: &Caller) -> Welcome;
+    async fn serve(self: Arc<Self>, caller: Caller, stream: Stream) -> Result<(), ClusterError>;
+    async fn handle(self: Arc<Self>, caller: &Caller, request: Request) -> Reply;
+    fn connection_failed(&self, peer: &str, error: &ClusterError);
+}
+
+#[derive(Clone)]
+struct Acceptor {
+    tls: Arc<Tls>,
+    endpoint: Arc<dyn Endpoint>,
+    connections: Arc<Semaphore>,
+}
+
+pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(1_024)
+}
+
+pub(crate) async fn listen(
+    listener: TcpListener,
+    tls: Arc<Tls>,
+    endpoint: Arc<dyn Endpoint>,
+    stop: CancellationToken,
+) {
+    let acceptor = Acceptor { tls, endpoint, connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+    let mut handshakes = VecDeque::<JoinHandle<()>>::new();
+    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        let Ok((socket, source)) = accepted else {
+            // Typically the process is out of file descriptors.
+            sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        handshakes.retain(|handshake| !handshake.is_finished());
+        if handshakes.len() == HANDSHAKES_MAX
+            && let Some(oldest) = handshakes.pop_front()
+        {
+            oldest.abort();
+        }
+        let (acceptor, source) = (acceptor.clone(), source.ip().to_canonical());
+        handshakes.push_back(tokio::spawn(async move {
+            if let Ok(Err(error)) =
+                timeout(HANDSHAKE_TIME_MAX, Box::pin(acceptor.accept(socket, source))).await
+            {
+                acceptor.endpoint.connection_failed(&source.to_string(), &error);
+            }
+        }));
+    }
+}
+
+impl Acceptor {
+    async fn accept(&self, socket: TcpStream, source: IpAddr) -> Result<(), ClusterError> {
+        configure(&socket).map_err(tls::explain)?;
+        let mut stream: Stream = match self.tls.acceptor().accept(socket).into_fallible().await {
+            Ok(stream) => Box::new(stream.into()),
+            Err((error, mut socket)) => {
+                self.endpoint.connection_failed(&source.to_string(), &tls::explain(error));
+                // Closing with unread input would reset the connection before the peer has read the alert.
+                socket.shutdown().await.map_err(tls::explain)?;
+                return tokio::io::copy(&mut socket, &mut tokio::io::sink())
+                    .await
+                    .map(drop)
+                    .map_err(tls::explain);
+            }
+        };
+        let permit = self.connections.clone().try_acquire_owned().map_err(ClusterError::failed)?;
+        let caller = self.identify(&mut stream, source).await;
+        let welcome = caller.as_ref().map_err(Clone::clone).and_then(|caller| self.endpoint.admit(caller));
+        wire::write(&mut stream, wire::frame(&welcome, HELLO_BYTES_MAX)?).await?;
+        let (caller, endpoint) = (welcome.and(caller)?, self.endpoint.clone());
+        tokio::spawn(async move {
+            let (_permit, name) = (permit, caller.name.clone());
+            if let Err(error) = endpoint.clone().serve(caller, stream).await {
+                endpoint.connection_failed(&name, &error);
+            }
+        });
+        Ok(())
+    }
+
+    async fn identify(&self, stream: &mut Stream, source: IpAddr) -> Result<Caller, ClusterError> {
+        self.tls.require_node(stream)?;
+        let name = tls::peer_name(stream)?;
+        let version: u32 = wire::read(stream, HELLO_BYTES_MAX).await?;
+        if version != VERSION {
+            return Err(RefusalReason::Version.because(format!(
+                "{name} uses cluster protocol {version}, and its peer supports only {VERSION}"
+            )));
+        }
+        let hello: Hello = wire::read(stream, HELLO_BYTES_MAX).await?;
+        let address = match &hello.address {
+            Some(address) => with_port(address, hello.port)
+                .map_err(|problem| RefusalReason::MalformedFrame.because(problem))?,
+            None => SocketAddr::new(source, hello.port).to_string(),
+        };
+        Ok(Caller { name, address, hello })
+    }
+}
+
+/// Handles each request of a connection in its own task on the current runtime.
+pub(crate) async fn respond(
+    endpoint: Arc<dyn Endpoint>,
+    caller: Caller,
+    stream: Stream,
+) -> Result<(), ClusterError> {
+    let (bytes_max, caller) = (caller.hello.lane.frame_bytes_max(), Arc::new(caller));
+    let ((mut reader, writer), (frames, queue)) =
+        (tokio::io::split(stream), mpsc::channel(QUEUED_FRAMES_MAX));
+    let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let receive = async {
+        loop {
+            let (number, request): (u64, Request) = wire::read(&mut reader, bytes_max).await?;
+            let encode = move |reply: Reply| wire::frame(&(number, reply), bytes_max);
+            let Ok(permit) = permits.clone().try_acquire_owned() else {
+                let busy = ClusterError::Unreachable("the peer has too many requests in flight".to_owned());
+                let _ = frames.send(encode(Err(busy))?).await;
+                continue;
+            };
+            let (endpoint, caller, frames) = (endpoint.clone(), caller.clone(), frames.clone());
+            tokio::spawn(async move {
+                let reply = endpoint.handle(&caller, request).await;
+                if let Ok(frame) = encode(reply).or_else(|error| encode(Err(ClusterError::failed(error)))) {
+                    let _ = frames.send(frame).await;
+                }
+                drop(permit);
+            });
+        }
+    };
+    tokio::select! {
+        result = receive => result,
+        result = wire::write_queued(writer, queue) => result.map_err(tls::explain),
+    }
+}

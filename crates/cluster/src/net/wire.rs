@@ -1,0 +1,248 @@
+//! Frames and messages.
+//!
+//! A frame is a big-endian 32-bit length and a value. A connection starts with the protocol version, a [`Hello`] and a
+//! [`Welcome`]; after that, requests and responses carry a number and may overlap. The length is checked before anything is
+//! allocated, and a malformed frame closes the connection.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufWriter, WriteHalf};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+
+use super::snapshot::SnapshotFrame;
+use super::tls;
+use crate::codec::{decode, encode, unseal};
+use crate::state::Hosts;
+use crate::types::{Command, Entry, MemberId, Outcome, Types};
+use crate::verify::Checkpoint;
+use crate::{ClusterError, RefusalReason, ReplicaCheck, Report};
+
+pub(crate) const VERSION: u32 = 1;
+pub(crate) const HELLO_BYTES_MAX: usize = 4_096;
+/// The frames that may wait for one socket.
+pub(crate) const QUEUED_FRAMES_MAX: usize = 256;
+const BUFFER_BYTES: usize = 16 << 10;
+
+pub(crate) type Stream = Box<tokio_rustls::TlsStream<TcpStream>>;
+/// The start ID of the accepting process.
+pub(crate) type Welcome = Result<u64, ClusterError>;
+pub(crate) type Reply = Result<Response, ClusterError>;
+
+/// The purpose of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Lane {
+    /// Votes, heartbeats, renewals and gossip.
+    Consensus,
+    /// Entries and proposals.
+    Log,
+    Calls,
+    Snapshot,
+    /// Joining, where one side is not a member.
+    Admission,
+    /// Calls that do not depend on open stores.
+    Direct,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub(crate) lane: Lane,
+    pub(crate) cluster_id: Option<String>,
+    pub(crate) id: MemberId,
+    pub(crate) start_id: u64,
+    /// The name of the intended peer, if the caller knows it.
+    pub(crate) to: Option<String>,
+    /// Where the caller listens; otherwise at `port` of the connection's source address.
+    pub(crate) address: Option<String>,
+    pub(crate) port: u16,
+}
+
+/// Both ends of a consensus message. A rebuild changes a member's ID while its connections stay open.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Route {
+    pub(crate) from: MemberId,
+    pub(crate) to: MemberId,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Request {
+    Ping,
+    Gossip(Box<Gossip>),
+    Raft(Route, RaftRequest),
+    Leader(LeaderRequest),
+    Call { service: String, body: Bytes },
+    Join { id: MemberId, is_rebuild: bool },
+    Invite,
+    Rebuild,
+    Rejoin,
+    ExpectCheckpoint(u64),
+    Check { checkpoint: Option<Checkpoint>, deep: bool },
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum RaftRequest {
+    Append(AppendEntriesRequest<Types>),
+    Vote(VoteRequest<Types>),
+    PreVote(VoteRequest<Types>),
+    Transfer(TransferLeaderRequest<Types>),
+}
+
+/// Any other member responds with [`ClusterError::NoQuorum`].
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum LeaderRequest {
+    /// Responds as soon as the command is queued.
+    Submit(Command),
+    /// Responds when the leader has applied the command.
+    Commit(Command),
+    ReadIndex,
+    Admit(Applicant),
+    Remove(MemberId),
+    Isolate(String),
+    HandOver {
+        from: String,
+        to: Option<String>,
+    },
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Applicant {
+    pub(crate) name: String,
+    pub(crate) id: MemberId,
+    pub(crate) start_id: u64,
+    pub(crate) address: String,
+    pub(crate) is_rebuild: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Response {
+    Done,
+    Gossip(Box<Gossip>),
+    Append(StreamAppendResult<Types>),
+    Vote(VoteResponse<Types>),
+    Transfer(TransferLeaderResponse<Types>),
+    Committed(u64, Outcome),
+    Index(u64),
+    Body(Bytes),
+    Admitted(Admission),
+    Check(ReplicaCheck),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Admission {
+    pub(crate) cluster_id: String,
+    pub(crate) hosts: Hosts,
+    pub(crate) addresses: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Gossip {
+    pub(crate) id: MemberId,
+    pub(crate) clock_micros: i64,
+    pub(crate) report: Report,
+    /// The addresses at which the sender reaches its peers.
+    pub(crate) addresses: BTreeMap<String, String>,
+}
+
+impl Lane {
+    pub(crate) fn frame_bytes_max(self) -> usize {
+        match self {
+            Self::Consensus | Self::Admission | Self::Snapshot => 1 << 20,
+            Self::Log => 8 << 20,
+            Self::Calls | Self::Direct => (100 << 20) + HELLO_BYTES_MAX,
+        }
+    }
+}
+
+impl Request {
+    pub(crate) fn lane(&self) -> Lane {
+        match self {
+            Self::Raft(_, RaftRequest::Append(append)) if !append.entries.is_empty() => Lane::Log,
+            Self::Leader(LeaderRequest::Submit(command) | LeaderRequest::Commit(command))
+                if command.size() > 0 =>
+            {
+                Lane::Log
+            }
+            Self::Ping | Self::Gossip(_) | Self::Raft(..) | Self::Leader(_) => Lane::Consensus,
+            Self::Join { .. } | Self::Invite => Lane::Admission,
+            Self::Call { .. }
+            | Self::Rebuild
+            | Self::Rejoin
+            | Self::ExpectCheckpoint(_)
+            | Self::Check { .. } => Lane::Calls,
+        }
+    }
+}
+
+impl Response {
+    pub(crate) fn into_body(self) -> Result<Bytes, ClusterError> {
+        if let Self::Body(body) = self { Ok(body) } else { Err(ClusterError::unexpected_response()) }
+    }
+}
+
+pub(crate) fn frame(value: &impl Serialize, bytes_max: usize) -> Result<Vec<u8>, ClusterError> {
+    let mut frame = encode(vec![0; 4], value).map_err(ClusterError::failed)?;
+    let size = frame.len() - 4;
+    let length = u32::try_from(size).ok().filter(|_| size <= bytes_max);
+    let length = length.ok_or_else(|| ClusterError::Invalid(oversized(size, bytes_max)))?;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    Ok(frame)
+}
+
+pub(crate) async fn read<T: DeserializeOwned>(
+    stream: &mut (dyn AsyncRead + Send + Unpin),
+    bytes_max: usize,
+) -> Result<T, ClusterError> {
+    let size = stream.read_u32().await.map_err(tls::explain)? as usize;
+    if size > bytes_max {
+        return Err(RefusalReason::MalformedFrame.because(oversized(size, bytes_max)));
+    }
+    // Zeroed pages take no memory until the peer fills them.
+    let mut bytes = vec![0; size];
+    stream.read_exact(&mut bytes).await.map_err(tls::explain)?;
+    decode(&bytes).map_err(|_| RefusalReason::MalformedFrame.because("a frame is malformed"))
+}
+
+pub(crate) async fn write(stream: &mut Stream, frame: Vec<u8>) -> Result<(), ClusterError> {
+    stream.write_all(&frame).await.map_err(tls::explain)?;
+    stream.flush().await.map_err(tls::explain)
+}
+
+/// Writes frames until the queue closes, and flushes whenever it is empty.
+pub(crate) async fn write_queued(
+    stream: WriteHalf<Stream>,
+    mut queue: mpsc::Receiver<Vec<u8>>,
+) -> io::Result<()> {
+    let mut stream = BufWriter::with_capacity(BUFFER_BYTES, stream);
+    while let Some(frame) = queue.recv().await {
+        stream.write_all(&frame).await?;
+        if queue.is_empty() {
+            stream.flush().await?;
+        }
+    }
+    Ok(())
+}
+
+fn oversized(size: usize, bytes_max: usize) -> String {
+    format!("a frame of {size} bytes exceeds the limit of {bytes_max}")
+}
+
+/// For fuzzing: runs every decoder, and returns whether each accepted value survives another round trip.
+pub fn check_decoders(bytes: &[u8]) -> bool {
+    fn is_stable<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
+        let normalize = |bytes: &[u8]| encode(Vec::new(), &decode::<T>(bytes)?);
+        normalize(bytes).ok().is_none_or(|first| normalize(&first).is_ok_and(|second| first == second))
+    }
+    let _ = unseal::<(u32, Entry)>(bytes);
+    is_stable::<Hello>(bytes)
+        && is_stable::<(u64, Request)>(bytes)
+        && is_stable::<(u64, Reply)>(bytes)
+        && is_stable::<SnapshotFrame>(bytes)
+}

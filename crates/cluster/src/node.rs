@@ -1,0 +1,214 @@
+//! The state that all tasks of a member share, and its requests to other members.
+//!
+//! A node outlives its consensus instance: a damaged, removed or waiting node has none, and still gossips and serves calls.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::apply::Applier;
+use crate::engine::Engine;
+use crate::identity::Identity;
+use crate::net::client::{Connection, Dial};
+use crate::net::server::Endpoint as _;
+use crate::net::tls::Tls;
+use crate::net::wire::{Hello, Lane, Reply, Request};
+use crate::peers::{Peer, Peers};
+use crate::replica::Replica;
+use crate::settings::with_port;
+use crate::state::Host;
+use crate::types::MemberId;
+use crate::{ClusterError, EventLevel, Health, Load, Service, Settings, Standing, blocking, lock};
+
+pub(crate) struct Node {
+    pub(crate) settings: Settings,
+    pub(crate) address: SocketAddr,
+    pub(crate) start_id: u64,
+    pub(crate) tls: Arc<Tls>,
+    /// The runtime of the consensus thread.
+    pub(crate) consensus: Handle,
+    /// The runtime that opened the cluster.
+    pub(crate) application: Handle,
+    pub(crate) identity: Mutex<Identity>,
+    pub(crate) engine: Mutex<Option<Arc<Engine>>>,
+    /// Held while the identity or the engine changes.
+    pub(crate) transition: tokio::sync::Mutex<()>,
+    pub(crate) applier: Applier,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) peers: Peers,
+    pub(crate) services: Mutex<BTreeMap<&'static str, Arc<dyn Service>>>,
+    pub(crate) status: Mutex<Status>,
+    pub(crate) standing: watch::Sender<Standing>,
+    /// A graceful shutdown has begun.
+    pub(crate) stopping: CancellationToken,
+    /// Everything must close now.
+    pub(crate) stop: CancellationToken,
+    /// Everything is closed.
+    pub(crate) stopped: CancellationToken,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Status {
+    pub(crate) load: Load,
+    /// Where a peer reaches this node.
+    pub(crate) observed_address: Option<String>,
+    /// An ID of this node that is known to be retired.
+    pub(crate) removed_id: Option<MemberId>,
+    pub(crate) is_rebuilding: bool,
+    pub(crate) disk_problem: Option<String>,
+    pub(crate) is_disk_low: bool,
+    /// Whether replication waits for disk space.
+    pub(crate) is_paused: bool,
+}
+
+impl Node {
+    pub(crate) fn id(&self) -> MemberId {
+        lock(&self.identity).id
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        lock(&self.identity).member.cluster_id.clone()
+    }
+
+    pub(crate) fn engine(&self) -> Result<Arc<Engine>, ClusterError> {
+        lock(&self.engine).clone().ok_or(ClusterError::NoQuorum)
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        *self.standing.borrow()
+    }
+
+    pub(crate) fn host(&self, name: &str) -> Result<Host, ClusterError> {
+        lock(&self.replica.hosts).get(name).copied().ok_or_else(|| ClusterError::UnknownNode(name.to_owned()))
+    }
+
+    pub(crate) fn peer_names(&self) -> Vec<String> {
+        lock(&self.replica.hosts).keys().filter(|name| **name != self.settings.name).cloned().collect()
+    }
+
+    pub(crate) fn member_peers(&self) -> Vec<Arc<Peer>> {
+        self.peer_names().iter().map(|name| self.peers.ensure(name)).collect()
+    }
+
+    pub(crate) fn peer_addresses(&self) -> BTreeMap<String, String> {
+        self.member_peers()
+            .iter()
+            .filter_map(|peer| Some((peer.name.clone(), peer.address().ok()?)))
+            .collect()
+    }
+
+    pub(crate) fn is_reachable(&self, name: &str) -> bool {
+        self.peers.get(name).is_some_and(|peer| peer.is_reachable())
+    }
+
+    /// `None` if peers have to take the address from the connection.
+    pub(crate) fn advertised(&self) -> Option<String> {
+        let configured =
+            self.settings.advertise.as_ref().and_then(|address| with_port(address, self.address.port()).ok());
+        configured.or_else(|| (!self.address.ip().is_unspecified()).then(|| self.address.to_string()))
+    }
+
+    pub(crate) fn runtime(&self, lane: Lane) -> &Handle {
+        if matches!(lane, Lane::Calls | Lane::Direct) { &self.application } else { &self.consensus }
+    }
+
+    pub(crate) fn publish(&self, level: EventLevel, text: String) {
+        self.replica.events.publish(level, text);
+    }
+
+    /// Writes the changed identity before it takes effect. The caller holds `transition`.
+    pub(crate) async fn save_identity(&self, change: impl FnOnce(&mut Identity)) -> io::Result<()> {
+        let (mut identity, dir) = (lock(&self.identity).clone(), self.settings.dir.clone());
+        change(&mut identity);
+        let written = blocking(move || identity.write(&dir).map(|()| identity)).await?;
+        *lock(&self.identity) = written;
+        Ok(())
+    }
+
+    /// Sends one request to a member, which may be this node.
+    pub(crate) async fn request(self: &Arc<Self>, name: &str, request: Request, time_max: Duration) -> Reply {
+        if name == self.settings.name {
+            // As with a remote call, the handler completes even if the caller gives up.
+            let (node, runtime) = (self.clone(), self.runtime(request.lane()));
+            let task = runtime.spawn(async move { node.dispatch(&node.settings.name, request).await });
+            let reply = timeout(time_max, task).await.ok().and_then(Result::ok);
+            return reply
+                .ok_or_else(|| ClusterError::OutcomeUnknown(format!("{name} did not respond in time")))?;
+        }
+        let peer = match self.peers.get(name) {
+            Some(peer) => peer,
+            None => self.host(name).map(|_| self.peers.ensure(name))?,
+        };
+        if request.lane() == Lane::Calls && peer.health() == Health::Failed {
+            return Err(peer.unreachable());
+        }
+        self.send(&peer, &request, time_max).await
+    }
+
+    pub(crate) async fn send(&self, peer: &Peer, request: &Request, time_max: Duration) -> Reply {
+        let (start, lane) = (Instant::now(), request.lane());
+        let connection = match peer.connection(lane) {
+            Some(connection) => connection,
+            None => {
+                let connecting = Box::pin(peer.unless_failed(self.reconnect(peer, lane)));
+                timeout(time_max, connecting).await.map_err(|_| peer.unreachable())??
+            }
+        };
+        let reply = connection.request(request, time_max.saturating_sub(start.elapsed())).await;
+        // Probes use another connection, and would not notice that this one alone is dead.
+        if lane != Lane::Consensus && start.elapsed() >= time_max {
+            peer.retire(&connection);
+        }
+        reply
+    }
+
+    async fn reconnect(&self, peer: &Peer, lane: Lane) -> Result<Arc<Connection>, ClusterError> {
+        let _dialing = peer.dialing.get(lane as usize).ok_or_else(|| peer.unreachable())?.lock().await;
+        if let Some(connection) = peer.connection(lane) {
+            return Ok(connection);
+        }
+        let connection = Arc::new(self.connect(&peer.address()?, Some(&peer.name), lane).await?);
+        peer.add_connection(lane, connection.clone());
+        Ok(connection)
+    }
+
+    pub(crate) async fn connect(
+        &self,
+        address: &str,
+        to: Option<&str>,
+        lane: Lane,
+    ) -> Result<Connection, ClusterError> {
+        let stopped = || ClusterError::Unreachable("this node has stopped".to_owned());
+        if self.stop.is_cancelled() {
+            return Err(stopped());
+        }
+        let opening = Connection::open(self.dial(address, to, lane), self.stop.child_token());
+        let opened = self.runtime(lane).spawn(opening).await.map_err(|_| stopped())?;
+        opened.inspect_err(|error| self.connection_failed(to.unwrap_or(address), error))
+    }
+
+    pub(crate) fn dial(&self, address: &str, to: Option<&str>, lane: Lane) -> Dial {
+        let hello = Hello {
+            lane,
+            cluster_id: self.cluster_id(),
+            id: self.id(),
+            start_id: self.start_id,
+            to: to.map(str::to_owned),
+            address: self.advertised(),
+            port: self.address.port(),
+        };
+        Dial {
+            connector: self.tls.connector(),
+            source: self.address.ip(),
+            address: address.to_owned(),
+            hello,
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! This process's side of its session: the lease, and the chunks that are not applied yet.
+//!
+//! A lease counts from the moment at which its renewal was sent, so it runs out before the leader can end the session.
+//! Resending needs no timer: a chunk is lost if the leader accepted it before a renewal that was applied without it. A slow
+//! cluster is therefore never loaded with repeats.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+
+use crate::state::Session;
+use crate::types::{CHUNK_BYTES, Chunk, Command};
+use crate::{SessionId, defect, lock, random_id};
+
+/// Bounds what a renewal can wait behind in the log.
+const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
+const RENEWALS_MAX: usize = 256;
+
+pub(crate) struct LocalSession {
+    outbox: Mutex<Outbox>,
+    origin: Instant,
+    /// Microseconds after `origin`; 0 without a session.
+    lease_end: AtomicU64,
+    pub(crate) sendable: Notify,
+    pub(crate) lease_changed: Notify,
+}
+
+#[derive(Default)]
+struct Outbox {
+    nonce: Option<u64>,
+    id: Option<SessionId>,
+    chunks: VecDeque<Chunk>,
+    /// The serial of the first chunk.
+    base: u64,
+    /// How many chunks at the front are in flight, and their size.
+    sent: usize,
+    sent_bytes: usize,
+    /// The serial after the last chunk that the leader accepted.
+    accepted: u64,
+    renewals: VecDeque<Renewal>,
+    last_renewal: u64,
+    /// What an ended session left behind, kept only by the planted defect.
+    unfenced: Option<Command>,
+}
+
+struct Renewal {
+    number: u64,
+    sent_at: Instant,
+    accepted: u64,
+}
+
+impl Default for LocalSession {
+    fn default() -> Self {
+        Self {
+            outbox: Mutex::default(),
+            origin: Instant::now(),
+            lease_end: AtomicU64::new(0),
+            sendable: Notify::new(),
+            lease_changed: Notify::new(),
+        }
+    }
+}
+
+impl LocalSession {
+    pub(crate) fn id(&self) -> Option<SessionId> {
+        lock(&self.outbox).id
+    }
+
+    pub(crate) fn has_lease(&self, now: Instant) -> bool {
+        let end = self.lease_end.load(Ordering::Acquire);
+        self.micros(now) < end || (end > 0 && defect::skips_fencing())
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        lock(&self.outbox).chunks.is_empty()
+    }
+
+    /// The nonce with which to request a session. The request counts as renewal 0.
+    pub(crate) fn nonce(&self) -> u64 {
+        let mut outbox = lock(&self.outbox);
+        if outbox.nonce.is_none() {
+            outbox.renewals.push_back(Renewal { number: 0, sent_at: Instant::now(), accepted: 0 });
+        }
+        *outbox.nonce.get_or_insert_with(random_id)
+    }
+
+    pub(crate) fn next_renewal(&self, now: Instant) -> Option<Command> {
+        let mut outbox = lock(&self.outbox);
+        let (session, number, accepted) = (outbox.id?, outbox.last_renewal + 1, outbox.accepted);
+        if outbox.renewals.len() == RENEWALS_MAX {
+            outbox.renewals.pop_front();
+        }
+        outbox.last_renewal = number;
+        outbox.renewals.push_back(Renewal { number, sent_at: now, accepted });
+        Some(Command::Renew { session, renewal: number })
+    }
+
+    pub(crate) fn propose(&self, session: SessionId, mut payload: Bytes) {
+        let mut outbox = lock(&self.outbox);
+        if outbox.id != Some(session) {
+            return;
+        }
+        while payload.len() > CHUNK_BYTES {
+            outbox.chunks.push_back(Chunk { bytes: payload.split_to(CHUNK_BYTES), is_last: false });
+        }
+        outbox.chunks.push_back(Chunk { bytes: payload, is_last: true });
+        drop(outbox);
+        self.sendable.notify_one();
+    }
+
+    /// The next entry to send. The one sender follows it with [`Self::mark_accepted`] or [`Self::rewind`].
+    pub(crate) fn next_proposal(&self) -> Option<Command> {
+        let outbox = &mut *lock(&self.outbox);
+        let session = outbox.id?;
+        let (serial, mut chunks) = (outbox.base + outbox.sent as u64, Vec::new());
+        let limit = IN_FLIGHT_BYTES_MAX.min(outbox.sent_bytes + CHUNK_BYTES);
+        while outbox.sent_bytes < limit
+            && let Some(chunk) = outbox.chunks.get(outbox.sent)
+        {
+            outbox.sent += 1;
+            outbox.sent_bytes += chunk.size();
+            chunks.push(chunk.clone());
+        }
+        if chunks.is_empty() {
+            outbox.unfenced.take()
+        } else {
+            Some(Command::Propose { session, serial, chunks })
+        }
+    }
+
+    pub(crate) fn mark_accepted(&self) {
+        let mut outbox = lock(&self.outbox);
+        outbox.accepted = outbox.base + outbox.sent as u64;
+    }
+
+    pub(crate) fn rewind(&self) {
+        lock(&self.outbox).rewind();
+    }
+
+    /// Takes note of the member's session before the state machine sees it, and returns it if it is this process's.
+    pub(crate) fn observe(&self, recorded: Option<Session>) -> Option<SessionId> {
+        let mut outbox = lock(&self.outbox);
+        match recorded.filter(|session| Some(session.nonce) == outbox.nonce) {
+            Some(session) => outbox.id = Some(session.id),
+            None if outbox.id.is_some() => self.clear(&mut outbox),
+            None => {}
+        }
+        outbox.id
+    }
+
+    /// Releases applied chunks and extends the lease, after the state machine has applied a batch.
+    pub(crate) fn confirm(&self, session: Session) {
+        let outbox = &mut *lock(&self.outbox);
+        if outbox.id != Some(session.id) {
+            return;
+        }
+        while outbox.base < session.next_serial
+            && let Some(chunk) = outbox.chunks.pop_front()
+        {
+            outbox.base += 1;
+            outbox.sent = outbox.sent.saturating_sub(1);
+            outbox.sent_bytes = outbox.sent_bytes.saturating_sub(chunk.size());
+        }
+        while let Some(renewal) = outbox.renewals.pop_front_if(|renewal| renewal.number <= session.renewal) {
+            let end = renewal.sent_at + Duration::from_millis(session.lease_ms);
+            self.lease_end.store(self.micros(end), Ordering::Release);
+            self.lease_changed.notify_one();
+            if renewal.accepted > outbox.base {
+                outbox.rewind();
+            }
+        }
+        if outbox.sent < outbox.chunks.len() || outbox.unfenced.is_some() {
+            self.sendable.notify_one();
+        }
+    }
+
+    /// Forgets the session, and any request for one.
+    pub(crate) fn end(&self) {
+        self.clear(&mut lock(&self.outbox));
+    }
+
+    fn clear(&self, outbox: &mut Outbox) {
+        self.lease_end.store(0, Ordering::Release);
+        self.lease_changed.notify_one();
+        let ended = mem::take(outbox);
+        if let Some(session) = ended.id.filter(|_| defect::skips_fencing()) {
+            outbox.unfenced =
+                Some(Command::Propose { session, serial: ended.base, chunks: ended.chunks.into() });
+        }
+    }
+
+    fn micros(&self, time: Instant) -> u64 {
+        u64::try_from(time.saturating_duration_since(self.origin).as_micros()).unwrap_or(u64::MAX)
+    }
+}
+
+impl Outbox {
+    fn rewind(&mut self) {
+        (self.sent, self.sent_bytes, self.accepted) = (0, 0, 0);
+        self.renewals.iter_mut().for_each(|renewal| renewal.accepted = 0);
+    }
+}

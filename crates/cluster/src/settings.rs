@@ -1,0 +1,152 @@
+//! The settings of one member.
+//!
+//! All members should use the same timing. The lease is recorded with each session, so differing values stay safe.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_runtime::{Clock, SystemClock};
+use serde::{Deserialize, Serialize};
+
+/// The default port of the cluster protocol.
+pub const DEFAULT_PORT: u16 = 7946;
+/// The largest number of members.
+pub const MEMBERS_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 253;
+
+/// How a member is configured.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The node's name, which is also the common name of its certificate.
+    pub name: String,
+    /// The folder for the identity, the log and snapshots in transit.
+    pub dir: PathBuf,
+    /// The address to listen on. With port 0, a restart prefers the previous port.
+    pub bind: SocketAddr,
+    /// `HOST:PORT` at which peers reach this node, if its connections do not reveal that.
+    pub advertise: Option<String>,
+    /// What to do with a folder that has no identity.
+    pub start: Start,
+    /// The number of members that the operator expects.
+    pub bootstrap_expect: u32,
+    /// The time between two exchanges with each peer.
+    pub gossip_interval: Duration,
+    /// The certificates and the key.
+    pub tls: TlsFiles,
+    /// The program's version, as reported to peers.
+    pub version: String,
+    /// The capacity of the minority queue; 0 disables it.
+    pub queued_writes_max: u64,
+    /// The time between the leader's heartbeats.
+    pub heartbeat_interval: Duration,
+    /// The leader's lease. A follower campaigns after 1.4 to 2 times this much silence.
+    pub election_timeout: Duration,
+    /// How long a renewal lets this node run agents. The leader ends the session a third later.
+    pub lease: Duration,
+    /// The applied entries that the log keeps for members that fall behind.
+    pub log_entries_max: u64,
+    /// The same limit in bytes.
+    pub log_bytes_max: u64,
+    /// Intake is refused below this much free space, and replication pauses below an eighth of it.
+    pub free_disk_bytes_min: u64,
+    /// How long a join retries unreachable seeds, or waits without progress.
+    pub join_timeout: Duration,
+    /// The wall clock.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// How a node first becomes a member. It is ignored once the folder has an identity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Start {
+    /// Found a cluster with the existing data.
+    Bootstrap,
+    /// Join through any of these addresses.
+    Join(Vec<String>),
+    /// Listen until a member adds this node.
+    Wait,
+}
+
+/// The PEM files for mutual TLS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TlsFiles {
+    /// One or more trusted authorities.
+    pub ca_cert: PathBuf,
+    /// This node's certificate chain.
+    pub node_cert: PathBuf,
+    /// This node's private key.
+    pub node_key: PathBuf,
+}
+
+impl Settings {
+    /// The defaults, with [`Start::Wait`].
+    pub fn new(name: String, dir: PathBuf, tls: TlsFiles) -> Self {
+        Self {
+            name,
+            dir,
+            bind: (Ipv4Addr::UNSPECIFIED, DEFAULT_PORT).into(),
+            advertise: None,
+            start: Start::Wait,
+            bootstrap_expect: 1,
+            gossip_interval: Duration::from_millis(200),
+            tls,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            queued_writes_max: 100_000,
+            heartbeat_interval: Duration::from_millis(100),
+            election_timeout: Duration::from_millis(750),
+            lease: Duration::from_secs(3),
+            log_entries_max: 100_000,
+            log_bytes_max: 128 << 20,
+            free_disk_bytes_min: 128 << 20,
+            join_timeout: Duration::from_secs(60),
+            clock: Arc::new(SystemClock),
+        }
+    }
+
+    /// Describes each invalid setting.
+    pub fn problems(&self) -> Vec<String> {
+        let is_interval = |time: Duration| (10..=60_000).contains(&time.as_millis());
+        let rules = [
+            (
+                is_name(&self.name),
+                "the node name must have 1 to 253 letters, digits, dots, hyphens or underscores",
+            ),
+            (self.bootstrap_expect as usize <= MEMBERS_MAX, "bootstrap_expect must be at most 64"),
+            (is_interval(self.gossip_interval), "the gossip interval must be between 10 ms and 60 s"),
+            (is_interval(self.heartbeat_interval), "the heartbeat interval must be between 10 ms and 60 s"),
+            (
+                self.election_timeout / 3 >= self.heartbeat_interval,
+                "the election timeout must be at least three heartbeat intervals",
+            ),
+            (self.lease / 3 >= self.election_timeout, "the lease must be at least three election timeouts"),
+            (self.lease <= Duration::from_secs(3_600), "the lease must be at most one hour"),
+            (self.log_entries_max > 0 && self.log_bytes_max > 0, "the log limits must be greater than 0"),
+            (self.start != Start::Join(Vec::new()), "joining needs at least one address"),
+        ];
+        let seeds = if let Start::Join(seeds) = &self.start { seeds.as_slice() } else { &[] };
+        let addresses = seeds.iter().chain(&self.advertise);
+        let addresses = addresses.filter_map(|address| with_port(address, DEFAULT_PORT).err());
+        rules.into_iter().filter(|rule| !rule.0).map(|rule| rule.1.to_owned()).chain(addresses).collect()
+    }
+}
+
+pub(crate) fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+}
+
+/// Validates `HOST[:PORT]`, and uses `default` for a port that is missing or 0.
+pub(crate) fn with_port(address: &str, default: u16) -> Result<String, String> {
+    let (host, port) = match address.rsplit_once(':') {
+        Some((host, port)) if !address.ends_with(']') => (host, port.parse::<u16>().ok()),
+        _ => (address, Some(0)),
+    };
+    match port {
+        Some(port) if is_name(host) || format!("{host}:0").parse::<SocketAddr>().is_ok() => {
+            Ok(format!("{host}:{}", if port == 0 { default } else { port }))
+        }
+        _ => Err(format!("`{}` is not a valid address; expected HOST:PORT", address.escape_debug())),
+    }
+}

@@ -1,0 +1,108 @@
+//! Calls between nodes whose stores are closed.
+//!
+//! A stopped member keeps its port, so that another can tell it to start. A restore changes the cluster's ID, so these
+//! connections are authorized by the certificate and the member's name alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::net::client::{Connection, Dial};
+use crate::net::server::{self, Caller, Endpoint};
+use crate::net::tls::Tls;
+use crate::net::wire::{Hello, Lane, Request, Response, Stream};
+use crate::{CallError, ClusterError, OpenError, SavedMember, Service};
+
+/// The listener of a stopped member. Running members see it as failed.
+#[derive(Debug)]
+pub struct Standby {
+    stop: DropGuard,
+    task: JoinHandle<()>,
+}
+
+struct StandbyEndpoint {
+    member: SavedMember,
+    service: &'static str,
+    handler: Arc<dyn Service>,
+}
+
+impl Standby {
+    /// Serves [`call_direct`] for one service on the member's address. Needs a Tokio runtime.
+    pub fn listen(
+        member: &SavedMember,
+        service: &'static str,
+        handler: Arc<dyn Service>,
+    ) -> Result<Self, OpenError> {
+        let tls = Arc::new(Tls::load(&member.tls, &member.name).map_err(OpenError::Tls)?);
+        let listener = server::bind(member.bind).map_err(|error| OpenError::Bind(member.bind, error))?;
+        let endpoint = Arc::new(StandbyEndpoint { member: member.clone(), service, handler });
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(server::listen(listener, tls, endpoint, stop.clone()));
+        Ok(Self { stop: stop.drop_guard(), task })
+    }
+
+    /// Frees the port. Calls in flight still get their responses.
+    pub async fn close(self) {
+        drop(self.stop);
+        let _ = self.task.await;
+    }
+}
+
+/// Calls a service of `node`, which is `member` itself or one of its peers, whether it is on standby or running.
+pub async fn call_direct(
+    member: &SavedMember,
+    node: &str,
+    service: &'static str,
+    request: Bytes,
+    time_max: Duration,
+) -> Result<Bytes, CallError> {
+    let own = (node == member.name).then(|| member.bind.to_string());
+    let address =
+        own.as_ref().or(member.peers.get(node)).ok_or_else(|| ClusterError::UnknownNode(node.to_owned()))?;
+    let tls = Tls::load(&member.tls, &member.name).map_err(CallError::Unreachable)?;
+    let hello = Hello {
+        lane: Lane::Direct,
+        cluster_id: None,
+        id: 0,
+        start_id: 0,
+        to: Some(node.to_owned()),
+        address: None,
+        port: 0,
+    };
+    let dial = Dial { connector: tls.connector(), source: member.bind.ip(), address: address.clone(), hello };
+    let connection = Box::pin(Connection::open(dial, CancellationToken::new())).await?;
+    let request = Request::Call { service: service.to_owned(), body: request };
+    Ok(connection.request(&request, time_max).await?.into_body()?)
+}
+
+#[async_trait]
+impl Endpoint for StandbyEndpoint {
+    fn admit(&self, caller: &Caller) -> Result<u64, ClusterError> {
+        if caller.hello.lane != Lane::Direct {
+            return Err(ClusterError::Unreachable(format!("{} is stopped", self.member.name)));
+        }
+        let is_known = caller.name == self.member.name || self.member.peers.contains_key(&caller.name);
+        is_known.then_some(0).ok_or_else(|| ClusterError::UnknownNode(caller.name.clone()))
+    }
+
+    async fn serve(self: Arc<Self>, caller: Caller, stream: Stream) -> Result<(), ClusterError> {
+        server::respond(self, caller, stream).await
+    }
+
+    async fn handle(self: Arc<Self>, caller: &Caller, request: Request) -> Result<Response, ClusterError> {
+        match request {
+            Request::Call { service, body } if service == self.service => {
+                self.handler.call(&caller.name, body).await.map(Response::Body).map_err(ClusterError::Failed)
+            }
+            _ => Err(ClusterError::Unreachable(format!("{} is stopped", self.member.name))),
+        }
+    }
+
+    fn connection_failed(&self, peer: &str, error: &ClusterError) {
+        tracing::debug!(component = "cluster", peer, %error, "Connection to a stopped member ended");
+    }
+}

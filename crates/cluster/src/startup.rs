@@ -1,0 +1,240 @@
+//! Starts and stops a member.
+//!
+//! The identity, the state and the log must belong together. A mismatch that an operator caused fails the start and changes
+//! nothing. Damage does not fail it, because only a running node can be rebuilt.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::apply::{Applier, STAGING};
+use crate::identity::{Identity, Phase};
+use crate::net::server;
+use crate::net::tls::Tls;
+use crate::net::wire::LeaderRequest;
+use crate::node::Node;
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::types::Command;
+use crate::{OpenError, SavedMember, Settings, Standing, Start, StateMachine, lock, poll_until, random_id};
+
+/// The steps of a shutdown, which add up to less than ten seconds.
+const RESIGN_TIME_MAX: Duration = Duration::from_millis(2_500);
+const LINGER_TIME_MAX: Duration = Duration::from_secs(4);
+const HAND_OVER_TIME_MAX: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Binds the port and starts the threads. The node does nothing until [`Node::start`].
+pub(crate) fn launch(
+    settings: Settings,
+    machine: Box<dyn StateMachine>,
+) -> Result<(Arc<Node>, std::net::TcpListener), OpenError> {
+    let saved = read_identity(&settings)?;
+    let tls = Arc::new(Tls::load(&settings.tls, &settings.name).map_err(OpenError::Tls)?);
+    let listener = bind(settings.bind, saved.as_ref())?.into_std()?;
+    let address = listener.local_addr()?;
+    let identity = current_identity(&settings, address, saved);
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&settings.dir)?;
+    let _ = fs::remove_dir_all(settings.dir.join(STAGING));
+    let replica = Arc::new(Replica { hosts: Mutex::new(identity.hosts.clone()), ..Replica::default() });
+    let applier = Applier::spawn(settings.name.clone(), machine, replica.clone())?;
+    let runtime = Builder::new_current_thread().enable_all().thread_name("cluster-disk").build()?;
+    let node = Arc::new(Node {
+        settings,
+        address,
+        start_id: random_id(),
+        tls,
+        consensus: runtime.handle().clone(),
+        application: Handle::current(),
+        identity: Mutex::new(identity),
+        engine: Mutex::default(),
+        transition: Default::default(),
+        applier,
+        replica,
+        peers: Peers::default(),
+        services: Mutex::default(),
+        status: Mutex::default(),
+        standing: watch::Sender::new(Standing::Starting),
+        stopping: CancellationToken::new(),
+        stop: CancellationToken::new(),
+        stopped: CancellationToken::new(),
+    });
+    let owner = node.clone();
+    thread::Builder::new().name("cluster".to_owned()).spawn(move || {
+        let _stopped = owner.stopped.clone().drop_guard();
+        runtime.block_on(owner.close_when_stopped());
+        runtime.shutdown_timeout(Duration::from_secs(1));
+    })?;
+    Ok((node, listener))
+}
+
+fn read_identity(settings: &Settings) -> Result<Option<Identity>, OpenError> {
+    let mut problems = settings.problems();
+    let saved = Identity::read(&settings.dir)?;
+    let saved = saved.filter(|saved| saved.phase != Phase::New || saved.member.name == settings.name);
+    if let Some(saved) = saved.as_ref().filter(|saved| saved.member.name != settings.name) {
+        problems.push(format!(
+            "the data folder belongs to the member {}, not {}",
+            saved.member.name, settings.name
+        ));
+    }
+    if problems.is_empty() { Ok(saved) } else { Err(OpenError::Settings(problems.join("; "))) }
+}
+
+fn bind(address: SocketAddr, saved: Option<&Identity>) -> Result<TcpListener, OpenError> {
+    let previous = saved.filter(|_| address.port() == 0).map(|saved| saved.member.bind.port());
+    match previous.map(|port| server::bind((address.ip(), port).into())) {
+        Some(Ok(listener)) => Ok(listener),
+        _ => server::bind(address).map_err(|error| OpenError::Bind(address, error)),
+    }
+}
+
+fn current_identity(settings: &Settings, bind: SocketAddr, saved: Option<Identity>) -> Identity {
+    let Settings { name, advertise, bootstrap_expect, tls, .. } = settings.clone();
+    let member = SavedMember {
+        name,
+        cluster_id: None,
+        bind,
+        advertise,
+        bootstrap_expect,
+        tls,
+        peers: Default::default(),
+    };
+    let Some(mut identity) = saved else { return Identity::new(member) };
+    identity.member =
+        SavedMember { cluster_id: identity.member.cluster_id, peers: identity.member.peers, ..member };
+    identity
+}
+
+impl Node {
+    pub(crate) async fn start(self: Arc<Self>, listener: std::net::TcpListener) -> Result<(), OpenError> {
+        let (transition, identity) = (self.transition.lock().await, lock(&self.identity).clone());
+        if identity.member.cluster_id.is_some() {
+            identity
+                .member
+                .peers
+                .iter()
+                .for_each(|(name, address)| self.peers.ensure(name).prefer_address(address));
+        }
+        tokio::spawn(server::listen(
+            TcpListener::from_std(listener)?,
+            self.tls.clone(),
+            self.clone(),
+            self.stop.clone(),
+        ));
+        self.spawn_essential(&self.stop, Box::pin(self.clone().probe_peers()));
+        self.spawn_essential(&self.stop, Box::pin(self.clone().track_standing()));
+        self.spawn_essential(&self.stop, Box::pin(self.clone().supervise()));
+        let is_new = identity.member.cluster_id.is_none();
+        match Box::pin(self.recover(identity)).await {
+            Err(OpenError::Storage(error)) if !is_new && error.kind() == io::ErrorKind::InvalidData => {
+                self.replica.faults.record(&error)
+            }
+            result => result?,
+        }
+        drop(transition);
+        let is_sole_voter =
+            self.replica.hosts().iter().all(|(name, host)| host.is_voter == (*name == self.settings.name));
+        if is_new && self.engine().is_ok() {
+            self.catch_up().await?;
+        } else if is_sole_voter && self.engine().is_ok() {
+            // The log may hold further voters, in which case the node ends up in a minority.
+            let _ = self.standing.subscribe().wait_for(|standing| *standing != Standing::Starting).await;
+        }
+        self.update_standing();
+        Ok(())
+    }
+
+    async fn recover(self: &Arc<Self>, identity: Identity) -> Result<(), OpenError> {
+        if identity.phase == Phase::Resetting {
+            self.discard_state().await?;
+        }
+        let stored = self.applier.run(|worker| worker.load()).await?;
+        match (identity.phase, &self.settings.start) {
+            (Phase::New, _) if stored.is_some() => return Err(OpenError::MissingIdentity),
+            (Phase::New, Start::Bootstrap) | (Phase::Founding, _) => self.found().await?,
+            (Phase::New, Start::Join(seeds)) => self.join(seeds).await?,
+            (Phase::New, Start::Wait) => self.require_empty().await?,
+            _ if identity.member.cluster_id.is_none() => self.join(&identity.seeds).await?,
+            (phase, _) => {
+                let awaits_snapshot =
+                    phase != Phase::Member && stored.is_none() && self.require_empty().await.is_ok();
+                if !awaits_snapshot && stored != identity.member.cluster_id {
+                    return Err(OpenError::RestoredState);
+                }
+                self.save_identity(|_| ()).await?;
+                self.start_engine(None).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn found(self: &Arc<Self>) -> io::Result<()> {
+        self.save_identity(|identity| identity.phase = Phase::Founding).await?;
+        self.remove_log().await?;
+        let (cluster_id, id, now) = (uuid::Uuid::new_v4(), self.id(), self.settings.clock.now());
+        let vote = self.applier.run(move |worker| worker.found(cluster_id.to_string(), id, now)).await?;
+        self.start_engine(Some(vote)).await?;
+        self.save_identity(|identity| {
+            (identity.phase, identity.member.cluster_id) = (Phase::Member, Some(cluster_id.to_string()))
+        })
+        .await
+    }
+
+    pub(crate) async fn shut_down(self: &Arc<Self>) {
+        let start = Instant::now();
+        if let Ok(engine) = self.engine()
+            && self.require_quorum().is_ok()
+        {
+            let _ = timeout(RESIGN_TIME_MAX, self.resign()).await;
+            self.refresh_reports().await;
+            // Peers that are also stopping need this vote to save their agents.
+            let is_needed = || {
+                self.member_peers()
+                    .iter()
+                    .any(|peer| peer.reports(|report| report.is_stopping && report.has_session))
+            };
+            poll_until(LINGER_TIME_MAX, || !is_needed()).await;
+            if self.leads(&engine) {
+                let _ = timeout(HAND_OVER_TIME_MAX, self.hand_over(&engine, None)).await;
+            }
+        }
+        self.stop.cancel();
+        let _ = timeout(SHUTDOWN_TIME_MAX.saturating_sub(start.elapsed()), self.stopped.cancelled()).await;
+    }
+
+    async fn resign(self: &Arc<Self>) {
+        let local = &self.replica.session;
+        poll_until(RESIGN_TIME_MAX, || local.is_drained()).await;
+        if let Some(session) = local.id()
+            && self
+                .ask_leader(LeaderRequest::Commit(Command::Resign { session }), RESIGN_TIME_MAX)
+                .await
+                .is_ok()
+        {
+            poll_until(RESIGN_TIME_MAX, || local.id().is_none()).await;
+        }
+    }
+
+    async fn close_when_stopped(&self) {
+        self.stop.cancelled().await;
+        // A step that is in flight may still open the log or write the identity.
+        let transition = timeout(Duration::from_secs(1), self.transition.lock()).await;
+        if transition.is_ok() && self.engine().is_ok() {
+            let _ = self.save_members().await;
+        }
+        self.stop_engine().await;
+        self.update_standing();
+        let services = std::mem::take(&mut *lock(&self.services));
+        drop(services);
+        self.applier.close().await;
+    }
+}

@@ -1,0 +1,274 @@
+//! The cluster's own replicated state: members, sessions, unfinished commands and the registry.
+//!
+//! It is a pure function of the log, and reads no clock. It turns entries into the inputs of the state machine, and rejects
+//! repeats, gaps and the commands of ended sessions.
+
+mod rows;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+
+use bytes::Bytes;
+use openraft::EntryPayload;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::rows::Row;
+use crate::registry::REGISTRY_BYTES_MAX;
+use crate::types::{Change, Chunk, Command, Entry, LogId, MemberId, Membership, Outcome, Stamped};
+use crate::{Expected, HostStatus, RegistryEntry, SessionId, defect};
+
+const RETIRED_MAX: usize = 4_096;
+const OUTCOMES_MAX: usize = 1_024;
+/// Time stands still instead of stepping back by less than this. A larger step corrects a wrong clock.
+const TIME_STEP_MICROS_MIN: i64 = 5_000_000;
+
+pub(crate) type Hosts = BTreeMap<String, Host>;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Host {
+    pub(crate) id: MemberId,
+    pub(crate) is_voter: bool,
+    pub(crate) is_cordoned: bool,
+    pub(crate) is_isolated: bool,
+    pub(crate) session: Option<Session>,
+    /// The index at which its latest session began, even if that has ended.
+    pub(crate) began: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    pub(crate) id: SessionId,
+    /// Lets the process that requested the session recognize it.
+    pub(crate) nonce: u64,
+    pub(crate) lease_ms: u64,
+    pub(crate) renewal: u64,
+    pub(crate) next_serial: u64,
+    pub(crate) is_draining: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Effect {
+    Command { session: SessionId, payload: Bytes },
+    Hosts { resigned: Option<SessionId> },
+    Checkpoint(u64),
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct State {
+    pub(crate) cluster_id: String,
+    pub(crate) applied: Option<LogId>,
+    pub(crate) time_micros: i64,
+    pub(crate) membership: Membership,
+    pub(crate) hosts: Hosts,
+    pub(crate) retired: VecDeque<MemberId>,
+    pub(crate) registry: BTreeMap<String, RegistryEntry>,
+    registry_bytes: usize,
+    /// The chunks of unfinished commands, by session and serial.
+    chunks: BTreeMap<(SessionId, u64), Bytes>,
+    outcomes: VecDeque<(u64, Outcome)>,
+    /// The rows that differ from the stored ones.
+    pub(crate) changed: BTreeSet<Row>,
+}
+
+impl State {
+    pub(crate) fn apply(&mut self, entry: Entry, effects: &mut Vec<Effect>) -> Outcome {
+        self.applied = Some(entry.log_id);
+        self.changed.insert(Row::Progress);
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Membership(members) => {
+                self.set_membership(Membership::new(self.applied, members), effects)
+            }
+            EntryPayload::Normal(Stamped { time_micros, command }) => {
+                let ignored = self.time_micros.saturating_sub(TIME_STEP_MICROS_MIN)..self.time_micros;
+                self.time_micros =
+                    time_micros.filter(|time| !ignored.contains(time)).unwrap_or(self.time_micros);
+                return self.execute(command, effects).unwrap_or(Outcome::Ignored);
+            }
+        }
+        Outcome::Applied(self.index())
+    }
+
+    pub(crate) fn index(&self) -> u64 {
+        self.applied.map_or(0, |id| id.index)
+    }
+
+    pub(crate) fn host_statuses(&self) -> Vec<HostStatus> {
+        let status = |(name, host): (&String, &Host)| HostStatus {
+            name: name.clone(),
+            session: host.session.map(|session| session.id),
+            is_cordoned: host.is_cordoned
+                || host.is_isolated
+                || host.session.is_some_and(|session| session.is_draining),
+        };
+        self.hosts.iter().map(status).collect()
+    }
+
+    /// Returns `None` if the command changes nothing.
+    fn execute(&mut self, command: Command, effects: &mut Vec<Effect>) -> Option<Outcome> {
+        let index = self.index();
+        let mut resigned = None;
+        match command {
+            Command::Begin { member, nonce, after, lease_ms } => {
+                let host = self.hosts.values_mut().find(|host| host.id == member)?;
+                if host.is_isolated
+                    || host.began > after
+                    || host.session.is_some_and(|session| session.nonce == nonce)
+                {
+                    return None;
+                }
+                host.began = index;
+                host.session = Some(Session {
+                    id: SessionId(index),
+                    nonce,
+                    lease_ms,
+                    renewal: 0,
+                    next_serial: 0,
+                    is_draining: false,
+                });
+            }
+            Command::Expire { session, renewal } => {
+                self.session(session)?.take_if(|session| session.renewal == renewal)?;
+            }
+            Command::Drain { session } => {
+                self.session(session)?.as_mut().filter(|session| !session.is_draining)?.is_draining = true;
+            }
+            Command::Resign { session } => resigned = Some(self.session(session)?.take()?.id),
+            Command::Renew { session, renewal } => {
+                self.session(session)?.as_mut().filter(|session| session.renewal < renewal)?.renewal =
+                    renewal;
+                return Some(Outcome::Applied(index));
+            }
+            Command::Propose { session, serial, chunks } => {
+                let numbered = (serial..=u64::MAX).zip(chunks);
+                effects.extend(numbered.filter_map(|(serial, chunk)| self.add_chunk(session, serial, chunk)));
+                return Some(Outcome::Applied(index));
+            }
+            Command::Change { request, change } => return Some(self.change_once(request, change, effects)),
+        }
+        effects.push(self.hosts_changed(resigned));
+        Some(Outcome::Applied(index))
+    }
+
+    fn session(&mut self, id: SessionId) -> Option<&mut Option<Session>> {
+        self.hosts
+            .values_mut()
+            .map(|host| &mut host.session)
+            .find(|slot| slot.is_some_and(|session| session.id == id))
+    }
+
+    fn add_chunk(&mut self, session: SessionId, serial: u64, chunk: Chunk) -> Option<Effect> {
+        match self.session(session).and_then(Option::as_mut) {
+            Some(current) if current.next_serial == serial => current.next_serial += 1,
+            Some(_) if defect::skips_serials() => {}
+            None if defect::skips_fencing() => {}
+            _ => return None,
+        }
+        if !chunk.is_last {
+            self.changed.insert(Row::Chunk(session, serial));
+            self.chunks.insert((session, serial), chunk.bytes);
+            return None;
+        }
+        let mut parts = self.take_chunks(|owner| owner == session);
+        if parts.is_empty() {
+            return Some(Effect::Command { session, payload: chunk.bytes });
+        }
+        parts.push(chunk.bytes);
+        Some(Effect::Command { session, payload: parts.concat().into() })
+    }
+
+    fn take_chunks(&mut self, is_selected: impl Fn(SessionId) -> bool) -> Vec<Bytes> {
+        let mut parts = Vec::new();
+        for ((session, serial), bytes) in self.chunks.extract_if(.., |key, _| is_selected(key.0)) {
+            self.changed.insert(Row::Chunk(session, serial));
+            parts.push(bytes);
+        }
+        parts
+    }
+
+    /// Discards the unfinished commands of sessions that have ended.
+    fn hosts_changed(&mut self, resigned: Option<SessionId>) -> Effect {
+        let live: Vec<_> = self.hosts.values().filter_map(|host| Some(host.session?.id)).collect();
+        self.take_chunks(|session| !live.contains(&session));
+        Effect::Hosts { resigned }
+    }
+
+    /// Cordons and isolation belong to the name, so they survive a rebuild. Sessions belong to the ID.
+    fn set_membership(&mut self, membership: Membership, effects: &mut Vec<Effect>) {
+        let statuses = self.host_statuses();
+        let previous = mem::take(&mut self.hosts);
+        for (&id, name) in membership.nodes() {
+            let host = previous.get(name).copied().unwrap_or_default();
+            let is_voter = membership.voter_ids().any(|voter| voter == id);
+            self.hosts.insert(
+                name.clone(),
+                Host { id, is_voter, session: host.session.filter(|_| host.id == id), ..host },
+            );
+        }
+        self.retired
+            .extend(previous.values().map(|host| host.id).filter(|id| membership.get_node(id).is_none()));
+        self.retired.drain(..self.retired.len().saturating_sub(RETIRED_MAX));
+        self.membership = membership;
+        self.changed.insert(Row::Membership);
+        if statuses != self.host_statuses() {
+            effects.push(self.hosts_changed(None));
+        }
+    }
+
+    fn change_once(&mut self, request: u64, change: Change, effects: &mut Vec<Effect>) -> Outcome {
+        if let Some((_, outcome)) = self.outcomes.iter().find(|known| known.0 == request) {
+            return *outcome;
+        }
+        let outcome = self.change(change, effects).unwrap_or(Outcome::Ignored);
+        if self.outcomes.len() == OUTCOMES_MAX {
+            self.outcomes.pop_front();
+        }
+        self.outcomes.push_back((request, outcome));
+        self.changed.insert(Row::Outcomes);
+        outcome
+    }
+
+    fn change(&mut self, change: Change, effects: &mut Vec<Effect>) -> Option<Outcome> {
+        match change {
+            Change::Cordon { name, is_cordoned } => self.hosts.get_mut(&name)?.is_cordoned = is_cordoned,
+            Change::Isolate { name } => {
+                let host = self.hosts.get_mut(&name)?;
+                (host.is_isolated, host.session) = (true, None);
+            }
+            Change::Rejoin { name } => {
+                let host = self.hosts.get_mut(&name)?;
+                (host.is_isolated, host.is_cordoned) = (false, false);
+            }
+            Change::Write { key, value, expected } => return Some(self.write(key, value, expected)),
+            Change::Checkpoint(id) => {
+                effects.push(Effect::Checkpoint(id));
+                return Some(Outcome::Applied(self.index()));
+            }
+        }
+        effects.push(self.hosts_changed(None));
+        Some(Outcome::Applied(self.index()))
+    }
+
+    fn write(&mut self, key: String, value: Option<Bytes>, expected: Expected) -> Outcome {
+        let (current, version) = (self.registry.get(&key), self.index());
+        if expected != Expected::Any
+            && expected != current.map_or(Expected::Absent, |entry| Expected::Version(entry.version))
+        {
+            return Outcome::Ignored;
+        }
+        let size = |value: Option<&Bytes>| value.map_or(0, |value| key.len() + value.len());
+        let bytes = self.registry_bytes - size(current.map(|entry| &entry.value)) + size(value.as_ref());
+        if bytes > REGISTRY_BYTES_MAX {
+            return Outcome::Full;
+        }
+        self.registry_bytes = bytes;
+        self.changed.insert(Row::Registry(key.clone()));
+        match value {
+            Some(value) => self.registry.insert(key, RegistryEntry { version, value }),
+            None => self.registry.remove(&key),
+        };
+        Outcome::Applied(version)
+    }
+}

@@ -1,0 +1,212 @@
+//! Derives the node's standing, and reacts to faults.
+//!
+//! `openraft` stops on any storage error. Damage and removal leave the node running without consensus, a full disk pauses
+//! consensus until there is space, and every other failure stops the node.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::identity::Phase;
+use crate::node::Node;
+use crate::types::MemberId;
+use crate::{EventLevel, Standing, blocking, lock};
+
+pub(crate) const TICK: Duration = Duration::from_millis(50);
+const DISK_INTERVAL: Duration = Duration::from_millis(200);
+const RESUME_BYTES_MIN: u64 = 4 << 20;
+
+pub(crate) fn free_bytes(folder: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(folder)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+impl Node {
+    /// Runs a task until `stop`. If it panics, the node stops.
+    pub(crate) fn spawn_essential(self: &Arc<Self>, stop: &CancellationToken, task: BoxFuture<'static, ()>) {
+        let (node, task) = (self.clone(), self.consensus.spawn(stop.clone().run_until_cancelled_owned(task)));
+        self.consensus.spawn(async move {
+            if let Err(error) = task.await {
+                node.replica.faults.set_fatal(format!("a cluster task failed: {error}"));
+                node.stop.cancel();
+            }
+        });
+    }
+
+    pub(crate) fn mark_removed(&self, id: MemberId) {
+        lock(&self.status).removed_id = Some(id);
+        self.update_standing();
+    }
+
+    pub(crate) async fn track_standing(self: Arc<Self>) {
+        let mut known = None;
+        while self.replica.faults.fatal().is_none() {
+            self.update_standing();
+            if let Some(leader) = self.active_leader().filter(|leader| known.as_ref() != Some(leader)) {
+                self.publish(EventLevel::Info, format!("Node {leader} is the leader"));
+                known = Some(leader);
+            }
+            let _ = timeout(TICK, self.replica.session.lease_changed.notified()).await;
+        }
+        self.stop.cancel();
+    }
+
+    pub(crate) fn update_standing(&self) {
+        let mut current = Standing::Starting;
+        let has_changed = self.standing.send_if_modified(|standing| {
+            current = self.derive_standing(*standing);
+            std::mem::replace(standing, current) != current
+        });
+        if !has_changed || self.stop.is_cancelled() {
+            return;
+        }
+        self.peers.all().iter().for_each(|peer| peer.probe_soon());
+        let name = &self.settings.name;
+        match current {
+            Standing::Starting | Standing::Majority => {}
+            Standing::Minority => {
+                self.publish(EventLevel::Warn, format!("Node {name} cannot replicate with a majority"))
+            }
+            Standing::Isolated | Standing::Removed => {
+                self.publish(EventLevel::Warn, format!("Node {name} was {}", current.as_str()))
+            }
+            Standing::Damaged => {
+                let problem = self.replica.faults.damage().unwrap_or_default();
+                self.publish(
+                    EventLevel::Error,
+                    format!(
+                        "Node {name} is damaged: {problem}; run `cluster rebuild --node {name} --from-peers`"
+                    ),
+                );
+            }
+        }
+    }
+
+    fn derive_standing(&self, previous: Standing) -> Standing {
+        let (status, id) = (lock(&self.status).clone(), self.id());
+        let is_cut_off = self.engine().is_ok_and(|engine| {
+            let is_starting =
+                engine.started.elapsed() < self.settings.lease || engine.receiving.try_lock().is_err();
+            !is_starting && self.active_leader().is_none()
+        });
+        if !status.is_rebuilding && (status.removed_id == Some(id) || self.replica.is_retired(id)) {
+            Standing::Removed
+        } else if self.replica.faults.damage().is_some() {
+            Standing::Damaged
+        } else if self.host(&self.settings.name).is_ok_and(|host| host.is_isolated) {
+            Standing::Isolated
+        } else if self.replica.session.has_lease(Instant::now()) {
+            Standing::Majority
+        } else if is_cut_off || status.is_paused || previous == Standing::Minority {
+            Standing::Minority
+        } else {
+            Standing::Starting
+        }
+    }
+
+    pub(crate) async fn supervise(self: Arc<Self>) {
+        loop {
+            let node = self.clone();
+            let free = blocking(move || {
+                // While a certificate and its key are being replaced, they do not match; the next pass succeeds.
+                if node.tls.is_outdated() && node.tls.reload().is_ok() {
+                    node.publish(EventLevel::Info, "Reloaded the cluster certificates".to_owned());
+                }
+                free_bytes(&node.settings.dir)
+            });
+            let free = free.await.unwrap_or(u64::MAX);
+            self.assess_disks(free);
+            if let Ok(_transition) = self.transition.try_lock()
+                && let Err(error) = Box::pin(self.reconcile_engine(free)).await
+                && error.kind() != io::ErrorKind::StorageFull
+            {
+                self.replica.faults.record(&error);
+            }
+            sleep(DISK_INTERVAL).await;
+        }
+    }
+
+    async fn reconcile_engine(self: &Arc<Self>, free: u64) -> io::Result<()> {
+        // Read first: storage records the cause before consensus stops.
+        let failure = match self.engine() {
+            // Unlike the metrics, a request also reveals a panic.
+            Ok(engine) => timeout(TICK, engine.raft.is_initialized()).await.ok().and_then(Result::err),
+            Err(_) => None,
+        };
+        self.update_standing();
+        let floor = self.settings.free_disk_bytes_min / 8;
+        let is_paused = lock(&self.status).is_paused;
+        match self.engine() {
+            _ if matches!(self.standing(), Standing::Damaged | Standing::Removed) => self.stop_engine().await,
+            Ok(engine) if free < floor || engine.log.is_full() => {
+                lock(&self.status).is_paused = true;
+                self.publish(
+                    EventLevel::Error,
+                    "The disk is full; replication is paused until space is freed".to_owned(),
+                );
+                self.stop_engine().await;
+            }
+            Ok(_) => match failure {
+                Some(failure) => self.replica.faults.set_fatal(format!("consensus failed: {failure}")),
+                // Peers reveal their addresses again, so this is no reason to stop.
+                None => self.save_members().await.unwrap_or_else(
+                    |error| tracing::debug!(component = "cluster", %error, "Cannot save the members"),
+                ),
+            },
+            Err(_) if is_paused && free >= RESUME_BYTES_MIN.max(floor * 2) => {
+                self.start_engine(None).await?;
+                lock(&self.status).is_paused = false;
+                self.publish(
+                    EventLevel::Info,
+                    "The disk has space again; replication has resumed".to_owned(),
+                );
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn assess_disks(&self, free: u64) {
+        let (minimum, own) = (self.settings.free_disk_bytes_min, &self.settings.name);
+        let voters: Vec<_> = self
+            .replica
+            .hosts()
+            .into_iter()
+            .filter(|(_, host)| host.is_voter)
+            .map(|(name, _)| name)
+            .collect();
+        let is_low =
+            |name: &&str| self.peers.get(name).is_some_and(|peer| peer.reports(|report| report.is_disk_low));
+        let low: Vec<_> = voters.iter().map(String::as_str).filter(is_low).collect();
+        let mut status = lock(&self.status);
+        status.is_disk_low = free < minimum || status.is_paused;
+        status.disk_problem = if status.is_disk_low {
+            Some(format!("{own} has {} MiB of free disk space and needs {} MiB", free >> 20, minimum >> 20))
+        } else {
+            (!low.is_empty() && low.len() * 2 >= voters.len())
+                .then(|| format!("too many voters are short of disk space: {}", low.join(", ")))
+        };
+    }
+
+    /// Keeps the members and their addresses in the identity file current. The caller holds `transition`.
+    pub(crate) async fn save_members(&self) -> io::Result<()> {
+        let saved = lock(&self.identity).clone();
+        let mut identity = saved.clone();
+        identity.hosts = self.replica.hosts();
+        identity.hosts.values_mut().for_each(|host| (host.session, host.began) = (None, 0));
+        identity.member.peers.retain(|name, _| identity.hosts.contains_key(name));
+        let addresses = self.peer_addresses().into_iter();
+        identity.member.peers.extend(
+            addresses.filter(|(name, _)| self.is_reachable(name) || !saved.member.peers.contains_key(name)),
+        );
+        if identity.phase == Phase::Joining && self.replica.applied_index() > 0 {
+            identity.phase = Phase::Member;
+        }
+        if identity == saved { Ok(()) } else { self.save_identity(|current| *current = identity).await }
+    }
+}

@@ -1,0 +1,130 @@
+//! The contents of log entries, and the types with which `openraft` is instantiated.
+//!
+//! Every command can be committed twice without a second effect, because a write that a leader reports as discarded may
+//! still commit. These types are stored and sent; see `codec` before changing them.
+
+use std::fmt;
+
+use bytes::Bytes;
+use openraft::type_config::alias;
+use serde::{Deserialize, Serialize};
+
+use crate::{Expected, SessionId};
+
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
+/// What an entry or a chunk counts towards size limits, besides its payload.
+const OVERHEAD_BYTES: usize = 64;
+
+/// Random, and retired together with the member's log.
+pub(crate) type MemberId = u64;
+
+openraft::declare_raft_types!(pub(crate) Types: D = Stamped, R = Outcome, Node = String);
+
+pub(crate) type Raft = openraft::Raft<Types, crate::apply::RaftMachine>;
+pub(crate) type Metrics = openraft::RaftMetrics<Types>;
+pub(crate) type Entry = alias::EntryOf<Types>;
+pub(crate) type LogId = alias::LogIdOf<Types>;
+pub(crate) type Vote = alias::VoteOf<Types>;
+pub(crate) type Membership = alias::StoredMembershipOf<Types>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
+pub(crate) type Snapshot = alias::SnapshotOf<Types, crate::apply::SnapshotData>;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Stamped {
+    /// `None` keeps the previous entry's time, while the leader knows too few clocks.
+    pub(crate) time_micros: Option<i64>,
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Command {
+    /// Replaces the member's session, unless another one began after index `after`.
+    Begin {
+        member: MemberId,
+        nonce: u64,
+        after: u64,
+        lease_ms: u64,
+    },
+    Renew {
+        session: SessionId,
+        renewal: u64,
+    },
+    /// Ends a session, unless it was renewed after `renewal`.
+    Expire {
+        session: SessionId,
+        renewal: u64,
+    },
+    /// Cordons a session that is about to resign.
+    Drain {
+        session: SessionId,
+    },
+    Resign {
+        session: SessionId,
+    },
+    /// Consecutive chunks, of which the first has number `serial`.
+    Propose {
+        session: SessionId,
+        serial: u64,
+        chunks: Vec<Chunk>,
+    },
+    /// A repeated `request` gets its first outcome.
+    Change {
+        request: u64,
+        change: Change,
+    },
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Change {
+    Cordon { name: String, is_cordoned: bool },
+    Isolate { name: String },
+    Rejoin { name: String },
+    Write { key: String, value: Option<Bytes>, expected: Expected },
+    Checkpoint(u64),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    pub(crate) bytes: Bytes,
+    pub(crate) is_last: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    /// The command took effect at this index.
+    Applied(u64),
+    Ignored,
+    Full,
+}
+
+impl Chunk {
+    pub(crate) fn size(&self) -> usize {
+        OVERHEAD_BYTES + self.bytes.len()
+    }
+}
+
+impl Command {
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Propose { chunks, .. } => chunks.iter().map(Chunk::size).sum(),
+            Self::Change { change: Change::Write { key, value, .. }, .. } => {
+                key.len() + value.as_ref().map_or(0, Bytes::len)
+            }
+            _ => 0,
+        }
+    }
+}
+
+/// The approximate size of an entry.
+pub(crate) fn entry_size(entry: &Entry) -> usize {
+    match &entry.payload {
+        openraft::EntryPayload::Normal(stamped) => OVERHEAD_BYTES + stamped.command.size(),
+        _ => OVERHEAD_BYTES,
+    }
+}
+
+impl fmt::Display for Stamped {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "command of {} bytes", self.command.size())
+    }
+}

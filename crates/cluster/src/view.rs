@@ -1,0 +1,210 @@
+//! The cluster as one node sees it.
+//!
+//! A view is assembled from memory, so it is available in a minority, where it may be stale.
+
+use std::time::Duration;
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::node::Node;
+use crate::state::Host;
+use crate::{Load, Refusal, lock};
+
+/// A node's relation to the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Standing {
+    /// It is joining, or catching up with a leader.
+    Starting,
+    /// It has a session and a valid lease.
+    Majority,
+    /// It cannot replicate with a majority.
+    Minority,
+    /// An operator has stopped it from voting and hosting.
+    Isolated,
+    /// Its files need a rebuild.
+    Damaged,
+    /// It is no longer a member.
+    Removed,
+}
+
+/// The failure detector's verdict on a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Health {
+    /// It responded to the last probe.
+    Alive,
+    /// It did not respond to the last probe, or has not been probed yet.
+    Suspect,
+    /// It has been silent for longer than its session lasts.
+    Failed,
+}
+
+/// Membership, reachability and the local log.
+#[derive(Debug, Clone)]
+pub struct View {
+    /// `None` until this node has joined.
+    pub cluster_id: Option<String>,
+    /// The leader, if this node has heard from it recently.
+    pub leader: Option<String>,
+    /// The election term.
+    pub term: u64,
+    /// All members and this node, sorted by name.
+    pub members: Vec<MemberView>,
+    /// The number of entries in the local log.
+    pub log_entries: u64,
+    /// Their size.
+    pub log_bytes: u64,
+    /// The age of the oldest report from a live peer: every earlier change is known here.
+    pub convergence: Duration,
+    /// The connections that were rejected in the last ten minutes, in either direction.
+    pub refusals: Vec<RefusalRecord>,
+}
+
+/// One member in a [`View`].
+#[derive(Debug, Clone)]
+pub struct MemberView {
+    /// The node's name.
+    pub name: String,
+    /// Its cluster address; empty if unknown.
+    pub address: String,
+    /// Whether it votes.
+    pub is_voter: bool,
+    /// Whether an operator has isolated it.
+    pub is_isolated: bool,
+    /// Whether an operator has cordoned it.
+    pub is_cordoned: bool,
+    /// Whether the log records a session for it.
+    pub has_session: bool,
+    /// Whether it responds to this node.
+    pub health: Health,
+    /// The time since it last responded; `None` if it never has since this process started.
+    pub last_seen: Option<Duration>,
+    /// The duration of the last gossip exchange.
+    pub round_trip: Option<Duration>,
+    /// How far its clock is ahead of this node's.
+    pub clock_offset_ms: i64,
+    /// What it last reported.
+    pub report: Option<Report>,
+}
+
+/// What a node tells its peers about itself.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Report {
+    /// Its relation to the cluster.
+    pub standing: Standing,
+    /// The program's version.
+    pub version: String,
+    /// A random number that changes whenever it opens the cluster.
+    pub start_id: u64,
+    /// The last entry that it applied.
+    pub applied_index: u64,
+    /// The leader that it follows.
+    pub leader: Option<String>,
+    /// The peers that respond to it.
+    pub reaches: Vec<String>,
+    /// Its load.
+    pub load: Load,
+    /// When the certificate that it presents expires.
+    pub certificate_expires: Timestamp,
+    /// Whether it is shutting down.
+    pub is_stopping: bool,
+    /// Whether it believes that it has a session.
+    pub has_session: bool,
+    /// Whether its disk is too full for new intake.
+    pub is_disk_low: bool,
+    /// Why it is damaged.
+    pub damage: Option<String>,
+}
+
+/// The latest rejection of one kind for one peer.
+#[derive(Debug, Clone)]
+pub struct RefusalRecord {
+    /// When it happened.
+    pub time: Timestamp,
+    /// The peer's name or IP address.
+    pub peer: String,
+    /// The cause.
+    pub refusal: Refusal,
+}
+
+impl Standing {
+    /// The name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Majority => "majority",
+            Self::Minority => "minority",
+            Self::Isolated => "isolated",
+            Self::Damaged => "damaged",
+            Self::Removed => "removed",
+        }
+    }
+}
+
+impl Health {
+    /// The name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Alive => "alive",
+            Self::Suspect => "suspect",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+impl Node {
+    pub(crate) fn view(&self) -> View {
+        let mut hosts = self.replica.hosts();
+        hosts.entry(self.settings.name.clone()).or_default();
+        let members: Vec<_> = hosts.into_iter().map(|(name, host)| self.member_view(name, &host)).collect();
+        let alive = members.iter().filter(|member| member.health == Health::Alive);
+        let engine = self.engine().ok();
+        let size = engine.as_ref().map(|engine| engine.log.size()).unwrap_or_default();
+        View {
+            cluster_id: self.cluster_id(),
+            leader: self.active_leader(),
+            term: engine.map_or(0, |engine| engine.metrics(|metrics| metrics.current_term)),
+            log_entries: size.entries,
+            log_bytes: size.bytes,
+            convergence: alive.filter_map(|member| member.last_seen).max().unwrap_or_default(),
+            refusals: self.replica.events.refusals(),
+            members,
+        }
+    }
+
+    fn member_view(&self, name: String, host: &Host) -> MemberView {
+        let mut member = MemberView {
+            name,
+            address: String::new(),
+            is_voter: host.is_voter,
+            is_isolated: host.is_isolated,
+            is_cordoned: host.is_cordoned,
+            has_session: host.session.is_some(),
+            health: Health::Suspect,
+            last_seen: None,
+            round_trip: None,
+            clock_offset_ms: 0,
+            report: None,
+        };
+        if member.name == self.settings.name {
+            let observed = lock(&self.status).observed_address.clone();
+            member.address = self.advertised().or(observed).unwrap_or_else(|| self.address.to_string());
+            member.health = Health::Alive;
+            (member.last_seen, member.round_trip) = (Some(Duration::ZERO), Some(Duration::ZERO));
+            member.report = Some(self.report());
+        } else if let Some(peer) = self.peers.get(&member.name) {
+            member.address = peer.address().unwrap_or_default();
+            member.health = peer.health();
+            if let Some(contact) = peer.contact() {
+                member.last_seen = Some(contact.at.elapsed());
+                member.round_trip = Some(contact.round_trip);
+                member.clock_offset_ms =
+                    contact.clock().saturating_sub(self.settings.clock.now().micros()) / 1_000;
+                member.report = Some(contact.report.clone());
+            }
+        }
+        member
+    }
+}

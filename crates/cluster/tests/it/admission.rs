@@ -1,0 +1,145 @@
+//! Joining and leaving, addresses, certificates, and what the port rejects.
+//!
+//! A rejected node must leave the membership as it was.
+
+use std::fs;
+use std::sync::Arc;
+
+use bowline_cluster::{ClusterError, OpenError, RefusalReason, Standing, Start, TlsFiles, saved_member};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, SanType, date_time_ymd};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::rig::{Rig, until};
+
+async fn refusal(rig: &mut Rig, member: usize) -> RefusalReason {
+    let (before, result) = (rig[0].peers(), rig.start(member).await);
+    assert_eq!(rig[0].peers(), before);
+    assert_eq!(saved_member(&rig.members[member].settings.dir).unwrap(), None);
+    let Err(OpenError::Cluster(ClusterError::Refused(refusal))) = result else { panic!("{result:?}") };
+    refusal.reason
+}
+
+/// Sends bytes to member 0 with the given certificate, and reads until it closes the connection.
+async fn send_raw(rig: &Rig, files: &TlsFiles, bytes: &[u8]) {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(&rig[0].settings().tls.ca_cert).unwrap()).unwrap();
+    let config =
+        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_client_auth_cert(
+                vec![CertificateDer::from_pem_file(&files.node_cert).unwrap()],
+                PrivateKeyDer::from_pem_file(&files.node_key).unwrap(),
+            )
+            .unwrap();
+    let socket = tokio::net::TcpStream::connect(rig[0].local_address()).await.unwrap();
+    let mut stream =
+        tokio_rustls::TlsConnector::from(Arc::new(config)).connect(rig.ip(0).into(), socket).await.unwrap();
+    let _ = stream.write_all(bytes).await;
+    let _ = stream.read_to_end(&mut Vec::new()).await;
+}
+
+#[tokio::test]
+async fn joiners_get_the_founders_data_and_connections_reveal_addresses() {
+    let mut rig =
+        Rig::with(0, |settings| (settings.bind, settings.advertise) = (([0; 4], 0).into(), None)).await;
+    for member in 0..3 {
+        rig.prepare(&format!("n{member}")).await;
+        match member {
+            0 => rig.toy(0).store().disk.commands.push("adopted".into()),
+            2 => rig.members[2].settings.start = Start::Wait,
+            _ => {}
+        }
+        rig.start(member).await.unwrap();
+    }
+    assert_eq!(rig[2].standing(), Standing::Starting);
+    assert_eq!(rig[1].add_node(&rig.address(2)).await.unwrap(), "n2");
+    assert_eq!(rig.voters(1).len(), 3);
+    rig.stop(0).await;
+    rig.members[0].settings.bind = (rig.ip(9), bowline_conformance::free_port()).into();
+    rig.start(0).await.unwrap();
+    assert_eq!(rig.agreed().await, ["adopted"]);
+    assert_eq!(rig[2].view().members[0].address, rig[0].local_address().to_string());
+}
+
+#[tokio::test]
+async fn learners_replace_voters_and_removed_members_learn_of_it() {
+    let mut rig = Rig::new(6).await;
+    assert_eq!(rig.voters(5), ["n0", "n1", "n2", "n3", "n4"]);
+    rig[0].remove("n0").await.unwrap();
+    assert_eq!(rig[0].standing(), Standing::Removed);
+    rig[5].barrier().await.unwrap();
+    assert_eq!(rig.voters(5), ["n1", "n2", "n3", "n4", "n5"]);
+    rig.crash(1).await;
+    rig[5].remove("n1").await.unwrap();
+    assert_eq!((rig.voters(5).len(), rig[5].peers().len()), (3, 3));
+    assert_eq!(rig[5].remove("n1").await, Err(ClusterError::UnknownNode("n1".to_owned())));
+    rig.start(1).await.unwrap();
+    rig.reaches(1, Standing::Removed).await;
+    rig[1].rebuild("n1").await.unwrap();
+    assert_eq!(rig.voters(1).len(), 5);
+}
+
+#[tokio::test]
+async fn unsuitable_nodes_are_refused() {
+    let mut rig = Rig::new(3).await;
+    let twin = rig.prepare("n1").await;
+    assert_eq!(refusal(&mut rig, twin).await, RefusalReason::DuplicateName);
+    rig.crash(1).await;
+    until("the failure", || !rig[0].is_reachable("n1") && !rig[2].is_reachable("n1")).await;
+    assert_eq!(refusal(&mut rig, twin).await, RefusalReason::WipedMember);
+    assert!(matches!(rig[0].remove("n2").await, Err(ClusterError::Conflict(_))));
+    rig[0].remove("n1").await.unwrap();
+    rig.start(twin).await.unwrap();
+
+    let other = rig.prepare("other").await;
+    Rig::new(0).await.issue(&rig.members[other].settings, |_| ());
+    assert_eq!(refusal(&mut rig, other).await, RefusalReason::UntrustedCertificate);
+    rig.issue(&rig.members[other].settings, |claims| claims.not_after = date_time_ymd(2001, 1, 1));
+    assert!(matches!(rig.start(other).await, Err(OpenError::Tls(problem)) if problem.contains("expired")));
+    rig.issue(&rig.members[other].settings, |_| ());
+    rig.toy(other).store().disk.commands.push("own".into());
+    assert_eq!(refusal(&mut rig, other).await, RefusalReason::NotEmpty);
+    rig.members[other].settings.start = Start::Bootstrap;
+    rig.start(other).await.unwrap();
+    let added = rig[0].add_node(&rig.address(other)).await;
+    assert!(
+        matches!(added, Err(ClusterError::Refused(refusal)) if refusal.reason == RefusalReason::OtherCluster)
+    );
+    assert_eq!(rig.toy(other).store().data.commands, ["own"]);
+}
+
+#[tokio::test]
+async fn certificates_reload_and_bad_connections_are_closed() {
+    type Alteration = fn(&mut CertificateParams);
+    let mut rig = Rig::new(1).await;
+    rig.prepare("client").await;
+    // The client below checks the host, so it accepts only the new certificate.
+    rig.issue(rig[0].settings(), |claims| claims.subject_alt_names.push(SanType::IpAddress(rig.ip(0))));
+    rig[0].reload_tls().unwrap();
+    fs::write(&rig[0].settings().tls.node_key, "garbage").unwrap();
+    assert!(matches!(rig[0].reload_tls(), Err(ClusterError::Invalid(_))));
+    let cases: [(Alteration, &[u8], &str); 5] = [
+        (|_| (), &[255; 4], "exceeds the limit"),
+        (|_| (), &[0, 0, 0, 1, 9], "protocol 9"),
+        (|_| (), &[0, 0, 0, 1, 1, 0, 0, 0, 1, 99], "malformed"),
+        (|claims| claims.not_after = date_time_ymd(2001, 1, 1), &[], "expired"),
+        (|claims| claims.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth), &[], "not trusted"),
+    ];
+    let client = &rig.members[1].settings;
+    let is_reported = |text: &str| {
+        rig[0].view().refusals.last().is_some_and(|record| record.refusal.message.contains(text))
+    };
+    for (alter, bytes, expected) in cases {
+        rig.issue(client, alter);
+        send_raw(&rig, &client.tls, bytes).await;
+        until(expected, || is_reported(expected)).await;
+    }
+    Rig::new(0).await.issue(client, |_| ());
+    send_raw(&rig, &client.tls, &[]).await;
+    until("the foreign authority", || is_reported("BadSignature")).await;
+    rig.write(0, "unharmed").await;
+}

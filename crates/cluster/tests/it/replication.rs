@@ -1,0 +1,138 @@
+//! Proposals, leases, time and compaction under elections and partitions.
+//!
+//! The founder, member 0, leads until a test interferes.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bowline_cluster::{ClusterError, Expected, Health, Standing};
+use bowline_runtime::{Clock as _, ManualClock, SystemClock};
+use bowline_types::Timestamp;
+
+use crate::rig::{PATIENCE, Rig, until};
+
+#[tokio::test]
+async fn proposals_apply_once_and_in_order_across_leader_changes() {
+    let mut rig = Rig::with(3, |settings| settings.lease *= 3).await;
+    let payloads: Vec<_> =
+        (0..200).map(|number| vec![number; if number % 50 == 7 { 3 << 20 } else { 9 }]).collect();
+    for (round, payloads) in payloads.chunks(50).enumerate() {
+        payloads.iter().for_each(|payload| rig.propose(2, payload.clone()));
+        match round {
+            3 => rig.crash(1).await,
+            _ => rig[2].transfer_leadership(Some(["n1", "n2", "n1"][round])).await.unwrap(),
+        }
+    }
+    until("all commands", || rig.toy(2).store().data.commands.len() >= 200).await;
+    rig.start(1).await.unwrap();
+    assert!(rig.agreed().await == payloads);
+}
+
+#[tokio::test]
+async fn a_partitioned_leader_loses_its_lease_before_its_session_and_is_fenced() {
+    let rig = Rig::new(3).await;
+    let session = rig.toy(0).store().session.unwrap();
+    rig.cut(0, 1..3);
+    rig.propose(0, "fenced");
+    until("the session to expire", || !rig[1].view().members[0].has_session).await;
+    assert!(!rig[0].has_lease(Instant::now()));
+    rig.reaches(0, Standing::Minority).await;
+    assert_eq!(rig[0].barrier().await, Err(ClusterError::NoQuorum));
+    assert_eq!(rig[0].remove("n1").await, Err(ClusterError::NoQuorum));
+    until("the verdict", || rig[1].view().members[0].health == Health::Failed).await;
+    rig.write(1, "majority").await;
+    assert!(rig[1].verify(false, None).await.unwrap().silent.keys().eq(["n0"]));
+    rig.network.heal();
+    rig.settle().await;
+    rig[0].propose(session, "stale".into());
+    rig.write(0, "healed").await;
+    assert_eq!(rig.agreed().await, ["majority", "healed"]);
+}
+
+#[tokio::test]
+async fn a_member_that_sends_but_does_not_receive_expires_and_forces_no_election() {
+    let rig = Rig::new(3).await;
+    let term = rig[2].view().term;
+    (0..2).for_each(|other| rig.network.block(rig.ip(other), rig.ip(2)));
+    until("the session to expire", || !rig[0].view().members[2].has_session).await;
+    assert_eq!(rig[2].view().term, term);
+    rig.network.heal();
+    rig.settle().await;
+}
+
+#[tokio::test]
+async fn a_half_connected_leader_does_not_block_elections() {
+    let mut rig = Rig::new(5).await;
+    rig.crash(4).await;
+    rig.cut(0, 2..4);
+    until("another leader", || (1..4).any(|member| rig[member].is_leader())).await;
+    rig.network.heal();
+    assert!(rig.agreed().await.is_empty());
+}
+
+#[tokio::test]
+async fn the_log_levels_off_and_a_member_returns_through_a_snapshot_under_load() {
+    let mut rig =
+        Rig::with(3, |settings| (settings.log_entries_max, settings.log_bytes_max) = (16, 64 << 10)).await;
+    rig.stop(2).await;
+    rig.write(0, &"x".repeat(1 << 20)).await;
+    until("the byte limit", || (0..2).all(|member| rig[member].view().log_bytes <= 64 << 10)).await;
+    rig.start(2).await.unwrap();
+    let mut count = 1;
+    while count < 200 || rig[2].standing() != Standing::Majority {
+        rig.write(count % 2, &count.to_string()).await;
+        count += 1;
+    }
+    until("the entry limit", || (0..3).all(|member| rig[member].view().log_entries <= 20)).await;
+    assert!(rig.toy(2).store().installs >= 2);
+    assert_eq!(rig.agreed().await.len(), count);
+}
+
+#[tokio::test]
+async fn the_leaders_clock_cannot_drag_the_time_of_entries() {
+    let (mut rig, clock) = (Rig::new(2).await, Arc::new(ManualClock::at(SystemClock.now())));
+    rig.prepare("n2").await;
+    rig.members[2].settings.clock = clock.clone();
+    rig.start(2).await.unwrap();
+    rig[2].transfer_leadership(Some("n2")).await.unwrap();
+    for days in [400, -400] {
+        clock.set(Timestamp::from_micros(SystemClock.now().micros() + days * 86_400_000_000));
+        rig.write(2, &days.to_string()).await;
+        assert!(
+            u128::from(rig.toy(2).store().data.time_micros.abs_diff(SystemClock.now().micros()))
+                < PATIENCE.as_micros()
+        );
+    }
+}
+
+#[tokio::test]
+async fn leases_are_renewed_while_the_application_runtime_is_blocked() {
+    let rig = Rig::with(3, |settings| settings.advertise = None).await;
+    let sessions = || [0, 1, 2].map(|member| rig.toy(member).store().session);
+    let (before, start) = (sessions(), Instant::now());
+    while !rig[1].has_lease(start + rig[1].settings().lease * 3) {
+        assert!(start.elapsed() < PATIENCE);
+        std::thread::sleep(rig[1].settings().heartbeat_interval);
+    }
+    assert_eq!(sessions(), before);
+}
+
+#[tokio::test]
+async fn one_of_several_conditional_registry_writes_wins() {
+    let rig = Rig::new(3).await;
+    let changes = rig[2].watch_registry();
+    let writes = (0..3).map(|member| {
+        rig[member].registry_write("plan/a", Some(vec![member as u8].into()), Expected::Absent)
+    });
+    let versions: Vec<_> =
+        futures_util::future::join_all(writes).await.into_iter().filter_map(Result::unwrap).collect();
+    assert_eq!(versions, [rig[2].registry_get("plan/a").unwrap().version]);
+    assert!(changes.has_changed().unwrap());
+    rig[1].registry_write("plans", Some("other".into()), Expected::Any).await.unwrap();
+    assert_eq!(rig[1].registry_list("plan/").len(), 1);
+    rig[1].registry_write("plan/a", None, Expected::Version(versions[0])).await.unwrap().unwrap();
+    rig[2].barrier().await.unwrap();
+    assert_eq!(rig[2].registry_get("plan/a"), None);
+    let oversized = rig[0].registry_write("big", Some(vec![0; 1 << 20].into()), Expected::Any).await;
+    assert!(matches!(oversized, Err(ClusterError::Invalid(_))));
+}

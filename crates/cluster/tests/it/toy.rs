@@ -1,0 +1,118 @@
+//! A state machine that lists its commands.
+//!
+//! Its "disk" receives only what is synced, so reopening it loses the rest, as a power failure would.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::{fs, io};
+
+use bowline_cluster::{Batch, Frozen, Input, SessionId, StateMachine, StorageCheck, TableDigest};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Data {
+    pub(crate) rows: BTreeMap<String, Vec<u8>>,
+    pub(crate) commands: Vec<Bytes>,
+    pub(crate) time_micros: i64,
+    pub(crate) resignations: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Store {
+    pub(crate) data: Data,
+    pub(crate) disk: Data,
+    pub(crate) session: Option<SessionId>,
+    pub(crate) installs: usize,
+    pub(crate) failure: Option<io::ErrorKind>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Toy(Arc<Mutex<Store>>);
+
+impl Toy {
+    pub(crate) fn store(&self) -> MutexGuard<'_, Store> {
+        self.0.lock().unwrap()
+    }
+
+    pub(crate) fn open(&self) -> Box<dyn StateMachine> {
+        let store = &mut *self.store();
+        (store.data, store.session) = (store.disk.clone(), None);
+        Box::new(self.clone())
+    }
+
+    fn sound(&self) -> io::Result<MutexGuard<'_, Store>> {
+        let store = self.store();
+        store.failure.map_or(Ok(store), |kind| Err(kind.into()))
+    }
+}
+
+impl StateMachine for Toy {
+    fn rows(&mut self) -> io::Result<BTreeMap<String, Vec<u8>>> {
+        Ok(self.sound()?.data.rows.clone())
+    }
+
+    fn is_empty(&mut self) -> io::Result<bool> {
+        Ok(self.sound()?.data.commands.is_empty())
+    }
+
+    fn apply(&mut self, batch: Batch) -> io::Result<()> {
+        let store = &mut *self.sound()?;
+        for committed in batch.inputs {
+            store.data.time_micros = committed.time.micros();
+            match committed.input {
+                Input::Command { payload, .. } => store.data.commands.push(payload),
+                Input::Hosts { local, resigned, .. } => {
+                    store.session = local;
+                    store.data.resignations += usize::from(resigned.is_some());
+                }
+            }
+        }
+        for (name, record) in batch.rows {
+            store.data.rows.remove(&name);
+            store.data.rows.extend(record.map(|record| (name, record)));
+        }
+        if batch.sync {
+            store.disk = store.data.clone();
+        }
+        Ok(())
+    }
+
+    fn freeze(&mut self) -> io::Result<Box<dyn Frozen>> {
+        Ok(Box::new(self.sound()?.data.clone()))
+    }
+
+    fn prepare_storage_check(&mut self) -> io::Result<StorageCheck> {
+        let problems = self.store().failure.iter().map(ToString::to_string).collect();
+        Ok(Box::new(|| Ok(problems)))
+    }
+
+    fn install(&mut self, snapshot: &Path) -> io::Result<()> {
+        let data: Data = bincode::deserialize(&fs::read(snapshot.join("data"))?).unwrap();
+        let mut store = self.sound()?;
+        *store = Store { disk: data.clone(), data, installs: store.installs + 1, ..Store::default() };
+        Ok(())
+    }
+
+    fn reset(&mut self) -> io::Result<()> {
+        *self.store() = Store::default();
+        Ok(())
+    }
+
+    fn abandon_session(&mut self) {
+        self.store().session = None;
+    }
+}
+
+impl Frozen for Data {
+    fn write_snapshot(&self, folder: &Path) -> io::Result<()> {
+        fs::write(folder.join("data"), bincode::serialize(self).unwrap())
+    }
+
+    fn digests(&self) -> io::Result<BTreeMap<String, TableDigest>> {
+        let sha256 = hex::encode(Sha256::digest(self.commands.concat()));
+        Ok([("commands".to_owned(), TableDigest { rows: self.commands.len() as u64, sha256 })].into())
+    }
+}
