@@ -13,6 +13,7 @@ mod bars;
 pub(crate) mod builds;
 mod casper;
 mod chain;
+mod cluster;
 mod commit;
 mod compare;
 mod delivery;
@@ -83,6 +84,12 @@ pub(crate) enum Benchmark {
     /// Begins a million approvals, so it takes long. The Markdown goes to stdout and into the output file, between its
     /// `bench approvals` marks.
     Approvals(Options),
+
+    /// Measure durable messages and failover on three nodes, against three members of etcd
+    ///
+    /// Takes about five minutes. With --compare or --base-binary it also compares the rates of an unclustered node. The
+    /// Markdown goes to stdout and into the output file, between its `bench cluster` marks.
+    Cluster(Options),
 }
 
 #[derive(Args, Default)]
@@ -186,6 +193,7 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Growth(options) => growth::run(workspace, options),
         Benchmark::Commit(options) => commit::run(workspace, options),
         Benchmark::Chain(options) => chain::run(workspace, options),
+        Benchmark::Cluster(options) => cluster::run(workspace, options),
         Benchmark::Ingest(options) => ingest(workspace, options),
         Benchmark::Casper(options) => casper::run(workspace, options),
         Benchmark::Agents(options) => agents::run(workspace, options),

@@ -36,17 +36,18 @@ pub(crate) fn find_or_install(target: &Path) -> Result<Prometheus> {
     let folder = tempfile::tempdir().context("cannot make a temporary directory for Prometheus")?;
     eprintln!("Prometheus: unpacking Debian's package {PACKAGE} into {}", target.display());
     let unpacked = folder.path();
-    unpack(PACKAGE, unpacked)?;
+    unpack(PACKAGE, unpacked).context(MANUALLY)?;
     // Since Debian 13, promtool is a separate package.
     if !unpacked.join("usr/bin/promtool").is_file() {
-        unpack("promtool", unpacked)?;
+        unpack("promtool", unpacked).context(MANUALLY)?;
     }
     put(&unpacked.join("usr/bin/prometheus"), &programs.server)?;
     put(&unpacked.join("usr/bin/promtool"), &programs.promtool)?;
     Ok(programs)
 }
 
-fn unpack(package: &str, destination: &Path) -> Result<()> {
+/// Extracts a Debian package without installing it.
+pub(crate) fn unpack(package: &str, destination: &Path) -> Result<()> {
     let folder = tempfile::tempdir().context("cannot create a folder for the download")?;
     let download = || {
         run(
@@ -59,7 +60,7 @@ fn unpack(package: &str, destination: &Path) -> Result<()> {
         download()?;
     }
     let archive = fs::read_dir(&folder).context("cannot list the download")?.next();
-    let archive = archive.with_context(|| format!("apt-get downloaded no package; {MANUALLY}"))??;
+    let archive = archive.with_context(|| format!("apt-get did not download {package}"))??;
     run(Command::new("dpkg-deb").arg("-x").arg(archive.path()).arg(destination), "dpkg-deb")
 }
 
@@ -74,10 +75,10 @@ fn put(from: &Path, to: &Path) -> Result<()> {
 }
 
 fn run(command: &mut Command, name: &str) -> Result<()> {
-    let output = command.output().with_context(|| format!("cannot run {name}; {MANUALLY}"))?;
+    let output = command.output().with_context(|| format!("cannot run {name}"))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{name} ended with {}; {MANUALLY}:\n{}", output.status, last_lines(&said, LOG_LINES_SHOWN));
+        bail!("{name} ended with {}:\n{}", output.status, last_lines(&said, LOG_LINES_SHOWN));
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::settings::Settings;
 use crate::{block_on, shown};
 
 /// The examples of the SDK that are measured.
-const ECHO: &[u8] = include_bytes!("../../agents/modules/echo.wasm");
+pub(crate) const ECHO: &[u8] = include_bytes!("../../agents/modules/echo.wasm");
 const RELAY: &[u8] = include_bytes!("../../agents/modules/relay.wasm");
 
 /// A measurement of agents.
@@ -48,12 +48,12 @@ pub(crate) fn run(settings: &Settings, measurement: Measurement) -> Result<()> {
 }
 
 /// The content of each measured message, about 100 bytes.
-fn content() -> Value {
+pub(crate) fn content() -> Value {
     json!({ "order_id": "order-4711", "customer_id": "customer-42", "currency": "EUR", "amount_cents": 129_900 })
 }
 
 /// Prints figures, each with its name.
-fn print(settings: &Settings, figures: &Value) -> Result<()> {
+pub(crate) fn print(settings: &Settings, figures: &Value) -> Result<()> {
     if settings.is_json() {
         return shown::line(&figures.to_string());
     }

@@ -12,6 +12,7 @@ mod approvals;
 mod bodies;
 mod casper;
 mod chain;
+mod cluster;
 mod commit;
 mod deliver;
 mod drive;
@@ -71,6 +72,8 @@ enum Command {
     /// The figures of a node that hosts agents, beside those of a NATS server
     #[command(subcommand)]
     Agents(agents::Measurement),
+    /// Durable writes and failover on three nodes, or on three members of etcd
+    Cluster(cluster::Options),
     /// Decisions about approvals a second, and how soon an inbox and a proof are there, without a server
     Approvals(approvals::Options),
     /// Events a second that one core holds against many triggers, without a store
@@ -93,6 +96,7 @@ fn main() -> Result<()> {
         Command::Casper(options) => block_on(casper::run(&settings, options)),
         Command::Chain(measurement) => chain::run(&settings, measurement),
         Command::Agents(measurement) => agents::run(&settings, measurement),
+        Command::Cluster(options) => block_on(cluster::run(&settings, options)),
         Command::Approvals(options) => block_on(approvals::run(&settings, options)),
         Command::Match(options) => matching::run(&settings, options),
     }

@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// A node that is killed when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Node(Child);
+pub(crate) struct Node(pub(crate) Child);
 
 impl Node {
     /// Starts a node with these settings in YAML. Its data are in `data` below the folder; the folder is made if there is none.

@@ -1,0 +1,165 @@
+//! `cargo xtask bench cluster`: three nodes against three members of etcd, one after the other on this machine.
+//!
+//! The load generator starts the processes and measures. With a base build, this also compares unclustered nodes.
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+
+use super::bars::{self, Judged};
+use super::builds::Build;
+use super::load::ask;
+use super::{Options, build, options_words, publish, report};
+use crate::workspace::Workspace;
+use crate::{packages, promtool};
+
+/// The defaults of `cluster.lease_ms` and `cluster.log_mib_max`.
+const LEASE_SECS: f64 = 3.0;
+const LOG_MIB: f64 = 128.0;
+
+#[derive(Deserialize)]
+struct Rates {
+    single_per_sec: f64,
+    batched_per_sec: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+}
+
+#[derive(Deserialize)]
+struct Replicated {
+    #[serde(flatten)]
+    rates: Rates,
+    pause_ms: f64,
+}
+
+#[derive(Deserialize)]
+struct Clustered {
+    #[serde(flatten)]
+    writes: Replicated,
+    failover_ms: f64,
+    middle: Footprint,
+    end: Footprint,
+}
+
+#[derive(Deserialize)]
+struct Footprint {
+    memory_mib: f64,
+    log_mib: f64,
+}
+
+/// Measures and writes the report; `false` if a full run misses a target.
+pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let (build, scratch) = (build(workspace, options)?, super::scratch()?);
+    let program = match packages::on_path("etcd") {
+        Some(program) => program,
+        // Installing the package would start a server.
+        None => {
+            promtool::unpack("etcd-server", scratch.path()).map(|()| scratch.path().join("usr/bin/etcd"))?
+        }
+    };
+    let version = String::from_utf8(Command::new(&program).arg("--version").output()?.stdout)?;
+    let version = version.split_whitespace().nth(2).context("etcd reports no version")?;
+    let [seconds, steady, kills] = if options.quick { ["2", "2", "1"] } else { ["10", "120", "5"] };
+    let generator = |system: &str, binary: &Path| {
+        eprintln!("{} cluster {system}", build.generator.name());
+        let mut command = build.generator.command();
+        command.args([
+            "cluster",
+            system,
+            "--output",
+            "json",
+            "--seconds",
+            seconds,
+            "--steady-secs",
+            steady,
+            "--kills",
+            kills,
+        ]);
+        command.arg("--binary").arg(binary);
+        command
+    };
+    let etcd: Replicated = ask(&mut generator("etcd", &program), "the etcd run")?;
+    let cluster: Clustered = ask(&mut generator("bowline", &build.node), "the cluster run")?;
+    let mut judged = targets(&cluster, &etcd);
+    if let Some(base) = base(workspace, options)? {
+        let alone =
+            |build: &Build| ask::<Rates>(&mut generator("unclustered", &build.node), "the unclustered run");
+        let pairs =
+            (0..options.pairs()).map(|_| Ok([alone(&base)?, alone(&build)?])).collect::<Result<Vec<_>>>()?;
+        judged.push(unclustered("single messages", &pairs, |rates| rates.single_per_sec));
+        judged.push(unclustered("batches", &pairs, |rates| rates.batched_per_sec));
+    }
+    let mut text = format!(
+        "<!-- bench cluster begin -->\n\n- Command: `cargo xtask bench cluster{}`\n- Machine: {}, shared by three members and the clients\n\
+         - Load: {seconds} s each, on 64 connections (16 for batches) spread over the members; pauses are the median of {kills} kills\n\
+         - Largest node after {steady} s more at full load: {} MiB of memory\n\n\
+         | system | single writes/s | in batches of 100 | p50 ms at half load | p99 ms | pause ms |\n|---|---:|---:|---:|---:|---:|\n",
+        options_words(options),
+        report::machine(scratch.path())?,
+        cluster.end.memory_mib,
+    );
+    for (name, Replicated { rates, pause_ms }) in
+        [("Bowline", &cluster.writes), (&format!("etcd {version}"), &etcd)]
+    {
+        let Rates { single_per_sec, batched_per_sec, p50_ms, p99_ms } = rates;
+        writeln!(
+            text,
+            "| {name} | {single_per_sec:.0} | {batched_per_sec:.0} | {p50_ms:.1} | {p99_ms:.1} | {pause_ms} |"
+        )?;
+    }
+    text.push('\n');
+    bars::write(&mut text, &judged)?;
+    publish(workspace, options, "cluster", &format!("{text}\n<!-- bench cluster end -->"))?;
+    Ok(bars::all_hold(&judged) || options.quick)
+}
+
+fn base(workspace: &Workspace, options: &Options) -> Result<Option<Build>> {
+    let file = options.base_binary.as_deref().map(Build::of_file);
+    file.or_else(|| options.compare.as_ref().map(|commit| Build::of_commit(workspace, commit))).transpose()
+}
+
+fn targets(cluster: &Clustered, etcd: &Replicated) -> Vec<Judged> {
+    let (ours, puts) = (&cluster.writes.rates, etcd.rates.single_per_sec);
+    vec![
+        Judged::at_least(
+            "Single messages, of etcd's single puts",
+            100.0 * ours.single_per_sec / puts,
+            "%",
+            100.0,
+        ),
+        Judged::at_least(
+            "Messages in batches, of etcd's single puts",
+            100.0 * ours.batched_per_sec / puts,
+            "%",
+            300.0,
+        ),
+        Judged::at_most("p99 at half load, of etcd's", 100.0 * ours.p99_ms / etcd.rates.p99_ms, "%", 150.0),
+        Judged::at_most(
+            "Write pause after killing the leader, of etcd's",
+            100.0 * cluster.writes.pause_ms / etcd.pause_ms,
+            "%",
+            150.0,
+        ),
+        Judged::at_most(
+            "Until a killed node's agent responds elsewhere",
+            cluster.failover_ms / 1_000.0,
+            "s",
+            2.0 * LEASE_SECS,
+        ),
+        Judged::at_most(
+            "Memory growth in the second half of the load",
+            100.0 * (cluster.end.memory_mib / cluster.middle.memory_mib - 1.0),
+            "%",
+            10.0,
+        ),
+        Judged::at_most("Log size at the end", cluster.end.log_mib, "MiB", LOG_MIB * 1.25),
+    ]
+}
+
+fn unclustered(load: &str, pairs: &[[Rates; 2]], rate: fn(&Rates) -> f64) -> Judged {
+    let [base, current] = [0, 1].map(|side| pairs.iter().map(|pair| rate(&pair[side])).sum::<f64>());
+    Judged::at_least(&format!("Unclustered {load}, of the base build's"), 100.0 * current / base, "%", 95.0)
+}
