@@ -1,0 +1,172 @@
+//! The cluster's share of a backup: the other members' lines and the default organization.
+//!
+//! The agents' part contributes the replicated state. No identity and no log is included, so a restored node always founds a new
+//! cluster. A member whose line is unavailable is recorded by name, and does not fail the backup.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bowline_cluster::{Reset, Service, reset_member};
+use bytes::Bytes;
+use tokio::io::AsyncWriteExt as _;
+use uuid::Uuid;
+
+use crate::error::{Error, Result};
+use crate::member::{Member, ORGANIZATION};
+use crate::peers::Request;
+use crate::{NAME, files, saved_member, standby};
+
+pub(crate) const SERVICE: &str = "line-copies";
+const LINES: &str = "lines";
+/// Names the member whose line is the backup's main database.
+const ORIGIN: &str = "origin";
+const CHUNK_BYTES: usize = 4 << 20;
+const COPIES_MAX: usize = 4;
+const IDLE_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// Unlinked copies of this node's line that peers are reading, each with the time of its last use.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LineCopies(Arc<Mutex<Copies>>);
+
+type Copies = HashMap<Uuid, (File, Instant)>;
+
+impl LineCopies {
+    fn lock(&self) -> MutexGuard<'_, Copies> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn expire(&self) {
+        self.lock().retain(|_, (_, used)| used.elapsed() < IDLE_TIME_MAX);
+    }
+
+    /// An empty chunk marks the end, and releases the copy.
+    fn read(&self, request: &[u8]) -> Result<Bytes> {
+        let (id, offset): (Uuid, u64) = serde_json::from_slice(request)?;
+        let (file, _) = self.lock().remove(&id).ok_or_else(|| Error::failed("the copy has expired"))?;
+        let mut chunk = vec![0; CHUNK_BYTES];
+        let size = file.read_at(&mut chunk, offset)?;
+        chunk.truncate(size);
+        if size > 0 {
+            self.lock().insert(id, (file, Instant::now()));
+        }
+        Ok(chunk.into())
+    }
+}
+
+#[async_trait]
+impl Service for LineCopies {
+    async fn call(&self, _: &str, request: Bytes) -> Result<Bytes, String> {
+        let copies = self.clone();
+        let chunk = tokio::task::spawn_blocking(move || copies.read(&request)).await;
+        chunk.map_err(Error::failed).flatten().map_err(|error| error.to_string())
+    }
+}
+
+impl Member {
+    pub(crate) async fn copy_line(&self) -> Result<Uuid> {
+        if self.copies.lock().len() >= COPIES_MAX {
+            return Err(Error::conflict("too many backups are in progress"));
+        }
+        // The node empties this folder when it starts.
+        let scratch = self.data.join("copies");
+        fs::create_dir_all(&scratch)?;
+        let folder = tempfile::tempdir_in(scratch)?;
+        let (id, path) = (Uuid::new_v4(), folder.path().join("line.db"));
+        self.host.services.copy_line(&path).await?;
+        self.copies.lock().insert(id, (File::open(path)?, Instant::now()));
+        Ok(id)
+    }
+
+    async fn fetch_line(&self, node: &str, to: &Path) -> Result<()> {
+        let id: Uuid = self.ask(node, &Request::CopyLine).await?;
+        let (mut file, mut offset) = (tokio::fs::File::create(to).await?, 0);
+        loop {
+            let request = serde_json::to_vec(&(id, offset))?;
+            let chunk = self.cluster.call(node, SERVICE, request.into(), IDLE_TIME_MAX).await?;
+            if chunk.is_empty() {
+                return Ok(file.flush().await?);
+            }
+            file.write_all(&chunk).await?;
+            offset += chunk.len() as u64;
+        }
+    }
+}
+
+/// Fills a backup's cluster folder. Returns `false` for an unclustered node.
+pub(crate) async fn archive(data: &Path, running: Option<&Member>, folder: &Path) -> Result<bool> {
+    let Some(saved) = saved_member(data)? else { return Ok(false) };
+    fs::write(folder.join(ORIGIN), &saved.name)?;
+    if let Some(organization) = files::read(&data.join(NAME).join(ORGANIZATION))? {
+        fs::write(folder.join(ORGANIZATION), organization)?;
+    }
+    let peers = match running {
+        Some(member) if member.own_store().is_some() => member.cluster.peers(),
+        None if data.join("bowline.db").exists() => saved.peers.into_keys().collect(),
+        _ => Vec::new(),
+    };
+    fs::create_dir(folder.join(LINES))?;
+    for node in peers {
+        let path = line_file(folder, &node);
+        let fetched = match running {
+            Some(member) => member.fetch_line(&node, &path).await,
+            None => Err(Error::failed("the backup was made from a stopped member")),
+        };
+        if let Err(error) = fetched {
+            tracing::warn!(component = "cluster", node, %error, "The backup lacks a member's line");
+            files::remove(&path)?;
+            fs::write(path.with_extension("missing"), error.to_string())?;
+        }
+    }
+    Ok(true)
+}
+
+fn line_file(folder: &Path, node: &str) -> PathBuf {
+    folder.join(LINES).join(format!("of-{node}.db"))
+}
+
+/// The member whose line a file of a backup's cluster folder describes, and whether the line is included.
+pub fn line_of(path: &str) -> Option<(&str, bool)> {
+    let (node, extension) = path.strip_prefix(LINES)?.strip_prefix("/of-")?.rsplit_once('.')?;
+    Some((node, extension == "db"))
+}
+
+/// The unpacked line that replaces the backup's main database: that of `node`, or else that of the member in `data`.
+///
+/// # Errors
+/// The backup has no line of `node`.
+pub fn restored_line(data: &Path, staged: &Path, node: Option<&str>) -> Result<Option<PathBuf>> {
+    let folder = staged.join(NAME);
+    let existing = |node: &str| Some(line_file(&folder, node)).filter(|path| path.is_file());
+    match node {
+        Some(node) if files::read(&folder.join(ORIGIN))?.as_deref() == Some(node) => Ok(None),
+        Some(node) => existing(node)
+            .map(Some)
+            .ok_or_else(|| Error::invalid(format!("the backup has no line of `{node}`"))),
+        None => Ok(saved_member(data).ok().flatten().and_then(|member| existing(&member.name))),
+    }
+}
+
+/// Completes the unpacked files of a restore, so that the member in `data` founds a new cluster with them.
+///
+/// # Errors
+/// `staged` cannot be written.
+pub fn prepare_restore(data: &Path, staged: &Path) -> Result<()> {
+    let folder = staged.join(NAME);
+    if folder.join(LINES).exists() {
+        fs::remove_dir_all(folder.join(LINES))?;
+    }
+    files::remove(&folder.join(ORIGIN))?;
+    if !data.join(NAME).exists() || !(folder.exists() || staged.join("agents").exists()) {
+        return Ok(());
+    }
+    fs::create_dir_all(&folder)?;
+    // A damaged identity is set aside with the rest, and the node's flags decide how it starts.
+    let Ok(Some(member)) = saved_member(data) else { return Ok(()) };
+    reset_member(&folder, &member, Reset::Found)?;
+    if member.peers.is_empty() { Ok(()) } else { standby::mark_restored(staged) }
+}

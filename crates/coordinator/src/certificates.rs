@@ -1,0 +1,241 @@
+//! X.509 certificates: that of an authority, and those that it issues to nodes.
+//!
+//! New keys are of the curve P-256, which every TLS client knows. An authority issues to nodes only, never to another
+//! authority, and nothing that it issues outlives it. An authority whose subject the library can't reproduce is
+//! refused, since no client would trust its certificates.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::time::Duration;
+
+use bowline_types::Timestamp;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, CustomExtension, DnType, Error,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
+};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
+use x509_parser::parse_x509_certificate;
+
+/// The extension with the names and addresses at which clients reach the holder.
+const SUBJECT_ALT_NAME: &[u64] = &[2, 5, 29, 17];
+
+/// A certificate is valid from this long before its creation, since clocks differ.
+const CLOCK_DRIFT: Duration = Duration::from_secs(3_600);
+
+/// A new certificate with its key, both in PEM. No log shows it.
+pub struct Issued {
+    /// The certificate.
+    pub certificate: String,
+    /// The private key.
+    pub key: String,
+    /// When it expires.
+    pub until: Timestamp,
+}
+
+/// A certificate that was read.
+pub struct Certificate {
+    /// The common name.
+    pub name: String,
+    /// When it expires.
+    pub until: Timestamp,
+    /// The holder for a renewal: the same name, with the same names and addresses.
+    pub holder: CertificateParams,
+    issuer: String,
+}
+
+/// It issues certificates.
+#[derive(Debug)]
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    subject: String,
+    until: Timestamp,
+}
+
+/// A node of that name. Each of `names` is one of DNS or an address.
+///
+/// # Errors
+/// One of `names` is not ASCII.
+pub fn holder_named(name: &str, names: Vec<String>) -> Result<CertificateParams, Error> {
+    let mut holder = CertificateParams::new(names)?;
+    holder.distinguished_name.push(DnType::CommonName, name);
+    Ok(holder)
+}
+
+impl Certificate {
+    /// Reads the first certificate of a file.
+    ///
+    /// # Errors
+    /// The problem of the file, for people.
+    pub fn read(file: &Path) -> Result<Self, String> {
+        let der = CertificateDer::from_pem_file(file).map_err(|error| error.to_string())?;
+        Self::from_der(&der)
+    }
+
+    pub(crate) fn from_der(der: &CertificateDer<'_>) -> Result<Self, String> {
+        let read = parsed(der)?;
+        let name = read.subject().iter_common_name().find_map(|name| name.as_str().ok());
+        let name = name.ok_or("its certificate does not name the holder")?;
+        let names = read.get_extension_unique(&OID_X509_EXT_SUBJECT_ALT_NAME);
+        let names = names.map_err(|error| error.to_string())?;
+        let mut holder = CertificateParams::default();
+        holder.distinguished_name.push(DnType::CommonName, name);
+        holder.custom_extensions.extend(
+            names.map(|names| CustomExtension::from_oid_content(SUBJECT_ALT_NAME, names.value.to_vec())),
+        );
+        Ok(Self { name: name.to_owned(), until: end(&read), holder, issuer: read.issuer().to_string() })
+    }
+}
+
+impl Authority {
+    /// Makes the certificate and the key of a new authority.
+    ///
+    /// # Errors
+    /// The system has no randomness.
+    pub fn create(name: &str, now: Timestamp, validity: Duration) -> Result<Issued, Error> {
+        let mut claims = CertificateParams::default();
+        claims.distinguished_name.push(DnType::CommonName, name);
+        // It may issue certificates to nodes, but not to further authorities.
+        claims.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        claims.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        issued(claims, now, later(now, validity), |claims, key| claims.self_signed(key))
+    }
+
+    /// Reads an authority's files.
+    ///
+    /// # Errors
+    /// The problem of the files, for people.
+    pub fn read(certificate: &Path, key: &Path) -> Result<Self, String> {
+        let told = |file: &Path, problem: String| format!("can't use {}: {problem}", file.display());
+        let der = CertificateDer::from_pem_file(certificate)
+            .map_err(|error| told(certificate, error.to_string()))?;
+        let read = parsed(&der).map_err(|problem| told(certificate, problem))?;
+        let text = PrivateKeyDer::from_pem_file(key).map_err(|error| told(key, error.to_string()))?;
+        let pair = KeyPair::try_from(&text)
+            .map_err(|error| told(key, format!("no key in PKCS#8 that can sign: {error}")))?;
+        if *read.public_key().subject_public_key.data != *pair.public_key_raw() {
+            return Err(told(key, format!("it is not the key of {}", certificate.display())));
+        }
+        // The library drops the second of two parts of one kind, and so would name another issuer.
+        let kinds: HashSet<_> = read.subject().iter_attributes().map(|part| part.attr_type()).collect();
+        if kinds.len() < read.subject().iter_attributes().count() {
+            return Err(told(certificate, "its subject has two parts of one kind".to_owned()));
+        }
+        let issuer = Issuer::from_ca_cert_der(&der, pair);
+        let issuer = issuer.map_err(|error| told(certificate, error.to_string()))?;
+        Ok(Self { issuer, subject: read.subject().to_string(), until: end(&read) })
+    }
+
+    /// Whether a certificate names this authority as its issuer. The signature is not checked.
+    pub fn is_issuer_of(&self, certificate: &Certificate) -> bool {
+        self.subject == certificate.issuer
+    }
+
+    /// Makes a key and a certificate for a node. The certificate ends at the latest with that of the authority.
+    ///
+    /// # Errors
+    /// The system has no randomness.
+    pub fn issue(
+        &self,
+        holder: CertificateParams,
+        now: Timestamp,
+        validity: Duration,
+    ) -> Result<Issued, Error> {
+        let until = later(now, validity).min(self.until);
+        issued(for_node(holder), now, until, |claims, key| claims.signed_by(key, &self.issuer))
+    }
+
+    /// Certifies the public key of a signing request for the node `name`. The request's other contents are ignored.
+    ///
+    /// # Errors
+    /// The request is malformed, or its signature is invalid.
+    pub fn sign_request(
+        &self,
+        request: &str,
+        name: &str,
+        now: Timestamp,
+        validity: Duration,
+    ) -> Result<String, Error> {
+        let key = CertificateSigningRequestParams::from_pem(request)?.public_key;
+        let mut claims = for_node(holder_named(name, vec![name.to_owned()])?);
+        set_validity(&mut claims, now, later(now, validity).min(self.until));
+        Ok(claims.signed_by(&key, &self.issuer)?.pem())
+    }
+}
+
+fn for_node(mut holder: CertificateParams) -> CertificateParams {
+    holder.is_ca = IsCa::ExplicitNoCa;
+    // The key signs handshakes.
+    holder.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    holder.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    holder.use_authority_key_identifier_extension = true;
+    holder
+}
+
+/// Makes a key, and the certificate that `sign` makes of the claims for it.
+fn issued(
+    mut claims: CertificateParams,
+    now: Timestamp,
+    until: Timestamp,
+    sign: impl FnOnce(&CertificateParams, &KeyPair) -> Result<rcgen::Certificate, Error>,
+) -> Result<Issued, Error> {
+    set_validity(&mut claims, now, until);
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    Ok(Issued { certificate: sign(&claims, &key)?.pem(), key: key.serialize_pem(), until })
+}
+
+fn set_validity(claims: &mut CertificateParams, now: Timestamp, until: Timestamp) {
+    let time = |at: Timestamp| {
+        date_time_ymd(1970, 1, 1) + Duration::from_micros(u64::try_from(at.micros()).unwrap_or(0))
+    };
+    claims.not_before = time(now) - CLOCK_DRIFT;
+    claims.not_after = time(until);
+}
+
+fn parsed<'d>(der: &'d CertificateDer<'_>) -> Result<X509Certificate<'d>, String> {
+    let read = parse_x509_certificate(der).map(|(_, read)| read);
+    read.map_err(|_| "it has no certificate that can be read".to_owned())
+}
+
+fn end(certificate: &X509Certificate<'_>) -> Timestamp {
+    Timestamp::from_micros(certificate.validity().not_after.timestamp().saturating_mul(1_000_000))
+}
+
+fn later(now: Timestamp, time: Duration) -> Timestamp {
+    let micros = i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
+    Timestamp::from_micros(now.micros().saturating_add(micros))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn an_authority_needs_its_own_key_and_a_subject_that_can_be_repeated() {
+        let site = tempfile::tempdir().unwrap();
+        let refused = |certificate: &str, key: &str| {
+            let files = ["ca.crt", "ca.key"].map(|name| site.path().join(name));
+            fs::write(&files[0], certificate).unwrap();
+            fs::write(&files[1], key).unwrap();
+            Authority::read(&files[0], &files[1]).unwrap_err()
+        };
+        let create = || {
+            let now = "2049-12-31T00:00:00Z".parse().unwrap();
+            Authority::create("Caxton CA", now, Duration::from_secs(86_400)).unwrap()
+        };
+        let problem = refused(&create().certificate, &create().key);
+        assert!(problem.contains("it is not the key of"), "{problem}");
+
+        let mut claims = CertificateParams::default();
+        claims.distinguished_name.push(DnType::OrganizationalUnitName, "presses");
+        claims.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 11]), "type");
+        let key = KeyPair::generate().unwrap();
+        let problem = refused(&claims.self_signed(&key).unwrap().pem(), &key.serialize_pem());
+        assert!(problem.contains("two parts of one kind"), "{problem}");
+    }
+}

@@ -1,0 +1,279 @@
+//! The doctor's checks of a cluster.
+//!
+//! Each is a pure function of one node's status, and names the command that fixes what it finds.
+
+use bowline_cluster::{Health, Standing};
+use bowline_runtime::{Check, Fact, Finding};
+
+use crate::model::{MemberStatus, Status};
+use crate::rollout::Phase;
+
+const CONVERGENCE_MS_MAX: f64 = 5_000.0;
+const CLOCK_OFFSET_MS_MAX: u64 = 5_000;
+const USAGE_PERCENT_MAX: f64 = 80.0;
+const BACKLOG_MESSAGES_MAX: u64 = 10_000;
+
+type Facts = Fact<Option<Status>>;
+
+pub(crate) const CHECKS: &[Check<Facts>] = &[
+    Check {
+        name: "cluster_quorum",
+        about: "this node serves in a majority",
+        judge: |facts| run(facts, quorum),
+    },
+    Check {
+        name: "cluster_members",
+        about: "all expected members are alive",
+        judge: |facts| run(facts, members),
+    },
+    Check {
+        name: "cluster_gossip",
+        about: "members reach each other, and their clocks agree",
+        judge: |facts| run(facts, gossip),
+    },
+    Check {
+        name: "cluster_tls",
+        about: "certificates are valid and accepted",
+        judge: |facts| run(facts, tls),
+    },
+    Check {
+        name: "cluster_replicas",
+        about: "no member is damaged or isolated",
+        judge: |facts| run(facts, replicas),
+    },
+    Check { name: "cluster_queue", about: "no messages wait for replay", judge: |facts| run(facts, queue) },
+    Check {
+        name: "cluster_capacity",
+        about: "every member has spare capacity",
+        judge: |facts| run(facts, capacity),
+    },
+    Check {
+        name: "cluster_upgrade",
+        about: "all members run one version",
+        judge: |facts| run(facts, upgrade),
+    },
+];
+
+fn run(facts: &Facts, check: fn(&Status) -> Finding) -> Finding {
+    match facts {
+        Ok(Some(status)) => check(status),
+        Ok(None) => Finding::nothing("this node is unclustered"),
+        Err(reason) => Finding::skipped(reason),
+    }
+}
+
+/// The names of the matching members, if there are any.
+fn named(status: &Status, matches: impl Fn(&MemberStatus) -> bool) -> Option<String> {
+    let names: Vec<_> =
+        status.members.iter().filter(|member| matches(member)).map(|member| member.node.as_str()).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+fn quorum(status: &Status) -> Finding {
+    match status.standing {
+        Standing::Majority => Finding::ok("this node is in the majority").with("term", status.term),
+        Standing::Minority => {
+            Finding::fail("this node is in a minority and runs no agents", "bowline cluster detect-partition")
+        }
+        Standing::Starting if status.cluster_id.is_none() => {
+            Finding::warn("this node waits to be added", "on a member: bowline cluster add-node HOST:PORT")
+        }
+        Standing::Starting => Finding::warn("this node is catching up", "bowline cluster watch"),
+        Standing::Isolated => Finding::warn("this node is isolated", "bowline cluster rejoin"),
+        Standing::Damaged | Standing::Removed => Finding::fail(
+            format!("this node is {}", status.standing.as_str()),
+            format!("bowline cluster rebuild --node {} --from-peers", status.node),
+        ),
+    }
+}
+
+fn members(status: &Status) -> Finding {
+    let count = status.members.len();
+    if let Some(nodes) = named(status, |member| member.status == Health::Failed) {
+        return Finding::fail(
+            format!("failed or partitioned: {nodes}"),
+            "restart the node, or: bowline cluster remove --node NODE --force",
+        );
+    }
+    if let Some(nodes) = named(status, |member| member.status == Health::Suspect) {
+        return Finding::warn(format!("not responding: {nodes}"), "bowline cluster ping");
+    }
+    if count < status.members_expected as usize || count == 2 {
+        let expected = status.members_expected.max(count as u32 + 1);
+        return Finding::warn(
+            format!("only {count} of {expected} members have joined"),
+            "start another node with --join",
+        );
+    }
+    Finding::ok("all members are alive").with("members", count)
+}
+
+fn gossip(status: &Status) -> Finding {
+    if let Some(nodes) = named(status, |member| !member.cannot_reach.is_empty()) {
+        return Finding::warn(
+            format!("some live members are unreachable from {nodes}"),
+            "bowline cluster detect-partition",
+        );
+    }
+    if let Some(nodes) = named(status, |member| {
+        member.status == Health::Alive && member.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX
+    }) {
+        return Finding::warn(
+            format!("clocks differ by more than 5 s: {nodes}"),
+            "synchronize the clocks with NTP",
+        );
+    }
+    let finding = match status.convergence_ms > CONVERGENCE_MS_MAX {
+        true => Finding::warn("gossip converges slowly", "check the network and cluster.gossip_interval_ms"),
+        false => Finding::ok("gossip converges"),
+    };
+    finding.held_against("convergence", format!("{:.0} ms", status.convergence_ms), "5 s")
+}
+
+fn tls(status: &Status) -> Finding {
+    let expiring = |days: i64| {
+        let limit = status.time.micros() + days * 86_400_000_000;
+        named(status, |member| member.certificate_expires_at.is_some_and(|time| time.micros() < limit))
+    };
+    if let Some(nodes) = expiring(7) {
+        return Finding::fail(
+            format!("certificates expire within 7 days: {nodes}"),
+            "caxton security rotate-certs",
+        );
+    }
+    if let Some(rejection) = status.rejections.last() {
+        return Finding::warn(
+            format!("a connection with {} was rejected: {}", rejection.peer, rejection.problem),
+            "give all nodes the same cluster.ca_cert and distinct names",
+        );
+    }
+    match expiring(30) {
+        Some(nodes) => Finding::warn(
+            format!("certificates expire within 30 days: {nodes}"),
+            "caxton security rotate-certs",
+        ),
+        None => Finding::ok("no certificate expires within 30 days"),
+    }
+}
+
+fn replicas(status: &Status) -> Finding {
+    if let Some(nodes) = named(status, |member| member.damage.is_some()) {
+        return Finding::fail(
+            format!("state corruption on {nodes}"),
+            "bowline cluster rebuild --node NODE --from-peers",
+        );
+    }
+    match named(status, |member| member.is_cordoned || member.role == "isolated") {
+        Some(nodes) => {
+            Finding::warn(format!("isolated or cordoned: {nodes}"), "bowline cluster rejoin --node NODE")
+        }
+        None => Finding::ok("no member reports damage"),
+    }
+}
+
+fn queue(status: &Status) -> Finding {
+    if status.is_replay_held {
+        return Finding::warn(
+            "an operator holds the replay of queued messages",
+            "bowline cluster resolve-partition --prefer majority",
+        );
+    }
+    match named(status, |member| member.queued_writes > Some(0)) {
+        Some(nodes) => Finding::warn(
+            format!("messages wait for a majority on {nodes}"),
+            "restore the network, then: bowline cluster watch",
+        ),
+        None => Finding::ok("no messages wait for replay"),
+    }
+}
+
+fn capacity(status: &Status) -> Finding {
+    if let Some(nodes) = named(status, |member| member.is_disk_low) {
+        return Finding::fail(format!("low disk space on {nodes}"), "free space in the data folder");
+    }
+    let is_busy = |member: &MemberStatus| {
+        let memory = member.memory_bytes.zip(member.memory_limit_bytes.filter(|limit| *limit > 0));
+        memory.is_some_and(|(used, limit)| 100.0 * used as f64 / limit as f64 > USAGE_PERCENT_MAX)
+            || member.cpu_percent > Some(USAGE_PERCENT_MAX)
+            || member.mailbox_messages > Some(BACKLOG_MESSAGES_MAX)
+    };
+    match named(status, is_busy) {
+        Some(nodes) => Finding::warn(
+            format!("high CPU usage, memory usage or backlog on {nodes}"),
+            "add a node, or: bowline cluster rebalance --strategy least-loaded",
+        ),
+        None => Finding::ok("every member has 20% headroom"),
+    }
+}
+
+fn upgrade(status: &Status) -> Finding {
+    let mut versions: Vec<_> = status.members.iter().filter_map(|member| member.version.as_deref()).collect();
+    versions.sort_unstable();
+    versions.dedup();
+    match &status.plan {
+        Some(plan) if !plan.waiting_for.is_empty() => Finding::warn(
+            format!("the rollout waits for {}", plan.waiting_for.join(", ")),
+            "bowline cluster upgrade status",
+        ),
+        Some(plan) if plan.phase == Phase::Canary => Finding::ok("a canary runs the next version"),
+        Some(plan) if plan.is_active() => Finding::ok("a rollout is in progress"),
+        _ if versions.len() > 1 => Finding::warn(
+            format!("members run {}", versions.join(" and ")),
+            "bowline cluster upgrade start --version VERSION",
+        ),
+        _ => Finding::ok("all members run one version"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_symptom_is_found_by_its_check_alone() {
+        let member = json!({
+            "node": "a", "address": "", "status": "alive", "role": "voter", "is_cordoned": false, "version": "v1",
+            "clock_offset_ms": 0, "agents": 0, "cannot_reach": [], "is_disk_low": false, "memory_limit_bytes": 100,
+        });
+        let healthy = json!({
+            "node": "a", "standing": "majority", "term": 1, "members_expected": 3, "members": [member, member, member],
+            "partitions": [], "queued_writes": 0, "is_replay_held": false, "log_entries": 0, "log_bytes": 0,
+            "convergence_ms": 1, "rejections": [], "time": "2030-01-01T00:00:00Z",
+        });
+        let failing = |status: Value| -> Vec<_> {
+            let facts = Ok(Some(serde_json::from_value(status).unwrap()));
+            CHECKS
+                .iter()
+                .filter(|check| check.run(&facts).finding.fix.is_some())
+                .map(|check| check.name)
+                .collect()
+        };
+        assert!(failing(healthy.clone()).is_empty());
+        for (field, value, check) in [
+            ("standing", json!("minority"), "cluster_quorum"),
+            ("members_expected", json!(5), "cluster_members"),
+            ("status", json!("failed"), "cluster_members"),
+            ("convergence_ms", json!(6_000), "cluster_gossip"),
+            ("cannot_reach", json!(["b"]), "cluster_gossip"),
+            ("clock_offset_ms", json!(-9_000), "cluster_gossip"),
+            (
+                "rejections",
+                json!([{ "peer": "b", "problem": "wrong CA", "time": healthy["time"] }]),
+                "cluster_tls",
+            ),
+            ("certificate_expires_at", json!("2030-01-26T00:00:00Z"), "cluster_tls"),
+            ("damage", json!("checksum"), "cluster_replicas"),
+            ("is_replay_held", json!(true), "cluster_queue"),
+            ("memory_bytes", json!(81), "cluster_capacity"),
+            ("is_disk_low", json!(true), "cluster_capacity"),
+            ("version", json!("v2"), "cluster_upgrade"),
+        ] {
+            let mut status = healthy.clone();
+            let owner = if healthy.get(field).is_some() { &mut status } else { &mut status["members"][1] };
+            owner[field] = value;
+            assert_eq!(failing(status), [check], "{field}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Replays a node's queued messages after a partition, unless an operator holds them.
+//!
+//! A hold is a registry entry. A minority cannot write one, so it keeps the hold in a file and commits it when it reconnects.
+//! API keys are refreshed before every replay, so a message from a key that was revoked meanwhile is not delivered.
+
+use std::time::Duration;
+
+use bowline_cluster::{EventLevel, Expected, ReplayReport, Standing};
+
+use crate::error::Result;
+use crate::files;
+use crate::member::Member;
+use crate::model::SilentNode;
+use crate::peers::Request;
+
+const HOLD: &str = "replay-hold";
+const POLL: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Synchronized,
+    Partitioned,
+    Healed,
+    Held,
+}
+
+impl Member {
+    pub(crate) fn is_replay_held(&self) -> bool {
+        self.file(HOLD).exists() || self.cluster.registry_get(HOLD).is_some()
+    }
+
+    pub(crate) fn hold_locally(&self, is_held: bool) -> Result<()> {
+        if is_held { files::replace(&self.file(HOLD), "") } else { files::remove(&self.file(HOLD)) }
+    }
+
+    pub(crate) async fn hold_replay(&self) -> Result<Vec<SilentNode>> {
+        if self.commit_hold().await.is_ok() {
+            return Ok(Vec::new());
+        }
+        self.hold_locally(true)?;
+        Ok(self.broadcast(Request::HoldReplay(true)).await)
+    }
+
+    pub(crate) async fn release_replay(&self) -> Result<Vec<SilentNode>> {
+        self.cluster.barrier().await?;
+        let silent = self.broadcast(Request::HoldReplay(false)).await;
+        self.cluster.registry_write(HOLD, None, Expected::Any).await?;
+        Ok(silent)
+    }
+
+    async fn commit_hold(&self) -> Result<()> {
+        self.cluster.barrier().await?;
+        self.update(HOLD, |held| Ok(held.is_none().then_some(true))).await
+    }
+
+    pub(crate) async fn heal_partitions(&self) {
+        let (mut stage, mut was_connected) = (Stage::Synchronized, false);
+        loop {
+            tokio::time::sleep(POLL).await;
+            // A node that starts before its peers is in a minority without any partition.
+            was_connected |= self.has_majority();
+            let has_backlog = stage == Stage::Synchronized
+                && (self.workload.queued_writes() > 0 || self.file(HOLD).exists());
+            if has_backlog || (was_connected && self.cluster.standing() == Standing::Minority) {
+                stage = Stage::Partitioned;
+            }
+            if stage != Stage::Synchronized
+                && self.has_majority()
+                && let Err(error) = self.heal(&mut stage).await
+            {
+                self.cluster.publish(EventLevel::Warn, format!("Healing interrupted, retrying: {error}"));
+                tokio::time::sleep(BACKOFF).await;
+            }
+        }
+    }
+
+    async fn heal(&self, stage: &mut Stage) -> Result<()> {
+        if *stage == Stage::Held && self.is_replay_held() {
+            return Ok(());
+        }
+        if self.file(HOLD).exists() {
+            self.commit_hold().await?;
+            self.hold_locally(false)?;
+        }
+        self.refresh_keys().await?;
+        if *stage == Stage::Partitioned {
+            // Gossip may lag behind the log, and the lines below should reach every node.
+            self.ping(None).await?;
+            self.announce("Partition healed, merging state").await;
+            *stage = Stage::Healed;
+        }
+        let (name, queued) = (self.cluster.name(), self.workload.queued_writes());
+        if queued > 0 && self.is_replay_held() {
+            self.announce(format!("{name} holds {queued} queued messages until `cluster resolve-partition`"))
+                .await;
+            *stage = Stage::Held;
+            return Ok(());
+        }
+        self.announce(format!("Replaying {queued} queued messages")).await;
+        let ReplayReport { delivered, duplicates, dead_letters } = self.workload.replay_queued().await?;
+        if duplicates + dead_letters > 0 {
+            self.announce(format!("Replay on {name}: {delivered} delivered, {duplicates} duplicates, {dead_letters} dead letters")).await;
+        }
+        self.announce("Cluster synchronized").await;
+        *stage = Stage::Synchronized;
+        Ok(())
+    }
+}

@@ -1,0 +1,241 @@
+//! API keys across the cluster.
+//!
+//! With SQLite, keys are registry entries that each node mirrors into its own file before it authenticates a request. A shared
+//! PostgreSQL database needs only its caches invalidated. Members' admin keys stay out of the store, so that they end with
+//! the membership and never reach a backup.
+
+mod record;
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{PoisonError, RwLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_cluster::{ClusterError, Expected, Standing};
+use bowline_http::{ApiError, KeyRegistry};
+use bowline_store::{ApiKeyRecord, ChangeKind, Engine, MadeKeys, RevokedApiKey, SqliteStore};
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use futures_util::future::try_join_all;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use self::record::SharedKey;
+use crate::error::{Error, Result};
+use crate::member::Member;
+use crate::peers::Request;
+
+const KEY_PREFIX: &str = "api-keys/";
+const ADMIN_PREFIX: &str = "admin-keys/";
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
+const ADOPTIONS_IN_FLIGHT_MAX: usize = 32;
+
+/// How much of the registry this process has mirrored.
+#[derive(Debug, Default)]
+pub(crate) struct KeyMirror {
+    /// One more than the mirrored registry index; 0 before the first round.
+    next_index: AtomicU64,
+    has_adopted: AtomicBool,
+    admins: RwLock<Vec<(String, Hash)>>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    version: u64,
+    cascades: HashMap<Hash, Timestamp>,
+}
+
+impl Member {
+    /// The store, unless it is shared with the other members.
+    pub(crate) fn own_store(&self) -> Option<SqliteStore> {
+        match self.line.store.engine() {
+            Engine::Sqlite(store) => Some(store),
+            Engine::Postgres(_) => None,
+        }
+    }
+
+    /// Brings the store up to date with the local registry; cheap if nothing has changed.
+    pub(crate) async fn mirror_keys(&self) -> Result<()> {
+        let next_index = || *self.cluster.watch_registry().borrow() + 1;
+        let is_current = |index| self.keys.next_index.load(Ordering::Acquire) == index;
+        if is_current(next_index()) {
+            return Ok(());
+        }
+        let mut progress = self.keys.progress.lock().await;
+        let index = next_index();
+        if is_current(index) {
+            return Ok(());
+        }
+        let mut admins = Vec::new();
+        for (key, entry) in self.cluster.registry_list(ADMIN_PREFIX) {
+            admins.push((key[ADMIN_PREFIX.len()..].to_owned(), serde_json::from_slice(&entry.value)?));
+        }
+        *self.keys.admins.write().unwrap_or_else(PoisonError::into_inner) = admins;
+        if let Some(store) = self.own_store() {
+            self.merge_into(&store, &mut progress).await?;
+        }
+        self.keys.next_index.store(index, Ordering::Release);
+        Ok(())
+    }
+
+    async fn merge_into(&self, store: &SqliteStore, progress: &mut Progress) -> Result<()> {
+        let entries = self.cluster.registry_list(KEY_PREFIX);
+        let written_after = |version| -> Result<Vec<SharedKey>> {
+            let newer = entries.iter().filter(|(_, entry)| entry.version > version);
+            newer.map(|(_, entry)| Ok(serde_json::from_slice(&entry.value)?)).collect()
+        };
+        let mut keys = written_after(progress.version)?;
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let cascades: Vec<_> =
+            keys.iter().filter_map(|key| Some((key.hash, key.descendants_revoked_at?))).collect();
+        if !cascades.is_empty() {
+            progress.cascades.extend(cascades);
+            keys = written_after(0)?;
+        }
+        store
+            .merge_api_keys(keys.into_iter().map(|key| key.into_record(&progress.cascades)).collect())
+            .await?;
+        progress.version = entries.iter().map(|(_, entry)| entry.version).max().unwrap_or(0);
+        Ok(())
+    }
+
+    pub(crate) async fn mirror_keys_through(&self, index: u64) -> Result<()> {
+        // These nodes do not apply the log, and catch up before they serve as part of the majority again.
+        if !matches!(self.cluster.standing(), Standing::Minority | Standing::Damaged | Standing::Removed) {
+            timeout(CATCH_UP_TIME_MAX, self.cluster.wait_applied(index))
+                .await
+                .map_err(|_| Error::failed("it lags behind the log"))?;
+        }
+        self.mirror_keys().await
+    }
+
+    pub(crate) fn observe_key_epoch(&self, epoch: u64) {
+        if self.own_store().is_none() {
+            self.line.store.changes().observe(ChangeKind::API_KEYS, epoch);
+        }
+    }
+
+    /// Publishes this node's admin key, and once per process the keys and revocations that only its store has.
+    pub(crate) async fn share_keys(&self) -> Result<()> {
+        if let Some(secret) = &self.host.admin_key {
+            let hash = Hash::new(Sha256::digest(secret.reveal()).into());
+            let key = format!("{ADMIN_PREFIX}{}", self.cluster.name());
+            self.update(&key, |current| Ok((current != Some(hash)).then_some(hash))).await?;
+        }
+        if let Some(store) = self.own_store().filter(|_| !self.keys.has_adopted.load(Ordering::Relaxed)) {
+            for keys in store.all_api_keys().await?.chunks(ADOPTIONS_IN_FLIGHT_MAX) {
+                try_join_all(keys.iter().map(|key| self.share(key.into()))).await?;
+            }
+            self.keys.has_adopted.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Deletes the admin keys of former members, so that a new node of the same name does not revive them.
+    pub(crate) async fn prune_admin_keys(&self) -> Result<()> {
+        for (key, entry) in self.cluster.registry_list(ADMIN_PREFIX) {
+            if !self.names().iter().any(|name| *name == key[ADMIN_PREFIX.len()..]) {
+                self.cluster.registry_write(&key, None, Expected::Version(entry.version)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn share(&self, key: SharedKey) -> Result<()> {
+        let merge = |current: Option<SharedKey>| {
+            let merged = current.as_ref().unwrap_or(&key).clone().merged(&key);
+            Ok(Some(merged).filter(|merged| current.as_ref() != Some(merged)))
+        };
+        self.update(&format!("{KEY_PREFIX}{}", key.hash), merge).await
+    }
+
+    /// Fails in a minority; otherwise the store has every committed change on return.
+    pub(crate) async fn refresh_keys(&self) -> Result<()> {
+        self.cluster.barrier().await?;
+        self.mirror_keys().await
+    }
+
+    /// Waits until every reachable member has applied a change.
+    async fn propagate(&self, request: Request) -> Result<()> {
+        let silent = self.broadcast(request).await;
+        let mut lagging = Vec::new();
+        for node in silent.iter().map(|silent| silent.node.as_str()) {
+            // Gossip may not have noticed yet that a node has just stopped.
+            if self.cluster.is_reachable(node) && self.cluster.ping(node).await.is_ok() {
+                lagging.push(node);
+            }
+        }
+        if lagging.is_empty() {
+            return Ok(());
+        }
+        let problem = format!(
+            "the change is committed, but {} did not confirm it; repeat the request",
+            lagging.join(", ")
+        );
+        Err(ClusterError::OutcomeUnknown(problem).into())
+    }
+}
+
+#[async_trait]
+impl KeyRegistry for Member {
+    fn is_admin_key(&self, hash: Hash) -> bool {
+        let admins = self.keys.admins.read().unwrap_or_else(PoisonError::into_inner);
+        admins.iter().any(|(node, known)| *known == hash && self.cluster.peers().contains(node))
+    }
+
+    async fn catch_up(&self) -> Result<(), ApiError> {
+        if self.cluster.standing() == Standing::Starting && !self.cluster.peers().is_empty() {
+            let mut standing = self.cluster.watch_standing();
+            if timeout(CATCH_UP_TIME_MAX, standing.wait_for(|standing| *standing != Standing::Starting))
+                .await
+                .is_err()
+            {
+                let problem = "this node is catching up with the cluster; try again, or use another node";
+                return Err(Error::from(ClusterError::Unreachable(problem.to_owned())).into());
+            }
+        }
+        Ok(self.mirror_keys().await?)
+    }
+
+    async fn create(&self, mut key: ApiKeyRecord) -> Result<(), ApiError> {
+        self.refresh_keys().await?;
+        if self.own_store().is_none() {
+            return Ok(self.line.store.put_api_key(key).await?);
+        }
+        if let Some(maker) = key.makers.last() {
+            key.active &= self.line.store.api_key(maker.key_hash).await?.is_none_or(|maker| maker.active);
+        }
+        self.share((&key).into()).await?;
+        // An error would withhold the secret of a key that exists. A lagging node gets the key with the log.
+        self.broadcast(Request::MirrorKeys(self.cluster.applied_index())).await;
+        Ok(())
+    }
+
+    async fn revoke(&self, key: &ApiKeyRecord, made: MadeKeys) -> Result<Option<RevokedApiKey>, ApiError> {
+        self.refresh_keys().await?;
+        let (store, now) = (&self.line.store, self.line.clock.now());
+        let Some(own) = self.own_store() else {
+            let revoked = store.revoke_api_key(key.key_hash, made, now).await?;
+            self.propagate(Request::KeyEpoch(store.changes().epoch(ChangeKind::API_KEYS))).await?;
+            return Ok(revoked);
+        };
+        let (mut shared, mut made_revoked) = (SharedKey::from(key), 0);
+        shared.revoked_at.get_or_insert(now);
+        if matches!(made, MadeKeys::Revoke) {
+            shared.descendants_revoked_at = Some(now);
+            let descends =
+                |other: &ApiKeyRecord| other.makers.iter().any(|maker| maker.key_hash == key.key_hash);
+            made_revoked =
+                own.all_api_keys().await?.iter().filter(|other| other.active && descends(other)).count()
+                    as u64;
+        }
+        self.share(shared).await?;
+        self.propagate(Request::MirrorKeys(self.cluster.applied_index())).await?;
+        Ok(store.api_key(key.key_hash).await?.map(|key| RevokedApiKey { key, made_revoked }))
+    }
+}

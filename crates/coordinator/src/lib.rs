@@ -1,0 +1,41 @@
+//! Cluster administration: everything between an operator and the replicated log.
+//!
+//! [`prepare`] decides at startup whether a node is a member. [`CoordinatorPart`] then serves the administration routes,
+//! replicates API keys, heals partitions and runs upgrades. Consensus is in `bowline-cluster`, and agents are reached only
+//! through its `Workload` interface.
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
+pub mod backup;
+pub mod certificates;
+mod checks;
+mod config;
+mod credentials;
+mod error;
+mod files;
+mod healing;
+mod keys;
+mod member;
+mod metrics;
+mod model;
+mod operations;
+mod part;
+mod peers;
+pub mod releases;
+mod rollout;
+mod routes;
+pub mod standby;
+mod startup;
+mod status;
+
+pub use bowline_cluster::{SavedMember, Settings};
+pub use config::{Config, ProcessInfo, UpgradeConfig};
+pub use error::Error;
+pub use member::{Membership, NodeServices};
+pub use part::CoordinatorPart;
+pub use startup::{prepare, saved_member};
+
+/// The part's name, and that of its folder in the data folder.
+pub const NAME: &str = "cluster";

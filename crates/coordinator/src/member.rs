@@ -1,0 +1,124 @@
+//! The state that a member's routes and tasks share, and its typed access to the registry.
+//!
+//! Registry values are JSON, so that the two versions of a rolling upgrade read each other's records.
+
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_cluster::{Cluster, ClusterNode, Expected, Standing, Workload};
+use bowline_part::Offer;
+use bowline_runtime::{MetricsHandle, Shutdown};
+use bowline_types::{Secret, TenantId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::backup::LineCopies;
+use crate::error::Result;
+use crate::keys::KeyMirror;
+use crate::operations::Operations;
+use crate::{Config, NAME, UpgradeConfig, files};
+
+/// The registry key and the file name of the default organization.
+pub(crate) const ORGANIZATION: &str = "organization";
+
+/// What a clustered node gives its coordinator.
+#[derive(Debug, Clone)]
+pub struct Membership {
+    /// The cluster, once the agents have opened it.
+    pub node: Offer<ClusterNode>,
+    /// Work that needs the node's schema or object store.
+    pub services: Arc<dyn NodeServices>,
+    /// This node's admin key.
+    pub admin_key: Option<Secret>,
+    /// The effective settings, with secrets masked.
+    pub settings: Map<String, Value>,
+    /// Asks the process to shut down gracefully and execute the installed program again.
+    pub restart: Shutdown,
+}
+
+/// Work that only the composition root can do.
+#[async_trait]
+pub trait NodeServices: Debug + Send + Sync {
+    /// Copies `path` below the release source to a local file, and fails beyond `bytes_max`.
+    async fn download(&self, source: &UpgradeConfig, path: &str, to: &Path, bytes_max: u64) -> Result<()>;
+
+    /// Audits this node's line, with `deep` including signatures, and describes the faults.
+    async fn audit_line(&self, deep: bool) -> Result<Vec<String>>;
+
+    /// Writes a consistent and checked copy of this node's SQLite file.
+    async fn copy_line(&self, to: &Path) -> Result<()>;
+}
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) cluster: Cluster,
+    pub(crate) workload: Arc<dyn Workload>,
+    pub(crate) config: Config,
+    pub(crate) data: PathBuf,
+    pub(crate) host: Membership,
+    pub(crate) line: bowline_line::Handle,
+    pub(crate) metrics: MetricsHandle,
+    pub(crate) keys: KeyMirror,
+    pub(crate) operations: Operations,
+    pub(crate) copies: LineCopies,
+}
+
+impl Member {
+    pub(crate) fn has_majority(&self) -> bool {
+        self.cluster.standing() == Standing::Majority
+    }
+
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.data.join(NAME).join(name)
+    }
+
+    /// A record of the local replica, and the condition under which a write replaces exactly that record.
+    pub(crate) fn read<T: DeserializeOwned>(&self, key: &str) -> Result<(Option<T>, Expected)> {
+        Ok(match self.cluster.registry_get(key) {
+            Some(entry) => (Some(serde_json::from_slice(&entry.value)?), Expected::Version(entry.version)),
+            None => (None, Expected::Absent),
+        })
+    }
+
+    /// Writes what `change` makes of a record, and repeats if another node wrote first. `None` leaves the record alone.
+    pub(crate) async fn update<T: Serialize + DeserializeOwned>(
+        &self,
+        key: &str,
+        change: impl Fn(Option<T>) -> Result<Option<T>>,
+    ) -> Result<()> {
+        loop {
+            let (current, expected) = self.read(key)?;
+            let Some(value) = change(current)?.as_ref().map(serde_json::to_vec).transpose()? else {
+                return Ok(());
+            };
+            if Box::pin(self.cluster.registry_write(key, Some(value.into()), expected)).await?.is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Agrees on the organization that the command line uses by default, so that every node shows the same agents.
+    pub(crate) async fn share_organization(&self) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Remembered {
+            tenant_id: TenantId,
+        }
+        let saved: Option<TenantId> =
+            files::read(&self.file(ORGANIZATION))?.and_then(|text| text.parse().ok());
+        let remembered = || {
+            let text = files::read(&self.data.join("cli.json")).ok()??;
+            Some(serde_json::from_str::<Remembered>(&text).ok()?.tenant_id)
+        };
+        let propose = || saved.or_else(remembered).unwrap_or_else(TenantId::random);
+        self.update(ORGANIZATION, |current| Ok(current.is_none().then(propose))).await?;
+        match self.read::<TenantId>(ORGANIZATION)?.0 {
+            Some(agreed) if Some(agreed) != saved => {
+                files::replace(&self.file(ORGANIZATION), &agreed.to_string())
+            }
+            _ => Ok(()),
+        }
+    }
+}

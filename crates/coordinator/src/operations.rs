@@ -1,0 +1,151 @@
+//! Administrative operations that may take longer than a request.
+//!
+//! Each runs in its own task, so a client that disconnects never leaves one half done. Results are kept in memory; after a
+//! restart the client repeats the operation.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bowline_cluster::{AgentMove, Health};
+use bowline_http::ApiError;
+use bowline_types::Code;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use crate::error::{Error, Result};
+use crate::member::Member;
+use crate::model::{Move, Operation, Outcome};
+use crate::peers::Request;
+
+const RETAINED_MAX: usize = 32;
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
+
+type Progress = watch::Receiver<Option<Result<Outcome>>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Operations(Mutex<VecDeque<(Uuid, Progress)>>);
+
+impl Operations {
+    pub(crate) fn start(&self, work: BoxFuture<'static, Result<Outcome>>) -> Result<Uuid> {
+        let mut operations = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if operations.len() == RETAINED_MAX {
+            let finished = operations.iter().position(|(_, progress)| progress.has_changed().is_err());
+            operations.remove(
+                finished
+                    .ok_or_else(|| Error::conflict("too many operations are in progress on this node"))?,
+            );
+        }
+        let (id, (result, progress)) = (Uuid::new_v4(), watch::channel(None));
+        operations.push_back((id, progress));
+        tokio::spawn(async move { drop(result.send(Some(work.await))) });
+        Ok(id)
+    }
+
+    /// Waits for the result, but not longer than a request may take.
+    pub(crate) async fn poll(&self, id: Uuid) -> Result<Operation, ApiError> {
+        let found = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .find(|(known, _)| *known == id)
+            .cloned();
+        let (_, mut progress) = found.ok_or_else(|| {
+            ApiError::new(
+                Code::ResourceNotFound,
+                "this node has no such operation; check `cluster status` and repeat it",
+            )
+        })?;
+        let result = match timeout(RESPONSE_TIME_MAX, progress.wait_for(Option::is_some)).await {
+            Ok(result) => {
+                result.map_err(|_| Error::failed("the operation was aborted"))?.clone().transpose()?
+            }
+            Err(_) => None,
+        };
+        Ok(Operation { id: id.to_string(), result })
+    }
+}
+
+impl Outcome {
+    pub(crate) fn changed(node: String) -> Self {
+        Self { nodes: vec![node], ..Self::default() }
+    }
+
+    pub(crate) fn moved(moves: Vec<AgentMove>) -> Self {
+        let moves =
+            moves.into_iter().map(|AgentMove { agent, from, to, problem }| Move { agent, from, to, problem });
+        Self { moves: moves.collect(), ..Self::default() }
+    }
+}
+
+impl Member {
+    /// Moves a member's agents and removes it. Without `force`, it stays unless everything has left it.
+    pub(crate) async fn remove(&self, node: String, force: bool, drain_time: Duration) -> Result<Outcome> {
+        self.cluster.barrier().await?;
+        let member = self.find(&node)?;
+        if self.names().len() == 1 {
+            return Err(Error::conflict("the last member cannot be removed"));
+        }
+        let is_alive = member.health == Health::Alive;
+        if !force && !is_alive {
+            return Err(Error::conflict(format!(
+                "{node} is unreachable; --force removes it, and abandons any messages that it has queued"
+            )));
+        }
+        if !force && member.report.is_some_and(|report| report.load.queued_writes > 0) {
+            return Err(Error::conflict(format!(
+                "{node} has queued messages; replay them with `cluster resolve-partition`, or use --force"
+            )));
+        }
+        let removal = async {
+            let moves = if is_alive && member.has_session {
+                self.drain(&node, drain_time).await
+            } else {
+                Ok(Vec::new())
+            };
+            let moves = if force { moves.unwrap_or_default() } else { moves? };
+            self.cluster.remove(&node).await?;
+            Ok(Outcome { nodes: vec![node.clone()], ..Outcome::moved(moves) })
+        };
+        let result = Box::pin(removal).await;
+        if result.is_err()
+            && !member.is_cordoned
+            && let Err(error) = self.cluster.cordon(&node, false).await
+        {
+            tracing::warn!(component = "cluster", node, %error, "Node may still be cordoned; run `cluster rejoin`");
+        }
+        result
+    }
+
+    async fn drain(&self, node: &str, time_max: Duration) -> Result<Vec<AgentMove>> {
+        self.cluster.cordon(node, true).await?;
+        let moves: Vec<AgentMove> =
+            timeout(time_max, self.ask(node, &Request::Evacuate)).await.map_err(|_| {
+                Error::conflict(format!(
+                    "{node} still has agents; raise --drain-timeout, or use `remove --force`"
+                ))
+            })??;
+        match moves.iter().find_map(|planned| Some((&planned.agent, planned.problem.as_ref()?))) {
+            Some((agent, problem)) => {
+                Err(Error::conflict(format!("agent {agent} cannot leave {node}: {problem}")))
+            }
+            None => Ok(moves),
+        }
+    }
+
+    /// Puts all reachable members on standby at the same time, so that they keep a majority while they save their agents.
+    pub(crate) async fn stop_all(&self) -> Result<Outcome> {
+        if crate::saved_member(&self.data)?.is_none() {
+            return Err(Error::conflict("this node has not joined a cluster"));
+        }
+        let (stopped, silent) = self.ask_each::<()>(self.names(), &Request::Stop).await;
+        Ok(Outcome {
+            nodes: stopped.into_iter().map(|(node, ())| node).collect(),
+            silent,
+            ..Outcome::default()
+        })
+    }
+}

@@ -1,0 +1,218 @@
+//! Cluster administration as a part of the node.
+//!
+//! It is built after the agents, which open the cluster. On an unclustered node it runs no task.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_cluster::ClusterNode;
+use bowline_http::openapi::Fragment;
+use bowline_part::{
+    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Look, Part, PartError, Role,
+};
+use bowline_runtime::{Checked, Tasks};
+use bowline_store::StoreError;
+use futures_util::future::BoxFuture;
+use serde_json::{Value, json};
+
+use crate::checks::CHECKS;
+use crate::error::Result;
+use crate::member::{Member, Membership};
+use crate::model::StatusResponse;
+use crate::routes::{ClusterRoutes, routes};
+use crate::{Config, NAME, backup, credentials, metrics, peers, standby};
+
+const ROUND: Duration = Duration::from_millis(250);
+const SLOW_ROUND: Duration = Duration::from_secs(2);
+
+/// Cluster administration with its settings.
+#[derive(Debug)]
+pub struct CoordinatorPart {
+    config: Config,
+    data: PathBuf,
+    membership: Option<Membership>,
+    member: OnceLock<Arc<Member>>,
+}
+
+impl CoordinatorPart {
+    /// `membership` is `None` on an unclustered node, and in a process that does not serve.
+    pub fn new(config: Config, data: PathBuf, membership: Option<Membership>) -> Self {
+        Self { config, data, membership, member: OnceLock::new() }
+    }
+
+    fn open(&self, dependencies: &Dependencies<'_>) -> Result<Option<Arc<Member>>, PartError> {
+        let Some(host) = self.membership.clone() else { return Ok(None) };
+        let ClusterNode { cluster, workload } = host.node.take()?;
+        let member = Member {
+            cluster,
+            workload,
+            config: self.config.clone(),
+            data: self.data.clone(),
+            host,
+            line: dependencies.line.clone(),
+            metrics: dependencies.metrics.clone(),
+            keys: Default::default(),
+            operations: Default::default(),
+            copies: Default::default(),
+        };
+        Ok(Some(self.member.get_or_init(|| Arc::new(member)).clone()))
+    }
+}
+
+#[async_trait]
+impl Part for CoordinatorPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn role(&self) -> Role {
+        Role { word: "agents", application_name: "caxton" }
+    }
+
+    fn problems(&self) -> Vec<String> {
+        self.config.problems()
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        let about = "Membership, partitions, repairs, certificates and upgrades of a cluster.";
+        Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged(NAME, about))
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        bowline_part::names(CHECKS)
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        if !look.wants_any(CHECKS) {
+            return Vec::new();
+        }
+        let status = look.answers.node(&["api", "v1", "cluster"]).await.and_then(|response| {
+            serde_json::from_value::<StatusResponse>(response)
+                .map_err(|error| format!("unexpected response: {error}"))
+        });
+        bowline_part::run(CHECKS, &status.map(|status| status.data), look)
+    }
+
+    fn has_files(&self) -> bool {
+        true
+    }
+
+    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
+        match backup::archive(&self.data, self.member.get().map(Arc::as_ref), folder).await {
+            Ok(true) => Ok(Archived::Copied),
+            Ok(false) => Ok(Archived::Unused),
+            Err(error) => Err(ArchiveError(error.to_string())),
+        }
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        let member = self.open(dependencies)?;
+        metrics::declare(member.is_some());
+        let routes = Some(Router::from(routes()).with_state(ClusterRoutes(member.clone())));
+        let Some(member) = member else { return Ok(Built { routes, ..Built::default() }) };
+        if let Ok(status) = member.status() {
+            metrics::record(&status);
+        }
+        if let Err(error) = Box::pin(share(&member)).await {
+            tracing::warn!(component = "cluster", %error, "API keys are not shared yet; retrying");
+        }
+        Ok(Built {
+            routes,
+            facts: vec![member.clone()],
+            key_registry: Some(member.clone()),
+            start: Box::new(move |tasks| start(member, &tasks.followers)),
+            ..Built::default()
+        })
+    }
+}
+
+fn start(member: Arc<Member>, tasks: &Tasks) {
+    member.cluster.serve(peers::SERVICE, Arc::new(peers::PeerService(member.clone())));
+    member.cluster.serve(backup::SERVICE, Arc::new(member.copies.clone()));
+    member.cluster.serve(standby::SERVICE, Arc::new(standby::Running));
+    let rounds: [(_, _, Round); 5] = [
+        ("cluster keys", ROUND, |member| Box::pin(share(member))),
+        ("cluster plan", ROUND, |member| Box::pin(member.advance_plan())),
+        ("cluster step", ROUND, |member| Box::pin(member.follow_plan())),
+        ("cluster metrics", ROUND, |member| {
+            Box::pin(async { member.status().map(|status| metrics::record(&status)) })
+        }),
+        ("cluster files", SLOW_ROUND, |member| Box::pin(async { maintain_files(member) })),
+    ];
+    for (name, period, round) in rounds {
+        spawn(tasks, name, Box::pin(repeat(member.clone(), name, period, round)));
+    }
+    spawn(tasks, "cluster healing", Box::pin(async move { member.heal_partitions().await }));
+}
+
+type Round = fn(&Member) -> BoxFuture<'_, Result<()>>;
+
+fn spawn(tasks: &Tasks, name: &'static str, work: BoxFuture<'static, ()>) {
+    let shutdown = tasks.shutdown().clone();
+    tasks.spawn(name, async move {
+        tokio::select! {
+            () = work => {}
+            () = shutdown.begun() => {}
+        }
+        Ok::<_, Infallible>(())
+    });
+}
+
+/// Logs an error once, however many rounds it lasts.
+async fn repeat(member: Arc<Member>, task: &'static str, period: Duration, round: Round) {
+    let mut previous = Ok(());
+    loop {
+        let result = round(&member).await;
+        if let Err(error) = &result
+            && result != previous
+        {
+            tracing::warn!(component = "cluster", task, %error, "Background work failed; retrying");
+        }
+        previous = result;
+        tokio::time::sleep(period).await;
+    }
+}
+
+async fn share(member: &Member) -> Result<()> {
+    member.mirror_keys().await?;
+    if member.has_majority() {
+        member.share_keys().await?;
+        member.share_organization().await?;
+    }
+    if member.cluster.is_leader() {
+        member.prune_admin_keys().await?;
+    }
+    Ok(())
+}
+
+fn maintain_files(member: &Member) -> Result<()> {
+    member.copies.expire();
+    credentials::import(&member.config, member.cluster.settings())
+}
+
+#[async_trait]
+impl FactSource for Member {
+    fn key(&self) -> &'static str {
+        NAME
+    }
+
+    fn is_public(&self) -> bool {
+        true
+    }
+
+    async fn facts(&self) -> Result<Value, StoreError> {
+        Ok(json!({ "standing": self.cluster.standing(), "members": self.cluster.peers().len() + 1 }))
+    }
+
+    fn stopped(&self) -> Vec<String> {
+        let standing = self.cluster.standing().as_str();
+        (!self.has_majority())
+            .then(|| format!("cluster: this node runs no agents ({standing})"))
+            .into_iter()
+            .collect()
+    }
+}

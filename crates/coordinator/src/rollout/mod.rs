@@ -1,0 +1,182 @@
+//! Runs upgrades, rollbacks and rolling restarts.
+//!
+//! The leader advances the plan in the registry, and each node performs its own step. A restart is a graceful shutdown, which
+//! moves the node's agents with their state.
+
+mod plan;
+
+use std::time::Duration;
+
+use bowline_cluster::{Health, RebalanceStrategy, Standing};
+
+pub(crate) use self::plan::{Kind, Phase, Plan};
+use self::plan::{Observed, Step, StepState};
+use crate::error::{Error, Result};
+use crate::member::Member;
+use crate::peers::Request;
+use crate::releases;
+
+const PLAN: &str = "plan";
+
+impl Member {
+    pub(crate) fn plan(&self) -> Result<Option<Plan>> {
+        Ok(self.read(PLAN)?.0)
+    }
+
+    pub(crate) async fn start_plan(&self, kind: Kind, subject: String, canary_secs: u64) -> Result<()> {
+        self.cluster.barrier().await?;
+        let members = self.observe_members();
+        let mut plan = Plan::new(kind, subject, canary_secs, self.config.upgrade.node_secs_max);
+        plan.enroll(&members, self.line.clock.now());
+        let start = |previous: Option<Plan>| {
+            if previous.as_ref().is_some_and(Plan::is_active) {
+                return Err(Error::conflict(
+                    "an upgrade or restart is in progress; see `cluster upgrade status`",
+                ));
+            }
+            if let Some(Observed { node, .. }) = members.iter().find(|member| !member.is_healthy) {
+                return Err(Error::conflict(format!("{node} is not healthy; repair or remove it first")));
+            }
+            if plan.steps.is_empty() {
+                return Err(Error::conflict(format!("all nodes already run {}", plan.subject)));
+            }
+            Ok(Some(Plan {
+                previous_upgrade: previous.as_ref().map(Plan::reversible).unwrap_or_default(),
+                ..plan.clone()
+            }))
+        };
+        self.update(PLAN, start).await
+    }
+
+    /// Cancels the plan in progress, or else reverses the last upgrade.
+    pub(crate) async fn roll_back(&self) -> Result<()> {
+        self.cluster.barrier().await?;
+        let reverse = |mut plan: Option<Plan>| {
+            match &mut plan {
+                Some(plan) if plan.is_active() && plan.kind == Kind::Rollback => return Ok(None),
+                Some(plan) if plan.is_active() && plan.canary.is_none() => {
+                    plan.abort("cancelled by an operator".to_owned())
+                }
+                Some(plan) if !plan.reversible().is_empty() => plan.roll_back(),
+                _ => return Err(Error::conflict("there is no upgrade to roll back")),
+            }
+            Ok(plan)
+        };
+        self.update(PLAN, reverse).await
+    }
+
+    /// One round of the leader.
+    pub(crate) async fn advance_plan(&self) -> Result<()> {
+        if !self.cluster.is_leader() || !self.has_majority() || self.host.restart.has_begun() {
+            return Ok(());
+        }
+        let (Some(before), expected) = self.read::<Plan>(PLAN)? else { return Ok(()) };
+        let mut plan = before.clone();
+        plan.advance(&self.probe_members(&before).await, self.line.clock.now());
+        if plan == before {
+            return Ok(());
+        }
+        let is_done = |step: &&Step| step.state == StepState::Done && !before.steps.contains(step);
+        let finished = plan.steps.iter().find(is_done);
+        // A restart leaves a node without agents, and a canary without agents would prove little.
+        if finished.is_some()
+            && matches!(plan.phase, Phase::Canary | Phase::Completed)
+            && let Err(error) = self.workload.rebalance(RebalanceStrategy::EvenDistribution, false).await
+        {
+            tracing::warn!(component = "cluster", %error, "Agents were not rebalanced; run `cluster rebalance`");
+        }
+        if self
+            .cluster
+            .registry_write(PLAN, Some(serde_json::to_vec(&plan)?.into()), expected)
+            .await?
+            .is_none()
+        {
+            return Ok(());
+        }
+        if let Some(Step { node, to, .. }) = finished {
+            self.announce(format!("Node {node} restarted with {to}")).await;
+        }
+        if let Some(problem) = plan.problem.filter(|_| before.problem.is_none()) {
+            self.announce(format!("Rollout stopped: {problem}")).await;
+        }
+        Ok(())
+    }
+
+    /// One round of this node's own step.
+    pub(crate) async fn follow_plan(&self) -> Result<()> {
+        let (name, running) = (self.cluster.name(), &self.cluster.settings().version);
+        if !self.has_majority() || self.host.restart.has_begun() {
+            return Ok(());
+        }
+        releases::confirm(&self.data, running)?;
+        let Some(plan) = self.plan()?.filter(Plan::is_active) else { return Ok(()) };
+        let Some(step) = plan.steps.iter().find(|step| step.node == name) else { return Ok(()) };
+        let is_addressed =
+            self.observe_members().iter().any(|member| member.node == name && member.process == step.process);
+        let result = match step.state {
+            StepState::Downloading => {
+                let staging = tokio::time::timeout(
+                    Duration::from_secs(plan.step_secs_max),
+                    self.stage_release(&step.to),
+                );
+                staging.await.unwrap_or_else(|_| Err(Error::failed("the download timed out")))
+            }
+            StepState::Restarting if is_addressed => {
+                let version = if plan.kind == Kind::Restart { running } else { &step.to };
+                let Err(error) = releases::select(&self.data, running, version) else {
+                    self.announce(format!("Restarting node {name} with {version}")).await;
+                    self.host.restart.begin();
+                    return Ok(());
+                };
+                Err(error)
+            }
+            StepState::Pending | StepState::Restarting | StepState::Done => return Ok(()),
+        };
+        let report = |current: Option<Plan>| {
+            let Some(mut current) = current.filter(|current| current.id == plan.id && current.is_active())
+            else {
+                return Ok(None);
+            };
+            match (current.steps.iter_mut().find(|own| *own == step), &result) {
+                (None, _) => return Ok(None),
+                (Some(own), Ok(())) => own.enter(StepState::Pending, self.line.clock.now()),
+                (Some(_), Err(error)) => current.abort(format!("{name}: {error}")),
+            }
+            Ok(Some(current))
+        };
+        self.update(PLAN, report).await
+    }
+
+    /// A restarted node counts as healthy only once it serves, which is later than it joins the majority.
+    async fn probe_members(&self, plan: &Plan) -> Vec<Observed> {
+        let mut members = self.observe_members();
+        let restarting =
+            plan.steps.iter().find(|step| plan.is_active() && step.state == StepState::Restarting);
+        if let Some(member) =
+            restarting.and_then(|step| members.iter_mut().find(|member| member.node == step.node))
+        {
+            member.is_healthy =
+                member.is_healthy && self.ask::<()>(&member.node, &Request::Probe).await.is_ok();
+        }
+        members
+    }
+
+    fn observe_members(&self) -> Vec<Observed> {
+        let view = self.cluster.view();
+        let observed = view.members.into_iter().map(|member| {
+            let report = member.report.as_ref();
+            let is_serving =
+                report.is_some_and(|report| report.standing == Standing::Majority && !report.is_stopping);
+            Observed {
+                version: report.map(|report| report.version.clone()).unwrap_or_default(),
+                process: report.map(|report| format!("{:x}", report.start_id)).unwrap_or_default(),
+                is_healthy: member.health == Health::Alive && is_serving,
+                has_failed: member.health == Health::Failed
+                    || report.is_some_and(|report| report.damage.is_some()),
+                is_leader: view.leader.as_ref() == Some(&member.name),
+                node: member.name,
+            }
+        });
+        observed.collect()
+    }
+}

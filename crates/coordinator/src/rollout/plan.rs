@@ -1,0 +1,364 @@
+//! The replicated plan of an upgrade, a rollback or a rolling restart, and the rules that advance it.
+//!
+//! Advancing is a pure function of the plan and the members' reports, so any leader resumes it. At most one node restarts at a
+//! time, and the leader goes last.
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The estimate for one restart until one has been measured.
+const STEP_SECS: u64 = 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = ClusterPlanKind)]
+pub(crate) enum Kind {
+    Upgrade,
+    Rollback,
+    Restart,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = ClusterPlanPhase)]
+pub(crate) enum Phase {
+    Preparing,
+    Canary,
+    Rolling,
+    Completed,
+    Failed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = ClusterStepState)]
+pub(crate) enum StepState {
+    Downloading,
+    Pending,
+    Restarting,
+    Done,
+}
+
+/// The change of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = ClusterPlanStep)]
+pub(crate) struct Step {
+    pub(crate) node: String,
+    /// Its version before the step.
+    pub(crate) from: String,
+    /// Its version afterwards.
+    pub(crate) to: String,
+    pub(crate) state: StepState,
+    /// Identifies the process that must restart, and afterwards its successor.
+    pub(crate) process: String,
+    /// When the state last changed.
+    #[schema(value_type = String, format = "date-time")]
+    pub(crate) since: Timestamp,
+}
+
+/// An upgrade, a rollback or a rolling restart.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = ClusterPlan)]
+pub(crate) struct Plan {
+    pub(crate) id: String,
+    pub(crate) kind: Kind,
+    pub(crate) phase: Phase,
+    /// The version of an upgrade, or the reason for a restart.
+    pub(crate) subject: String,
+    pub(crate) steps: Vec<Step>,
+    /// The node that was upgraded first.
+    pub(crate) canary: Option<String>,
+    /// How long the canary must stay healthy.
+    pub(crate) canary_secs: u64,
+    /// The time limit of each download and restart.
+    pub(crate) step_secs_max: u64,
+    /// How long the last restart took.
+    pub(crate) step_secs: u64,
+    /// Unhealthy nodes that block the next step.
+    pub(crate) waiting_for: Vec<String>,
+    /// Why it failed or was rolled back.
+    pub(crate) problem: Option<String>,
+    /// The steps of the previous upgrade, while it can still be rolled back.
+    pub(crate) previous_upgrade: Vec<Step>,
+}
+
+/// A member as the leader sees it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Observed {
+    pub(super) node: String,
+    pub(super) version: String,
+    pub(super) process: String,
+    pub(super) is_healthy: bool,
+    pub(super) has_failed: bool,
+    pub(super) is_leader: bool,
+}
+
+impl Step {
+    pub(super) fn enter(&mut self, state: StepState, now: Timestamp) {
+        (self.state, self.since) = (state, now);
+    }
+
+    fn age_secs(&self, now: Timestamp) -> u64 {
+        u64::try_from(now.micros().saturating_sub(self.since.micros())).unwrap_or(0) / 1_000_000
+    }
+}
+
+impl Plan {
+    pub(super) fn new(kind: Kind, subject: String, canary_secs: u64, step_secs_max: u64) -> Self {
+        Self {
+            id: uuid::Uuid::new_v4().to_string(),
+            kind,
+            phase: if kind == Kind::Upgrade { Phase::Preparing } else { Phase::Rolling },
+            subject,
+            steps: Vec::new(),
+            canary: None,
+            canary_secs,
+            step_secs_max,
+            step_secs: STEP_SECS,
+            waiting_for: Vec::new(),
+            problem: None,
+            previous_upgrade: Vec::new(),
+        }
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        !matches!(self.phase, Phase::Completed | Phase::Failed)
+    }
+
+    /// The steps that a rollback reverses.
+    pub(super) fn reversible(&self) -> Vec<Step> {
+        if self.kind != Kind::Upgrade || self.canary.is_none() {
+            return self.previous_upgrade.clone();
+        }
+        self.steps
+            .iter()
+            .filter(|step| matches!(step.state, StepState::Restarting | StepState::Done))
+            .cloned()
+            .collect()
+    }
+
+    /// Adds a step for each member that needs one.
+    pub(super) fn enroll(&mut self, members: &[Observed], now: Timestamp) {
+        for Observed { node, version, process, .. } in members.iter().filter(|member| member.is_healthy) {
+            let (to, state) = match self.kind {
+                Kind::Upgrade if *version != self.subject => (self.subject.clone(), StepState::Downloading),
+                Kind::Restart => (version.clone(), StepState::Pending),
+                Kind::Upgrade | Kind::Rollback => continue,
+            };
+            if self.steps.iter().all(|step| step.node != *node) {
+                self.steps.push(Step {
+                    node: node.clone(),
+                    from: version.clone(),
+                    to,
+                    state,
+                    process: process.clone(),
+                    since: now,
+                });
+            }
+        }
+    }
+
+    /// Ends the plan, by a rollback if it has changed a node's version.
+    pub(super) fn abort(&mut self, problem: String) {
+        if self.kind == Kind::Upgrade && self.canary.is_some() {
+            self.roll_back();
+        } else {
+            self.phase = Phase::Failed;
+        }
+        self.waiting_for.clear();
+        self.problem = Some(problem);
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        self.steps = self.reversible();
+        for step in &mut self.steps {
+            self.subject.clone_from(&step.to);
+            std::mem::swap(&mut step.from, &mut step.to);
+            // A restart in flight stays in flight, since the node may come back with either version.
+            if step.state == StepState::Done {
+                step.state = StepState::Pending;
+            }
+        }
+        (self.kind, self.phase, self.canary, self.problem) = (Kind::Rollback, Phase::Rolling, None, None);
+        self.previous_upgrade.clear();
+    }
+
+    pub(super) fn advance(&mut self, members: &[Observed], now: Timestamp) {
+        if !self.is_active() {
+            return;
+        }
+        if self.kind == Kind::Upgrade {
+            self.enroll(members, now);
+        }
+        self.steps.retain(|step| members.iter().any(|member| member.node == step.node));
+        self.waiting_for.clear();
+        if let Some(problem) = members.iter().find_map(|member| self.observe(member, now)) {
+            return self.abort(problem);
+        }
+        if self.steps.iter().any(|step| matches!(step.state, StepState::Downloading | StepState::Restarting))
+        {
+            return;
+        }
+        if self.phase == Phase::Canary {
+            match self.steps.iter().find(|step| Some(&step.node) == self.canary.as_ref()) {
+                None => return self.abort("the canary was removed".to_owned()),
+                Some(step) if step.age_secs(now) < self.canary_secs => return,
+                Some(_) => self.phase = Phase::Rolling,
+            }
+        }
+        self.start_next(members, now);
+    }
+
+    /// Updates a member's step, and returns a problem that ends the plan.
+    fn observe(&mut self, member: &Observed, now: Timestamp) -> Option<String> {
+        let Observed { node, version, .. } = member;
+        let step = self.steps.iter_mut().find(|step| step.node == *node)?;
+        let has_restarted = member.is_healthy && member.process != step.process;
+        let is_late = step.age_secs(now) > self.step_secs_max;
+        match (step.state, self.kind) {
+            (StepState::Restarting, kind)
+                if has_restarted && (*version == step.to || kind == Kind::Restart) =>
+            {
+                self.step_secs = step.age_secs(now) + 1;
+                step.process.clone_from(&member.process);
+                step.enter(StepState::Done, now);
+            }
+            (StepState::Restarting, Kind::Rollback) if has_restarted && !is_late => {
+                step.process.clone_from(&member.process)
+            }
+            (StepState::Restarting, _) if has_restarted => {
+                return Some(format!("{node} did not start with {}", step.to));
+            }
+            (StepState::Restarting, Kind::Rollback) if is_late => self.waiting_for.push(node.clone()),
+            (StepState::Restarting | StepState::Downloading, _) if is_late => {
+                return Some(format!("{node} did not finish within {} s", self.step_secs_max));
+            }
+            (StepState::Done, _) if self.phase == Phase::Canary && (member.has_failed || has_restarted) => {
+                return Some(format!("the canary {node} failed or restarted"));
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn start_next(&mut self, members: &[Observed], now: Timestamp) {
+        let pending = self.steps.iter_mut().filter(|step| step.state == StepState::Pending);
+        let pending =
+            pending.filter_map(|step| Some((members.iter().find(|member| member.node == step.node)?, step)));
+        let Some((next, step)) = pending.min_by_key(|(member, _)| (member.is_healthy, member.is_leader))
+        else {
+            self.phase = Phase::Completed;
+            return;
+        };
+        // A rollback starts with an unhealthy node, which it may repair.
+        if next.is_healthy || self.kind != Kind::Rollback {
+            self.waiting_for = members
+                .iter()
+                .filter(|member| !member.is_healthy)
+                .map(|member| member.node.clone())
+                .collect();
+        }
+        if self.waiting_for.is_empty() {
+            step.process.clone_from(&next.process);
+            step.enter(StepState::Restarting, now);
+            if self.phase == Phase::Preparing {
+                (self.phase, self.canary) = (Phase::Canary, Some(next.node.clone()));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    struct Simulation {
+        plan: Plan,
+        members: Vec<Observed>,
+        secs: i64,
+        restarted: Vec<String>,
+    }
+
+    impl Simulation {
+        fn upgrade(nodes: usize) -> Self {
+            let member = |index: usize| Observed {
+                node: index.to_string(),
+                version: "v1".to_owned(),
+                is_healthy: true,
+                is_leader: index == 0,
+                ..Observed::default()
+            };
+            Self {
+                plan: Plan::new(Kind::Upgrade, "v2".to_owned(), 10, 1_000),
+                members: (0..nodes).map(member).collect(),
+                secs: 0,
+                restarted: Vec::new(),
+            }
+        }
+
+        /// Lets a node take its next action, and then the leader.
+        fn tick(&mut self, index: usize) {
+            let count = self.members.len();
+            let (member, is_active) = (&mut self.members[index % count], self.plan.is_active());
+            let step = self.plan.steps.iter_mut().find(|step| is_active && step.node == member.node);
+            match step {
+                _ if !member.is_healthy => {
+                    (member.is_healthy, member.process) = (true, self.secs.to_string())
+                }
+                Some(step) if step.state == StepState::Downloading => step.state = StepState::Pending,
+                Some(step) if step.state == StepState::Restarting && step.process == member.process => {
+                    (member.is_healthy, member.version) = (false, step.to.clone());
+                    self.restarted.push(member.node.clone());
+                }
+                _ => {}
+            }
+            assert!(self.members.iter().filter(|member| !member.is_healthy).count() <= 1);
+            self.secs += 1;
+            self.plan.advance(&self.members, Timestamp::from_micros(self.secs * 1_000_000));
+        }
+
+        fn finish_with(&mut self, version: &str) {
+            (0..200).for_each(|index| self.tick(index));
+            assert!(
+                !self.plan.is_active() && self.members.iter().all(|member| member.version == version),
+                "{:?}",
+                self.plan
+            );
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn one_node_restarts_at_a_time_and_an_abort_restores_every_version(
+            nodes in 1..6_usize,
+            schedule in prop::collection::vec(0..60_usize, 0..80),
+            is_aborted: bool,
+        ) {
+            let mut simulation = Simulation::upgrade(nodes);
+            schedule.into_iter().for_each(|index| simulation.tick(index));
+            if is_aborted {
+                simulation.plan.abort("cancelled".to_owned());
+                simulation.finish_with("v1");
+            } else {
+                simulation.finish_with("v2");
+                prop_assert_eq!(&simulation.restarted[nodes - 1..], ["0"]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_crash_of_the_canary_rolls_back_before_any_other_node_is_touched() {
+        let mut simulation = Simulation::upgrade(3);
+        (0..12).for_each(|index| simulation.tick(index));
+        assert_eq!((simulation.plan.phase, simulation.members[1].version.as_str()), (Phase::Canary, "v2"));
+        simulation.members[1].is_healthy = false;
+        simulation.finish_with("v1");
+        assert_eq!(simulation.restarted, ["1", "1"]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Routes that inspect the cluster.
+//!
+//! All except verification also work in a minority.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{JsonBody, NoMembers, Params, PathParams, Principal, Routes, routes};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+use super::{Admin, ClusterRoutes, Response};
+use crate::model::{Diagnostics, Event, Operation, Ping, SilentNode, StatusResponse};
+use crate::peers::Request;
+
+/// Short, because a node that stops waits for requests in flight.
+const EVENT_WAIT_MAX: Duration = Duration::from_secs(1);
+
+pub(super) fn add(all: Routes<ClusterRoutes>) -> Routes<ClusterRoutes> {
+    all.with(routes!(status))
+        .with(routes!(events))
+        .with(routes!(ping))
+        .with(routes!(diagnostics))
+        .with(routes!(verify))
+        .with(routes!(compare))
+        .with(routes!(operation))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct EventQuery {
+    /// `next` of the previous response. A cursor from before the node's restart returns all events.
+    cursor: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct PingQuery {
+    /// The member; all by default.
+    node: Option<String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ClusterVerifyRequest)]
+struct VerifyRequest {
+    /// Also check every checksum and signature.
+    #[serde(default)]
+    deep: bool,
+    /// The member; all by default.
+    node: Option<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ClusterEventList)]
+struct EventList {
+    data: Vec<Event>,
+    next: String,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ClusterPingList)]
+struct PingList {
+    data: Vec<Ping>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ClusterDiagnosticsList)]
+struct DiagnosticsList {
+    data: Vec<Diagnostics>,
+    silent: Vec<SilentNode>,
+}
+
+/// The members, partitions and current rollout, as this node sees them.
+#[utoipa::path(get, path = "/api/v1/cluster", operation_id = "get_cluster", tag = "cluster",
+    responses((status = 200, description = "The status", body = StatusResponse)))]
+async fn status(State(state): State<ClusterRoutes>, principal: Principal) -> Response<StatusResponse> {
+    principal.require_everything()?;
+    Ok(Json(StatusResponse { data: state.0.map(|member| member.status()).transpose()? }))
+}
+
+/// This node's last 1,024 cluster events. Waits up to a second if there is no new one.
+#[utoipa::path(get, path = "/api/v1/cluster/events", operation_id = "list_cluster_events", tag = "cluster",
+    params(EventQuery),
+    responses((status = 200, description = "The result", body = EventList),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered")))]
+async fn events(Admin { member, .. }: Admin, Params(query): Params<EventQuery>) -> Response<EventList> {
+    let process =
+        format!("{:x}-", member.find(member.cluster.name())?.report.map_or(0, |report| report.start_id));
+    let after = query.cursor.and_then(|cursor| cursor.strip_prefix(&process)?.parse().ok()).unwrap_or(0);
+    drop(tokio::time::timeout(EVENT_WAIT_MAX, member.cluster.wait_events(after)).await);
+    let data = member.events(after);
+    Ok(Json(EventList {
+        next: format!("{process}{}", data.last().map_or(after, |event| event.sequence)),
+        data,
+    }))
+}
+
+/// Measure round trips from this node over mutual TLS.
+#[utoipa::path(get, path = "/api/v1/cluster/ping", operation_id = "ping_cluster", tag = "cluster",
+    params(PingQuery),
+    responses((status = 200, description = "The result", body = PingList),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered"),
+        (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
+async fn ping(admin: Admin, Params(query): Params<PingQuery>) -> Response<PingList> {
+    Ok(Json(PingList { data: admin.member.ping(query.node.as_deref()).await? }))
+}
+
+/// Every member's status, events, settings and metrics.
+#[utoipa::path(get, path = "/api/v1/cluster/diagnostics", operation_id = "get_cluster_diagnostics", tag = "cluster",
+    responses((status = 200, description = "The result", body = DiagnosticsList),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered")))]
+async fn diagnostics(Admin { member, .. }: Admin) -> Response<DiagnosticsList> {
+    let (responses, silent) = member.ask_each(member.names(), &Request::Diagnostics).await;
+    Ok(Json(DiagnosticsList { data: responses.into_iter().map(|(_, response)| response).collect(), silent }))
+}
+
+/// Compare the replicas at one log index, and audit the members' lines.
+#[utoipa::path(post, path = "/api/v1/cluster/verify", operation_id = "verify_cluster", tag = "cluster",
+    request_body = VerifyRequest,
+    responses((status = 200, description = "The operation", body = Operation),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered"),
+        (status = 404, description = "`RESOURCE_NOT_FOUND`"),
+        (status = 409, description = "`AGENT_STATE_CONFLICT`: the cluster's state does not allow it")))]
+async fn verify(admin: Admin, JsonBody(request): JsonBody<VerifyRequest>) -> Response<Operation> {
+    admin
+        .operate(None, |member| async move { member.verify(request.deep, request.node.as_deref()).await })
+        .await
+}
+
+/// Collect the digests of the reachable replicas.
+#[utoipa::path(post, path = "/api/v1/cluster/compare-state", operation_id = "compare_cluster_state", tag = "cluster",
+    request_body = ref("#/components/schemas/NoMembers"),
+    responses((status = 200, description = "The operation", body = Operation),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered"),
+        (status = 409, description = "`AGENT_STATE_CONFLICT`: the cluster's state does not allow it")))]
+async fn compare(admin: Admin, _: NoMembers) -> Response<Operation> {
+    admin.operate(None, |member| async move { Ok(member.compare_state().await) }).await
+}
+
+/// Wait up to 15 seconds for an operation. A failed operation responds with its error.
+#[utoipa::path(get, path = "/api/v1/cluster/operations/{id}", operation_id = "get_cluster_operation", tag = "cluster",
+    params(("id" = String, Path, description = "The ID of the operation")),
+    responses((status = 200, description = "The operation", body = Operation),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered"),
+        (status = 404, description = "`RESOURCE_NOT_FOUND`"),
+        (status = 409, description = "`AGENT_STATE_CONFLICT`: the cluster's state does not allow it")))]
+async fn operation(admin: Admin, PathParams(id): PathParams<Uuid>) -> Response<Operation> {
+    admin.member.operations.poll(id).await.map(Json)
+}

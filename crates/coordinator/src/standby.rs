@@ -1,0 +1,211 @@
+//! Stopped members, which have closed their stores and wait for `cluster start`.
+//!
+//! The state is a file, so a supervisor cannot restart a member into the middle of a restore. After a restore, every other
+//! member is reset before any is started; an interrupted start can therefore be repeated.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_cluster::{ClusterError, Reset, SavedMember, Service, Standby, call_direct, reset_member};
+use bowline_runtime::Shutdown;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::peers::encode;
+use crate::{NAME, files, saved_member};
+
+pub(crate) const SERVICE: &str = "standby";
+const MARKER: &str = "stopped";
+const RESTORED: &str = "restored";
+const CALL_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Locks a data folder until the result is dropped.
+pub type LockFolder = fn(&Path) -> Result<Box<dyn Send>>;
+
+/// Whether a member serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// Its stores are open.
+    Running,
+    /// It is on standby.
+    Stopped,
+    /// It is on standby, and a backup has replaced its data.
+    Restored,
+    /// It is on standby, and another process, such as a restore, has locked its data folder.
+    Busy,
+}
+
+/// The result of [`start_all`].
+#[derive(Debug, Default)]
+pub struct Started {
+    /// The members that are starting or were running.
+    pub nodes: Vec<String>,
+    /// The members that did not respond.
+    pub silent: Vec<String>,
+    /// The member from whose restored data the others rebuild.
+    pub founder: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Order {
+    Report,
+    RebuildFrom(String),
+    Start,
+}
+
+/// Whether the member of a data folder must wait for `cluster start`.
+pub fn is_stopped(data: &Path) -> bool {
+    marker(data).exists()
+}
+
+pub(crate) fn mark_stopped(data: &Path) -> Result<()> {
+    files::replace(&marker(data), "")
+}
+
+pub(crate) fn mark_restored(data: &Path) -> Result<()> {
+    files::replace(&marker(data), RESTORED)
+}
+
+fn marker(data: &Path) -> PathBuf {
+    data.join(NAME).join(MARKER)
+}
+
+/// Listens on the cluster port until a member starts this one. Returns at once if it is not stopped.
+///
+/// # Errors
+/// The port, the identity or the certificate is unusable.
+pub async fn wait(config: &crate::Config, data: &Path, lock: LockFolder) -> Result<()> {
+    if !is_stopped(data) {
+        return Ok(());
+    }
+    let member = saved_member(data)?.ok_or_else(|| Error::failed("the stopped member has no identity"))?;
+    // The certificate may have expired while the cluster was stopped.
+    crate::credentials::ensure(
+        config,
+        &crate::Settings::new(member.name.clone(), data.join(NAME), member.tls.clone()),
+    )?;
+    let started = Shutdown::new();
+    let service = Stopped { data: data.to_owned(), member: member.clone(), lock, started: started.clone() };
+    let listener = Standby::listen(&member, SERVICE, Arc::new(service)).map_err(Error::failed)?;
+    tracing::info!(
+        component = "cluster",
+        "This member is stopped; run `cluster start` on any member to start it"
+    );
+    started.begun().await;
+    listener.close().await;
+    Ok(())
+}
+
+/// Asks a member for its state, with the certificate of `member`.
+///
+/// # Errors
+/// Its process is not running or is unreachable.
+pub async fn state(member: &SavedMember, node: &str) -> Result<State> {
+    send(member, node, Order::Report).await
+}
+
+/// Starts all stopped members. After a restore, all must be on standby, except unreachable ones with `force`.
+///
+/// # Errors
+/// A member is in the wrong state, or failed to respond to an order.
+pub async fn start_all(member: &SavedMember, force: bool) -> Result<Started> {
+    let names: Vec<&String> = [&member.name].into_iter().chain(member.peers.keys()).collect();
+    let states = join_all(names.iter().map(|node| state(member, node))).await;
+    let with = |wanted: Option<State>| -> Vec<String> {
+        let matching = names.iter().zip(&states).filter(|(_, state)| state.as_ref().ok() == wanted.as_ref());
+        matching.map(|(node, _)| (*node).clone()).collect()
+    };
+    if let Some(node) = with(Some(State::Busy)).first() {
+        return Err(Error::conflict(format!(
+            "the data folder of {node} is in use; wait for the restore or backup to finish"
+        )));
+    }
+    let (restored, running, silent) = (with(Some(State::Restored)), with(Some(State::Running)), with(None));
+    let founder = restored.first().cloned();
+    let stopped = [restored, with(Some(State::Stopped))].concat();
+    if let Some(founder) = &founder {
+        if let Some(node) = running.first() {
+            return Err(Error::conflict(format!(
+                "{founder} was restored, but {node} is running; run `cluster stop --all` there first"
+            )));
+        }
+        if !force && !silent.is_empty() {
+            let silent = silent.join(", ");
+            return Err(Error::conflict(format!(
+                "{founder} was restored, but {silent} did not respond; start them, or leave them out with --force"
+            )));
+        }
+        for node in &stopped[1..] {
+            send(member, node, Order::RebuildFrom(founder.clone())).await?;
+        }
+    }
+    for node in &stopped {
+        send(member, node, Order::Start).await?;
+    }
+    Ok(Started { nodes: [stopped, running].concat(), silent, founder })
+}
+
+async fn send(member: &SavedMember, node: &str, order: Order) -> Result<State> {
+    let call = call_direct(member, node, SERVICE, serde_json::to_vec(&order)?.into(), CALL_TIME_MAX);
+    serde_json::from_slice(&Box::pin(call).await?)?
+}
+
+struct Stopped {
+    data: PathBuf,
+    member: SavedMember,
+    lock: LockFolder,
+    started: Shutdown,
+}
+
+impl Stopped {
+    fn execute(&self, order: Order) -> Result<State> {
+        let _lock = match (self.lock)(&self.data) {
+            Err(_) if matches!(order, Order::Report) => return Ok(State::Busy),
+            lock => lock?,
+        };
+        match order {
+            Order::Report if files::read(&marker(&self.data))?.as_deref() == Some(RESTORED) => {
+                Ok(State::Restored)
+            }
+            Order::Report => Ok(State::Stopped),
+            Order::RebuildFrom(founder) => {
+                let address = self.member.peers.get(&founder).ok_or(ClusterError::UnknownNode(founder))?;
+                reset_member(&self.data.join(NAME), &self.member, Reset::Join(vec![address.clone()]))?;
+                mark_stopped(&self.data).map(|()| State::Stopped)
+            }
+            Order::Start => files::remove(&marker(&self.data)).map(|()| State::Running),
+        }
+    }
+}
+
+#[async_trait]
+impl Service for Stopped {
+    async fn call(&self, _: &str, request: Bytes) -> Result<Bytes, String> {
+        let state = self.execute(serde_json::from_slice(&request).map_err(|error| error.to_string())?);
+        if state == Ok(State::Running) {
+            self.started.begin();
+        }
+        encode(state)
+    }
+}
+
+/// Responds for a member that is not stopped.
+pub(crate) struct Running;
+
+#[async_trait]
+impl Service for Running {
+    async fn call(&self, _: &str, request: Bytes) -> Result<Bytes, String> {
+        encode(match serde_json::from_slice(&request).map_err(|error| error.to_string())? {
+            Order::Report | Order::Start => Ok(State::Running),
+            Order::RebuildFrom(_) => {
+                Err(Error::conflict("the member is running; run `cluster stop --all` first"))
+            }
+        })
+    }
+}
