@@ -1,5 +1,5 @@
 # A node that hosts agents: `caxton server start --config config/caxton.yaml`. The names are those of the original agent server. An unknown one is
-# refused with the nearest name, and one that needs several nodes with the reason; `caxton config validate FILE` checks a file.
+# refused with the nearest name; `caxton config validate FILE` checks a file.
 node:
   id: "node-1"
   data_dir: "/var/lib/caxton"
@@ -36,6 +36,6 @@ backup:
   # Where `caxton backup create` puts a backup; also `{ bucket: NAME, region: REGION }`.
   destinations: ["/var/backups/caxton"]
 
-# This node is alone, and takes no other in.
+# For a cluster, give each node its own `node.id`, set `security.cluster.mtls.ca_cert`, and see docs/runbooks/cluster.md.
 cluster:
   enabled: false

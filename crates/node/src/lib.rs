@@ -6,6 +6,8 @@
 
 mod audit;
 mod backup;
+#[cfg(feature = "agents")]
+mod cluster;
 mod config;
 mod data;
 mod disk;
@@ -26,7 +28,7 @@ pub use backup::{
     FileRole, Manifest, PartFiles, PartMark, PlacedPart, RestoreOptions, RestoreStep, RestoreTo,
     RestoreWatch, Restored, Scratch, StreamMark, VerifiedBackup, audit_files, create_backup,
     create_backup_until, list as list_backups, newest as newest_backup, prune as prune_backups,
-    restore_backup, verify_backup,
+    restore_backup, restore_member_backup, verify_backup,
 };
 pub use bowline_gateway::listen_address;
 pub use bowline_part::Role;

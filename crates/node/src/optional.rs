@@ -68,6 +68,16 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         has_files: true,
     },
     Optional {
+        name: "cluster",
+        feature: "agents",
+        is_built: AGENTS,
+        sections: &["cluster"],
+        role: Some(Role { word: "agents", application_name: "caxton" }),
+        migrations: &[],
+        key_files: &[],
+        has_files: true,
+    },
+    Optional {
         name: "agents",
         feature: "agents",
         is_built: AGENTS,
@@ -142,7 +152,7 @@ pub(crate) fn refusal_of_setting(path: &str) -> Option<String> {
 
 /// Why a role can't run in this build, if that is so.
 pub(crate) fn refusal_of_role(word: &str) -> Option<String> {
-    left_out().find(|part| part.role.is_some_and(|role| role.word == word)).map(Optional::refusal)
+    left_out().filter(|part| part.role.is_some_and(|role| role.word == word)).last().map(Optional::refusal)
 }
 
 impl Optional {
@@ -179,7 +189,8 @@ mod tests {
         for part in OPTIONAL {
             let refused = part.sections.iter().map(|section| refusal_of_setting(&format!("{section}.x")));
             for refused in refused.chain(part.role.map(|role| refusal_of_role(role.word))) {
-                let named = refused.is_some_and(|text| text.contains(&format!("no `{}`", part.name)));
+                let named =
+                    refused.is_some_and(|text| text.contains(&format!("`--features {}`", part.feature)));
                 assert_eq!(named, !part.is_built, "{}", part.name);
             }
         }

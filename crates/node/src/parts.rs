@@ -22,6 +22,13 @@ pub struct Network {
     pub transport: Option<std::sync::Arc<dyn bowline_deliveries::Transport>>,
 }
 
+/// What the parts of a cluster member need; empty for any other process.
+#[derive(Debug, Default)]
+pub(crate) struct Clustering {
+    #[cfg(feature = "agents")]
+    pub(crate) member: Option<(bowline_coordinator::Settings, bowline_coordinator::Membership)>,
+}
+
 /// Every part of a node with these settings.
 pub(crate) fn of(config: &Config) -> Vec<Box<dyn Part>> {
     parts_over(config, Network::default())
@@ -29,6 +36,16 @@ pub(crate) fn of(config: &Config) -> Vec<Box<dyn Part>> {
 
 /// The same over another network: a subsystem a line.
 pub fn parts_over(config: &Config, network: Network) -> Vec<Box<dyn Part>> {
+    compose(config, network, Clustering::default())
+}
+
+pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering) -> Vec<Box<dyn Part>> {
+    let Clustering {
+        #[cfg(feature = "agents")]
+        member,
+    } = clustering;
+    #[cfg(feature = "agents")]
+    let (coordinator, agents) = crate::cluster::parts(config, member);
     let Network {
         #[cfg(feature = "triggers")]
         transport,
@@ -47,7 +64,9 @@ pub fn parts_over(config: &Config, network: Network) -> Vec<Box<dyn Part>> {
         #[cfg(feature = "chain")]
         boxed(bowline_chain::ChainPart::new(config.chain.clone(), config.data.join("chain"))),
         #[cfg(feature = "agents")]
-        boxed(bowline_agents::AgentPart::new(config.agents.clone(), config.data.join("agents"))),
+        boxed(coordinator),
+        #[cfg(feature = "agents")]
+        boxed(agents),
         boxed(bowline_census::CensusPart::new(config.census.clone())),
         #[cfg(feature = "consumers")]
         boxed(bowline_consumers::ConsumerPart::new(config.consumers.clone())),

@@ -151,20 +151,30 @@ impl Destination {
         id: &BackupId,
         name: &str,
     ) -> Result<Option<BoxStream<'static, Result<Bytes, BackupError>>>, BackupError> {
+        self.read_path(&format!("{id}/{name}")).await
+    }
+
+    /// Any file below the destination, in chunks; `None` if it does not exist.
+    pub(crate) async fn read_path(
+        &self,
+        path: &str,
+    ) -> Result<Option<BoxStream<'static, Result<Bytes, BackupError>>>, BackupError> {
         match self {
             Self::Folder(folder) => {
-                let path = folder.join(id.as_str()).join(name);
+                let path = folder.join(path);
                 match tokio::fs::File::open(&path).await {
                     Ok(file) => Ok(Some(pieces(file, path))),
                     Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
                     Err(cause) => Err(BackupError::Io { path, cause }),
                 }
             }
-            Self::Bucket { bucket, prefix } => match bucket.download(key(prefix, id, name)).await {
-                Ok(found) => Ok(Some(found.map_err(BackupError::from).boxed())),
-                Err(object_store::Error::NotFound { .. }) => Ok(None),
-                Err(error) => Err(error.into()),
-            },
+            Self::Bucket { bucket, prefix } => {
+                match bucket.download(path.split('/').fold(prefix.clone(), Key::join)).await {
+                    Ok(found) => Ok(Some(found.map_err(BackupError::from).boxed())),
+                    Err(object_store::Error::NotFound { .. }) => Ok(None),
+                    Err(error) => Err(error.into()),
+                }
+            }
         }
     }
 

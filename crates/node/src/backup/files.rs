@@ -72,7 +72,9 @@ impl PartFiles {
                 for part in
                     parts.iter().filter(|part| part.has_files() && may_have_database(&data.join(part.name())))
                 {
-                    if !fetched.marks.iter().any(|mark| mark.part == part.name()) {
+                    // A failed join leaves a cluster log behind, which no backup needs.
+                    if part.name() != "cluster" && !fetched.marks.iter().any(|mark| mark.part == part.name())
+                    {
                         let absent = "the running node did not provide these files; if it is an older release, stop it and repeat the backup";
                         fetched
                             .marks
@@ -107,7 +109,8 @@ pub(super) async fn copy_into(
     into: &Path,
 ) -> Result<Vec<PartMark>, BackupError> {
     let mut marks = Vec::new();
-    for part in parts.iter().filter(|part| part.has_files()) {
+    // In reverse, so that the other members' lines are copied after the agents, and have their events.
+    for part in parts.iter().rev().filter(|part| part.has_files()) {
         let folder = into.join(part.name());
         // The copy may lie in the system's folder of temporary files, which all users can read.
         fs::DirBuilder::new().mode(0o700).create(&folder).map_err(BackupError::io(&folder))?;

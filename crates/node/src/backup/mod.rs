@@ -15,6 +15,7 @@ mod handover;
 mod idle_timeout;
 mod keep;
 mod manifest;
+mod member;
 mod restore;
 mod rows;
 mod staged;
@@ -33,7 +34,9 @@ pub use self::files::{PartFiles, audit_files};
 pub(crate) use self::handover::HandOver;
 pub use self::keep::{list, newest, prune};
 pub use self::manifest::{BackupFile, BackupId, FileRole, Manifest, PartMark, StreamMark};
-pub use self::restore::{RestoreOptions, RestoreStep, RestoreTo, RestoreWatch, Restored, restore_backup};
+pub use self::restore::{
+    RestoreOptions, RestoreStep, RestoreTo, RestoreWatch, Restored, restore_backup, restore_member_backup,
+};
 pub use self::staged::PlacedPart;
 pub(crate) use self::staged::settle;
 pub use self::verify::{Scratch, VerifiedBackup, verify_backup};

@@ -129,6 +129,20 @@ pub async fn restore_backup(
     progress: Progress<'_>,
     watch: RestoreWatch<'_>,
 ) -> Result<Restored, BackupError> {
+    Box::pin(restore_member_backup(destination, (options, None), progress, watch)).await
+}
+
+/// Like [`restore_backup`], with the name of the cluster member whose line is restored. The default is the member that owns the
+/// data folder, or else the one that made the backup.
+///
+/// # Errors
+/// See [`BackupError`]; the live store is then unchanged.
+pub async fn restore_member_backup(
+    destination: &Destination,
+    (options, member): (&RestoreOptions, Option<&str>),
+    progress: Progress<'_>,
+    watch: RestoreWatch<'_>,
+) -> Result<Restored, BackupError> {
     let manifest = keep::find(destination, options.id.as_ref()).await?;
     let wanted = match options.to {
         RestoreTo::DataFolder => "sqlite",
@@ -142,7 +156,7 @@ pub async fn restore_backup(
     getrandom::fill(&mut random).map_err(|error| StoreError::Internal(error.to_string()))?;
     let label = BackupId::new(options.now, random);
     let tolerance = Tolerance { accepts_findings: options.accept_findings, ..Tolerance::default() };
-    let job = RestoreJob { destination, manifest, label, watch, tolerance };
+    let job = RestoreJob { destination, manifest, label, watch, tolerance, member };
     match &options.to {
         RestoreTo::DataFolder => job.into_folder(options, &mut meter).await,
         RestoreTo::Database { url, application_name } => {
@@ -167,6 +181,7 @@ struct RestoreJob<'r> {
     label: BackupId,
     watch: RestoreWatch<'r>,
     tolerance: Tolerance,
+    member: Option<&'r str>,
 }
 
 impl RestoreJob<'_> {
@@ -254,6 +269,10 @@ impl RestoreJob<'_> {
         let findings =
             unpack_parts(self.destination, &self.manifest, staged.folder(), meter, &mut self.tolerance)
                 .await?;
+        if super::member::prepare(&options.data, staged.folder(), self.member)? {
+            // The manifest describes the line of the member that made the backup.
+            self.manifest.streams = super::member::streams(&options.data).await?;
+        }
         Ok((Some(staged), findings))
     }
 

@@ -1,8 +1,7 @@
 //! Reads a settings file of the original agent server as settings of a node, and compares it with a running node.
 //!
 //! The node hosts agents and has the gateway, on an embedded store in the data folder. Flags override the environment,
-//! which overrides the file. Settings that need several nodes are refused by name. The few of them in the original's
-//! example file are accepted, and a remark says that this node is alone.
+//! which overrides the file. The settings of the `agents` and `cluster` sections are also accepted under their own names.
 
 mod keys;
 
@@ -14,7 +13,7 @@ use bowline_gateway::listen_address;
 use bowline_types::json_value;
 use serde_json::{Map, Value};
 
-use self::keys::{Draft, KEYS, REFUSED};
+use self::keys::{Draft, IGNORED, KEYS, REFUSED};
 use super::environment::Process;
 use super::load::{Source, expand_within, parse};
 use super::{Config, ConfigError, Roles};
@@ -25,8 +24,9 @@ const NEAR_MIN: f64 = 0.7;
 /// The port of metrics by convention.
 const METRICS_PORT: u16 = 9090;
 
-/// Variables of the original that need several nodes.
-const OF_CLUSTERS: [&str; 2] = ["CAXTON_CLUSTER_SEEDS", "CAXTON_CLUSTER_ENABLED"];
+/// Variables of the original, and their settings. They apply only where an authority is configured.
+const OF_CLUSTERS: [(&str, &str); 2] =
+    [("CAXTON_CLUSTER_SEEDS", "cluster.seeds"), ("CAXTON_CLUSTER_ENABLED", "cluster.enabled")];
 
 /// The command line's settings for a node of agents. Absent ones have the file's values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -97,9 +97,15 @@ impl Config {
             let named = problems.into_iter().map(|problem| format!("{place}{problem}"));
             return Err(ConfigError::Problems(named.collect()));
         }
-        let mut remarks = std::mem::take(&mut draft.remarks);
-        let of_clusters = OF_CLUSTERS.iter().filter(|name| Process.get(name).is_some());
-        remarks.extend(of_clusters.map(|name| format!("{name} has no effect: this node is alone")));
+        for (variable, setting) in OF_CLUSTERS {
+            let Some(text) = Process.get(variable).filter(|text| !text.is_empty()) else { continue };
+            let problem = match draft.config.cluster.ca_cert {
+                Some(_) => take(&mut draft, setting, &text.into()),
+                None => Some("security.cluster.mtls.ca_cert is not set".to_owned()),
+            };
+            draft.remarks.extend(problem.map(|problem| format!("{variable} has no effect: {problem}")));
+        }
+        let remarks = std::mem::take(&mut draft.remarks);
         let mut config = draft.finished();
         config.take_flags(flags)?;
         config.roles =
@@ -107,9 +113,13 @@ impl Config {
         Ok((config, remarks))
     }
 
+    fn set_node_name(&mut self, name: &str) {
+        (self.agents.node, self.cluster.node) = (name.to_owned(), Some(name.to_owned()));
+    }
+
     fn take_flags(&mut self, flags: &CaxtonOverrides) -> Result<(), ConfigError> {
         if let Some(node) = &flags.node_id {
-            self.agents.node.clone_from(node);
+            self.set_node_name(node);
         }
         if let Some(data) = &flags.data {
             self.data.clone_from(data);
@@ -146,7 +156,10 @@ impl Config {
             wanted: value(&wanted, setting),
             found: value(&found, setting),
         });
-        pairs.filter(|drift| drift.wanted != drift.found).collect()
+        // A node without a configured admin key generates one.
+        let is_generated =
+            |drift: &Drift| drift.setting == "api.auth.bootstrap_admin_api_key" && drift.wanted.is_null();
+        pairs.filter(|drift| drift.wanted != drift.found && !is_generated(drift)).collect()
     }
 
     /// The settings whose values come from flags or from this process's environment, and not from `file`.
@@ -185,6 +198,15 @@ impl Config {
 fn take(draft: &mut Draft, name: &str, value: &Value) -> Option<String> {
     if let Some(key) = KEYS.iter().find(|key| key.name == name) {
         return (key.read)(draft, value).err().map(|problem| format!("`{name}`: {problem}"));
+    }
+    if let Some(result) = draft.set_native(name, value) {
+        return result.err().map(|problem| format!("`{name}`: {problem}"));
+    }
+    if IGNORED.iter().any(|section| name.strip_prefix(section).is_some_and(is_end)) {
+        draft.remarks.push(format!(
+            "{name} is ignored: the cluster uses Raft over mutual TLS, timed by cluster.lease_ms"
+        ));
+        return None;
     }
     let refused = REFUSED.iter().find(|(section, _)| name.strip_prefix(*section).is_some_and(is_end));
     if let Some((_, why)) = refused {
@@ -253,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_runbooks_first_file_starts_a_node_that_says_that_it_is_alone() {
+    fn the_runbooks_first_file_configures_a_member() {
         let text = "
 coordination:
   cluster:
@@ -269,8 +291,11 @@ security:
         assert_eq!(config.problems(), Vec::<String>::new());
         assert!(config.agents.enabled && config.roles.to_string() == "gateway,agents");
         assert_eq!(config.agents.metrics_address.map(|address| address.port()), Some(METRICS_PORT));
-        let alone = remarks.iter().filter(|remark| remark.contains("alone")).count();
-        assert!(alone >= 4, "{remarks:?}");
+        assert_eq!(
+            (config.cluster.bind_address.as_deref(), config.cluster.bootstrap_expect),
+            (Some("0.0.0.0:7946"), Some(3))
+        );
+        assert_eq!((config.cluster.ca_cert, remarks), (Some("/etc/caxton/certs/ca.crt".into()), Vec::new()));
     }
 
     #[test]
@@ -293,11 +318,11 @@ security:
     }
 
     #[test]
-    fn what_only_a_cluster_keeps_is_refused_by_name_and_the_rest_with_the_nearest_name() {
+    fn unsupported_and_misspelled_settings_are_rejected_by_name() {
         let refused = |text: &str| load(text, &CaxtonOverrides::default()).unwrap_err();
         let told =
-            refused("{ coordination: { cluster: { gossip_fanout: 3, seeds: [] } }, server: { prot: 1 } }");
-        for part in ["`coordination.cluster.gossip_fanout`", "one node", "`server.port`?"] {
+            refused("{ coordination: { cluster: { regions: [west], seeds: [] } }, server: { prot: 1 } }");
+        for part in ["`coordination.cluster.regions`", "placement", "`server.port`?"] {
             assert!(told.contains(part), "{part}: {told}");
         }
         assert!(!told.contains("seeds"), "{told}");

@@ -74,6 +74,9 @@ pub struct Config {
     /// WASM agents and their messages.
     #[cfg(feature = "agents")]
     pub agents: bowline_agents::Config,
+    /// Several nodes that host agents together.
+    #[cfg(feature = "agents")]
+    pub cluster: bowline_coordinator::Config,
     /// The counts of event types.
     pub census: bowline_census::Config,
     /// Named cursors over HTTP.
@@ -116,6 +119,8 @@ impl Default for Config {
             chain: bowline_chain::Config::default(),
             #[cfg(feature = "agents")]
             agents: bowline_agents::Config::default(),
+            #[cfg(feature = "agents")]
+            cluster: bowline_coordinator::Config::default(),
             census: bowline_census::Config::default(),
             #[cfg(feature = "consumers")]
             consumers: bowline_consumers::Config::default(),

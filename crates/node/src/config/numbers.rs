@@ -9,9 +9,13 @@ use super::Config;
 use super::environment::ENVIRONMENT;
 
 /// Settings, or beginnings of their paths, for which 0 means something.
-const MAY_BE_ZERO: [&str; 33] = [
+const MAY_BE_ZERO: [&str; 36] = [
     // No agent leaves the memory.
     "agents.idle_secs",
+    // No expected size, no reserve of disk space, no queue in a minority.
+    "cluster.bootstrap_expect",
+    "cluster.free_disk_mib_min",
+    "cluster.queued_writes_max",
     // Anything that is due is done at once.
     "anchor.batch_threshold",
     "anchor.breaker_open_secs",

@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::{Clock, SystemClock};
+use bowline_runtime::{Clock, Shutdown, SystemClock};
 use bowline_store::AppliedMigration;
 use uuid::Uuid;
 
@@ -64,8 +64,13 @@ impl Node {
         if config.api.auth.bootstrap_admin_api_key.is_none() {
             config.api.auth.bootstrap_admin_api_key = Some(data.admin_key()?);
         }
+        let restart = Shutdown::new();
+        #[cfg(feature = "agents")]
+        let clustering = crate::cluster::prepare(&mut config, &restart)?;
+        #[cfg(not(feature = "agents"))]
+        let clustering = parts::Clustering::default();
         // After the administrator's key is known: parts with listeners of their own take it.
-        let parts = Arc::new(parts::of(&config));
+        let parts = Arc::new(parts::compose(&config, parts::Network::default(), clustering));
         let source = match &config.store.url {
             Some(url) => BackupSource::Postgres(url.clone()),
             None => BackupSource::Sqlite(data.database()),
@@ -91,7 +96,14 @@ impl Node {
         let free_min = config.disk.free_mib_min.saturating_mul(1 << 20);
         let handover = HandOver::new(parts, config.data, free_min);
         let watches = Watches { disk, traces, process, handover };
-        Ok(Self { data, assembly, gateway, watches, drain_time: Duration::from_secs(config.drain_secs_max) })
+        Ok(Self {
+            data,
+            assembly,
+            gateway,
+            watches,
+            restart,
+            drain_time: Duration::from_secs(config.drain_secs_max),
+        })
     }
 }
 

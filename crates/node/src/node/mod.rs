@@ -31,6 +31,7 @@ pub struct Node {
     assembly: Assembly,
     gateway: bowline_gateway::Service,
     watches: Watches,
+    restart: Shutdown,
     drain_time: Duration,
 }
 
@@ -54,6 +55,11 @@ impl Node {
         self.assembly.roles()
     }
 
+    /// Begins when the cluster asks this member to restart. The caller then stops the node and starts the program again.
+    pub fn restart_request(&self) -> Shutdown {
+        self.restart.clone()
+    }
+
     /// The line, for callers in the same process.
     pub fn line(&self) -> &bowline_line::Handle {
         self.assembly.line()
@@ -66,7 +72,7 @@ impl Node {
     /// # Errors
     /// A task that failed, or connections that did not end in time.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> Result<(), Error> {
-        let Self { data, assembly, gateway, watches, drain_time } = self;
+        let Self { data, assembly, gateway, watches, drain_time, .. } = self;
         watches.spawn(assembly.tasks());
         // On the heap, since it holds the gateway beside all tasks.
         let ended = Box::pin(assembly.run(move |closing| gateway.run(closing, drain_time), stop)).await;

@@ -6,20 +6,33 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bowline_gateway::listen_address;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::config::Config;
 
-/// Why a setting for several nodes is refused.
-const CLUSTER: &str = "it hosts agents on one node, and there is no other one to talk to";
+/// Tuning of protocols that the cluster does not use. These sections are accepted with a remark.
+pub(super) const IGNORED: &[&str] = &[
+    "coordination.cluster.gossip_fanout",
+    "coordination.cluster.probe_interval",
+    "coordination.cluster.probe_timeout",
+    "coordination.cluster.serialization",
+    "coordination.cluster.swim",
+    "coordination.cluster.transport",
+    "coordination.partition.degraded_mode",
+    "coordination.partition.detection_timeout",
+    "coordination.partition.quorum_size",
+    "security.cluster.gossip",
+];
 
 /// Sections that are refused as a whole, each with the reason. A setting in [`KEYS`] counts before its section.
 pub(super) const REFUSED: &[(&str, &str)] = &[
-    ("coordination", CLUSTER),
-    ("cluster", CLUSTER),
-    ("security.cluster", CLUSTER),
-    ("node", "certificates between nodes need several nodes; the API's own are in `security.api.tls`"),
-    ("upgrade_strategy", CLUSTER),
+    ("coordination.cluster.regions", "placement does not consider regions"),
+    ("coordination.cluster.cross_region", "placement does not consider regions"),
+    ("coordination.partition", "the majority always continues, and a minority runs no agents"),
+    ("node", "certificates are set in `security.cluster.mtls` and `security.api.tls`"),
+    ("upgrade_strategy", "nodes are upgraded one at a time; see `cluster.upgrade` and --canary-duration"),
     (
         "security.audit",
         "the audit log is in the store, and nothing is taken out of it: see `caxton audit query`",
@@ -49,13 +62,14 @@ pub(super) struct Draft {
     /// Settings that have no effect here.
     pub(super) remarks: Vec<String>,
     is_tls_off: bool,
+    is_mtls_off: bool,
     is_rate_limit_off: bool,
 }
 
 impl Draft {
     /// Begins with these settings.
     pub(super) fn of(config: Config) -> Self {
-        Self { config, remarks: Vec::new(), is_tls_off: false, is_rate_limit_off: false }
+        Self { config, remarks: Vec::new(), is_tls_off: false, is_mtls_off: false, is_rate_limit_off: false }
     }
 
     /// The settings, once all are read, since a switch may come after the settings that it switches off.
@@ -63,15 +77,45 @@ impl Draft {
         if self.is_tls_off {
             self.config.api.tls = bowline_http::TlsConfig::default();
         }
+        if self.is_mtls_off {
+            self.config.cluster.ca_cert = None;
+        }
         if self.is_rate_limit_off {
             self.config.api.rate_limits.per_minute = 0;
         }
         self.config
     }
 
-    fn alone(&mut self, what: &str) {
-        self.remarks.push(format!("{what}: this node is alone"));
+    /// Sets a setting of `agents` or `cluster` under its own name. Returns `None` if there is no such setting.
+    pub(super) fn set_native(&mut self, name: &str, value: &Value) -> Option<Result<(), String>> {
+        match name.split_once('.')? {
+            ("agents", path) => set(&mut self.config.agents, path, value),
+            ("cluster", path) => set(&mut self.config.cluster, path, value),
+            _ => None,
+        }
     }
+
+    fn alias(&mut self, name: &str, value: &Value) -> Result<(), String> {
+        self.set_native(name, value).unwrap_or_else(|| Err(format!("there is no setting `{name}`")))
+    }
+}
+
+/// The section must have no secrets, since serializing masks them.
+fn set<T: Serialize + DeserializeOwned>(
+    section: &mut T,
+    path: &str,
+    value: &Value,
+) -> Option<Result<(), String>> {
+    let mut tree = serde_json::to_value(&*section).ok()?;
+    let slot = path.split('.').try_fold(&mut tree, |tree, key| tree.get_mut(key))?;
+    *slot = match (&*slot, value) {
+        (Value::Array(_), Value::String(list)) => {
+            list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+        }
+        (Value::Bool(_) | Value::Number(_), Value::String(text)) => super::value_of(text),
+        _ => value.clone(),
+    };
+    Some(serde_json::from_value(tree).map(|changed| *section = changed).map_err(|error| error.to_string()))
 }
 
 const fn key(
@@ -84,7 +128,7 @@ const fn key(
 
 /// All accepted settings.
 pub(super) const KEYS: &[Key] = &[
-    key("node.id", "agents.node", |draft, value| text(value).map(|id| draft.config.agents.node = id)),
+    key("node.id", "agents.node", |draft, value| text(value).map(|id| draft.config.set_node_name(&id))),
     key("node.data_dir", "", |draft, value| text(value).map(|folder| draft.config.data = folder.into())),
     key("server.host", "api.host", |draft, value| {
         text(value).and_then(|host| listen_address(&host)).map(|host| draft.config.api.host = host)
@@ -101,22 +145,52 @@ pub(super) const KEYS: &[Key] = &[
     key("messaging.conversation_ttl", "agents.conversation_secs", |draft, value| {
         seconds(value).map(|secs| draft.config.agents.conversation_secs = secs)
     }),
-    key("coordination.cluster.bind_addr", "", |draft, _| {
-        draft.alone("coordination.cluster.bind_addr opens no port");
+    key("coordination.cluster.bind_addr", "cluster.bind_address", |draft, value| {
+        draft.config.cluster.bind_address = Some(plain(value));
         Ok(())
     }),
-    key("coordination.cluster.bootstrap_expect", "", |draft, _| {
-        draft.alone("coordination.cluster.bootstrap_expect delays nothing");
+    key("coordination.cluster.bootstrap_expect", "cluster.bootstrap_expect", |draft, value| {
+        match plain(value).parse() {
+            Ok(count) => draft.config.cluster.bootstrap_expect = Some(count),
+            Err(_) => {
+                draft.remarks.push(format!("coordination.cluster.bootstrap_expect: {value} is not a number"))
+            }
+        }
         Ok(())
     }),
-    key("security.cluster.mtls.enabled", "", |draft, _| {
-        draft.alone("security.cluster.mtls.enabled has nothing to secure");
+    key("coordination.cluster.advertise_addr", "cluster.advertise_address", |draft, value| {
+        draft.alias("cluster.advertise_address", value)
+    }),
+    key("coordination.cluster.seeds", "cluster.seeds", |draft, value| draft.alias("cluster.seeds", value)),
+    key("coordination.cluster.gossip_interval", "cluster.gossip_interval_ms", |draft, value| {
+        millis(value).map(|ms| draft.config.cluster.gossip_interval_ms = ms)
+    }),
+    key("coordination.partition.queue_writes", "", |draft, value| {
+        if !switch(value)? {
+            draft.config.cluster.queued_writes_max = 0;
+        }
         Ok(())
     }),
-    key("security.cluster.mtls.ca_cert", "", |draft, _| {
-        draft.alone("security.cluster.mtls.ca_cert is not read");
+    key("security.cluster.mtls.enabled", "", |draft, value| {
+        draft.is_mtls_off = plain(value) == "false";
+        if draft.is_mtls_off {
+            draft.remarks.push(
+                "security.cluster.mtls.enabled is false, but a cluster always uses mutual TLS".to_owned(),
+            );
+        }
         Ok(())
     }),
+    key("security.cluster.mtls.ca_cert", "cluster.ca_cert", |draft, value| {
+        draft.config.cluster.ca_cert = Some(plain(value).into());
+        Ok(())
+    }),
+    key("security.cluster.mtls.node_cert", "cluster.node_cert", |draft, value| {
+        draft.alias("cluster.node_cert", value)
+    }),
+    key("security.cluster.mtls.node_key", "cluster.node_key", |draft, value| {
+        draft.alias("cluster.node_key", value)
+    }),
+    key("security.cluster.mtls.verify_peer", "", |_, value| only(&plain(value).into(), "true")),
     key("security.api.tls.enabled", "", |draft, value| switch(value).map(|is_on| draft.is_tls_off = !is_on)),
     key("security.api.tls.cert", "api.tls.certificate_file", |draft, value| {
         text(value).map(|file| draft.config.api.tls.certificate_file = Some(file.into()))
@@ -150,10 +224,6 @@ pub(super) const KEYS: &[Key] = &[
         false => Err("what changes agents is always in the audit log".to_owned()),
     }),
     key("backup.destinations", "backup.destination", destination),
-    key("cluster.enabled", "", |_, value| match switch(value)? {
-        true => Err(format!("this build can't: {CLUSTER}")),
-        false => Ok(()),
-    }),
 ];
 
 fn methods(draft: &mut Draft, value: &Value) -> Result<(), String> {
@@ -193,6 +263,17 @@ fn refused(value: &Value, expected: &str) -> String {
 
 fn text(value: &Value) -> Result<String, String> {
     value.as_str().map(str::to_owned).ok_or_else(|| refused(value, "a text"))
+}
+
+/// Any value as text, since variables expand to text.
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Milliseconds of `200ms`, or of a duration in seconds.
+fn millis(value: &Value) -> Result<u64, String> {
+    let exact = value.as_str().and_then(|text| text.strip_suffix("ms")?.trim().parse().ok());
+    exact.map_or_else(|| seconds(value).map(|secs| secs.saturating_mul(1_000)), Ok)
 }
 
 fn texts(value: &Value) -> Result<Vec<String>, String> {
