@@ -13,10 +13,12 @@ mod approvals;
 mod casper;
 mod casper_node;
 mod chain;
-mod chain_process;
+mod cluster;
 mod dev_node;
 mod evidence;
 mod feed;
+mod network;
+mod node_process;
 mod outage;
 mod own_node;
 mod ports;
@@ -91,6 +93,9 @@ pub(crate) struct Options {
     /// offline
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "input", "repeat"])]
     agents: bool,
+    /// Run three nodes instead: one is killed, one is cut off, and a count shows that no message was lost
+    #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "agents", "input", "repeat", "port"])]
+    cluster: bool,
     /// The development node on this machine [default: starts anvil from --anvil, BOWLINE_ANVIL or the path]
     #[arg(long, value_name = "URL", conflicts_with = "anvil")]
     rpc_url: Option<String>,
@@ -128,6 +133,9 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     }
     if options.chain {
         return Box::pin(chain::run(context, &options)).await;
+    }
+    if options.cluster {
+        return Box::pin(cluster::run(context, &options)).await;
     }
     if options.agents {
         return Box::pin(agents::run(context, &options)).await;

@@ -119,6 +119,9 @@ enum Command {
     /// Send messages to agents, and trace them
     #[command(alias = "messages")]
     Message(agents::messages::Options),
+    #[cfg(feature = "agents")]
+    /// Operate a cluster of nodes that host agents
+    Cluster(agents::caxton::ClusterOptions),
     /// Count the events of each type
     #[command(subcommand)]
     Census(census::Command),
@@ -181,6 +184,8 @@ const ORDER: &[&str] = &[
     "agent",
     #[cfg(feature = "agents")]
     "message",
+    #[cfg(feature = "agents")]
+    "cluster",
     "census",
     "schemas",
     "explain",
@@ -247,6 +252,8 @@ fn run(cli: Cli) -> Outcome {
         Command::Agent(options) => block_on(agents::run(&context, options)),
         #[cfg(feature = "agents")]
         Command::Message(options) => block_on(agents::messages::run(&context, options)),
+        #[cfg(feature = "agents")]
+        Command::Cluster(options) => block_on(agents::caxton::run_cluster(&context, options)),
         Command::Census(what) => block_on(census::run(&context, what)),
         Command::Schemas(what) => block_on(schemas::run(&context, what)),
         Command::Bench(options) => bench::run(options),
@@ -335,7 +342,9 @@ mod tests {
             ("view", "show"),
         ];
         // The commands of another program keep their names.
-        for folder in tree().get_subcommands().filter(|folder| folder.get_name() != "admin") {
+        for folder in
+            tree().get_subcommands().filter(|folder| !["admin", "cluster"].contains(&folder.get_name()))
+        {
             for command in folder.get_subcommands().map(clap::Command::get_name) {
                 let verb = SYNONYMS.iter().find(|(other, _)| *other == command).map(|(_, verb)| *verb);
                 assert_eq!(verb, None, "{} {command}", folder.get_name());

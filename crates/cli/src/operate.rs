@@ -5,6 +5,8 @@ pub(crate) mod backup;
 mod config;
 mod direct;
 mod doctor;
+#[cfg(feature = "agents")]
+mod member;
 mod migrate;
 pub(crate) mod refusals;
 pub(crate) mod serve;

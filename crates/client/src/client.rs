@@ -191,7 +191,7 @@ pub(crate) fn builder(base: &Url) -> reqwest::ClientBuilder {
     }
 }
 
-async fn read(mut incoming: Incoming) -> Result<String, ApiError> {
+pub(crate) async fn read(mut incoming: Incoming) -> Result<String, ApiError> {
     let mut body = Vec::new();
     while let Some(chunk) = incoming.chunk().await? {
         body.extend_from_slice(&chunk);

@@ -42,6 +42,14 @@ impl Incoming {
         self.response.headers().get(name)?.to_str().ok()
     }
 
+    /// The whole body.
+    ///
+    /// # Errors
+    /// The connection broke, or the body is not UTF-8 or is larger than 64 MiB.
+    pub async fn text(self) -> Result<String, ApiError> {
+        crate::client::read(self).await
+    }
+
     /// The next bytes; none at the end of the body.
     ///
     /// # Errors

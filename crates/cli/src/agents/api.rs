@@ -3,6 +3,9 @@
 //! An administrator's key is valid for all organizations. If a request needs one and names none, it is repeated with
 //! the remembered tenant, as other commands do. This file refuses to repeat a request for any other reason.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
 use bowline_client::{ApiError, Call, Client, Socket};
 use bowline_types::{Code, TenantId};
 use clap::Args;
@@ -12,8 +15,9 @@ use super::contents;
 use super::units::text;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
-use crate::terminal::exit::Failure;
+use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::local::Remembered;
+use crate::terminal::output;
 
 /// The beginning of every path.
 const BASE: [&str; 2] = ["api", "v1"];
@@ -36,12 +40,18 @@ pub(super) struct OrganizationArgs {
 pub(super) struct Api<'c> {
     pub(super) context: &'c Context,
     client: Client,
+    warnings: Mutex<BTreeSet<String>>,
     organization: Option<TenantId>,
 }
 
 impl<'c> Api<'c> {
     pub(super) fn new(context: &'c Context, args: OrganizationArgs) -> Result<Self, Failure> {
-        Ok(Self { context, client: context.client()?, organization: args.organization })
+        Ok(Self {
+            context,
+            client: context.client()?,
+            warnings: Mutex::default(),
+            organization: args.organization,
+        })
     }
 
     /// Makes a call. With `--curl` it only prints the call, and there is no answer.
@@ -53,13 +63,56 @@ impl<'c> Api<'c> {
         if self.context.prints(&self.client, &call) {
             return Ok(None);
         }
-        match self.client.text(&call).await {
+        match self.send(&call).await {
             Err(error) if lacks_organization(&error) => {
-                let remembered = Remembered::load_or_create(self.context.data(), StreamArgs::default())?;
-                let call = call.header(ORGANIZATION, remembered.tenant_id);
-                Ok(Some(self.client.text(&call).await.map_err(refused)?))
+                let call = call.header(ORGANIZATION, self.default_organization().await?);
+                Ok(Some(self.send(&call).await.map_err(refused)?))
             }
             answered => Ok(Some(answered.map_err(refused)?)),
+        }
+    }
+
+    /// Sends a call, and warns once if its response is incomplete or stale.
+    async fn send(&self, call: &Call) -> Result<String, ApiError> {
+        let response = self.client.open(call).await?;
+        if let Some(nodes) = response.header("bowline-silent-nodes") {
+            self.warn(format!("no response from {}", nodes.replace(',', ", ")));
+        }
+        if response.header("bowline-stale").is_some() {
+            self.warn("this node is outside the majority, so its data may be stale".to_owned());
+        }
+        response.text().await
+    }
+
+    /// Prints a warning, unless this command has printed it before.
+    pub(super) fn warn(&self, warning: String) {
+        if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.clone()) {
+            output::talk(&format!("warning: {warning}"));
+        }
+    }
+
+    /// The remembered organization. On first use it is the cluster's default, so that all nodes show the same agents.
+    pub(super) async fn default_organization(&self) -> Result<TenantId, Failure> {
+        if let Some(remembered) = Remembered::load(self.context.data())? {
+            return Ok(remembered.tenant_id);
+        }
+        let tenant = match self.cluster().await {
+            Ok(Some(status)) => Some(
+                text(&status["default_organization"])
+                    .parse()
+                    .map_err(|_| Failure::no("this node has not joined a cluster yet"))?,
+            ),
+            Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
+            _ => None,
+        };
+        Ok(Remembered::load_or_create(self.context.data(), StreamArgs { tenant, store: None })?.tenant_id)
+    }
+
+    /// The cluster's status; `None` if the node is unclustered, or of a version without clusters.
+    pub(super) async fn cluster(&self) -> Result<Option<Value>, Failure> {
+        match self.client.json::<Value>(&get(&["cluster"])).await {
+            Err(ApiError::Refused { status: 404, .. }) => Ok(None),
+            response => Ok(response?.get_mut("data").map(Value::take).filter(Value::is_object)),
         }
     }
 
@@ -101,6 +154,9 @@ impl<'c> Api<'c> {
 
 /// A refusal about agents, with the next step.
 fn refused(error: ApiError) -> Failure {
+    if error.advice().is_some() {
+        return error.into();
+    }
     let failure = Failure::from(error);
     let next = match failure.code.as_deref() {
         Some("AGENT_NOT_FOUND") => "`bowline agent list` shows the agents",

@@ -1,19 +1,19 @@
-//! The binary under the name `caxton`: the original agent server's command line, for a single node.
+//! The binary under the name `caxton`: the original agent server's command line.
 //!
-//! Commands for a cluster describe this one node where that makes sense; the others end with an error that names the
-//! reason. Destructive commands ask for confirmation on a terminal. Without one they go ahead, as the original's
+//! `bowline cluster` shares its cluster commands.
+//! Destructive commands ask for confirmation on a terminal. Without one they go ahead, as the original's
 //! scripts expect.
 
 mod audit;
 mod backups;
 mod bundle;
-mod certificates;
 mod cluster;
 mod fleet;
 mod form;
 mod keys;
 mod machine;
 mod process;
+mod rotation;
 mod security;
 mod server;
 mod settings;
@@ -95,7 +95,7 @@ enum Command {
     /// Run a node, or show its state
     #[command(subcommand)]
     Server(server::Command),
-    /// The node as a cluster of one
+    /// Operate the cluster: members, partitions, repairs and upgrades
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Deploy, watch and stop agents
@@ -146,7 +146,7 @@ enum Command {
     /// Show the audit log of people's actions
     #[command(subcommand)]
     Audit(audit::Command),
-    /// Make certificates for the API, and show their validity
+    /// Create and rotate certificates, and show their validity
     #[command(subcommand)]
     Security(security::Command),
     /// Print a completion script for a shell
@@ -215,6 +215,25 @@ impl Common {
     }
 }
 
+/// `bowline cluster`.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterOptions {
+    #[command(subcommand)]
+    command: cluster::Command,
+}
+
+/// Runs `bowline cluster`.
+pub(crate) async fn run_cluster(context: &Context, options: ClusterOptions) -> Outcome {
+    context.refuse_curl()?;
+    let form = match output::format() {
+        Format::Table => Form::Table,
+        Format::Wide => Form::Wide,
+        Format::Json => Form::Json,
+    };
+    let site = Site { api: Api::new(context, OrganizationArgs::default())?, form };
+    until_interrupted(Box::pin(cluster::run(&site, options.command))).await
+}
+
 /// Runs as the program.
 pub(crate) fn run() -> Outcome {
     let Cli { common, command } = Cli::parse();
@@ -243,7 +262,7 @@ async fn ask(common: &Common, command: Command) -> Outcome {
     let site = &Site { api: Api::new(&context, common.organization)?, form };
     match command {
         Command::Server(what) => server::run(site, what).await,
-        Command::Cluster(what) => Box::pin(cluster::run(site, common, what)).await,
+        Command::Cluster(what) => Box::pin(cluster::run(site, what)).await,
         Command::Agent(what) => Box::pin(fleet::run(site, what)).await,
         Command::Deploy(options) => Box::pin(fleet::deploy(site, options)).await,
         Command::Message(what) => Box::pin(traces::message(site, what)).await,

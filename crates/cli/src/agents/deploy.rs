@@ -61,6 +61,9 @@ pub(super) struct Options {
     /// Proceed even if state cannot be carried over, or removed instances hold data
     #[arg(long)]
     allow_state_loss: bool,
+    /// The cluster member on which a new agent starts [default: the least loaded]
+    #[arg(long, value_name = "NODE")]
+    pub(super) target_node: Option<String>,
 }
 
 /// `bowline agent deployments`.
@@ -123,7 +126,9 @@ pub(super) async fn run(api: &Api<'_>, options: Options) -> Outcome {
             body["signature"] = json!(sign(file, &name, &code, manifest)?);
         }
     }
-    let mut call = post(&["agents"], &body)?.header("Prefer", "respond-async");
+    let mut call = post(&["agents"], &body)?
+        .query("node", options.target_node.as_ref())
+        .header("Prefer", "respond-async");
     if let Some(manifest) =
         manifest.filter(|manifest| api.context.only_prints() && manifest.masked() != *manifest)
     {

@@ -214,7 +214,7 @@ pub(super) async fn agreed_at_terminal(question: &str, yes: bool) -> Result<(), 
 
 pub(super) async fn emergency_stop(api: &Api<'_>, options: StopOptions) -> Outcome {
     if !options.lift && !api.context.only_prints() {
-        agreed_at_terminal("stop all agents of this node at once?", options.yes).await?;
+        agreed_at_terminal("stop all agents at once?", options.yes).await?;
     }
     switch_all(api, options.lift).await
 }

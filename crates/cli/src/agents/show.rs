@@ -89,8 +89,25 @@ pub(super) async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
         let p99 = millis(&agent["latency_ms"]["p99"]);
         [text(&agent["name"]), text(&agent["state"]), uptime(agent), handled, failed, waiting, p99]
     };
+    if has_several_nodes(api, &agents).await {
+        let with_node = |agent: &Value| {
+            let [name, state, up, handled, failed, waiting, p99] = row(agent);
+            [name, state, up, handled, failed, waiting, p99, text(&agent["node"])]
+        };
+        output::table(
+            ["name", "state", "up", "handled", "failed", "waiting", "p99", "node"],
+            agents.iter().map(with_node),
+        )?;
+        return Ok(Exit::Done);
+    }
     output::table(["name", "state", "up", "handled", "failed", "waiting", "p99"], agents.iter().map(row))?;
     Ok(Exit::Done)
+}
+
+/// Whether a list needs a column for the node. Only administrators may ask for the cluster's status.
+pub(super) async fn has_several_nodes(api: &Api<'_>, agents: &[Value]) -> bool {
+    agents.windows(2).any(|pair| pair[0]["node"] != pair[1]["node"])
+        || matches!(api.cluster().await, Ok(Some(_)))
 }
 
 /// The time since an agent started.

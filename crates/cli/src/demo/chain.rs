@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::chain_process::{ChainProcess, ChainSettings};
+use super::node_process::{NodeProcess, NodeSettings};
 use super::{Options, called, data_folder, unless_stopped};
 use crate::chain::accustress::COUNTER;
 use crate::chain::answers::{AccountFacts, Submitted};
@@ -43,8 +43,8 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// The three nodes, which run as long as this value lives.
 struct Nodes {
-    sequencer: ChainProcess,
-    _followers: [ChainProcess; 2],
+    sequencer: NodeProcess,
+    _followers: [NodeProcess; 2],
 }
 
 /// The demo's result.
@@ -117,7 +117,7 @@ async fn show(context: &Context, folder: &Path) -> Result<(Nodes, Shown), Failur
         for (name, value) in more.as_object().into_iter().flatten() {
             chain[name] = value.clone();
         }
-        ChainSettings { folder: folder.join(name), settings: json!({ "chain": chain }) }
+        NodeSettings { folder: folder.join(name), settings: json!({ "chain": chain }) }
     };
     let sequencer = settings("sequencer", first, json!({})).start().await?;
     output::talk(&format!("A sequencer runs on {}.", sequencer.url()));
@@ -214,7 +214,7 @@ async fn header(rpc: &Rpc, height: Option<u64>) -> Result<Head, Failure> {
 }
 
 /// The last block, once the followers have it with the same root.
-async fn equal_roots(rpc: &Rpc, followers: &[&ChainProcess]) -> Result<Head, Failure> {
+async fn equal_roots(rpc: &Rpc, followers: &[&NodeProcess]) -> Result<Head, Failure> {
     let head: Head = rpc.call("getBlockHeader", json!({})).await?;
     for follower in followers {
         let own = follower.rpc()?;
@@ -241,7 +241,7 @@ fn tamper(data: &Path, contract: &Address) -> Result<(), Failure> {
 }
 
 /// What a follower says once it has stopped.
-async fn stopped(follower: &ChainProcess) -> Result<String, Failure> {
+async fn stopped(follower: &NodeProcess) -> Result<String, Failure> {
     loop {
         let stall = follower.status().await?["stall"].take();
         if stall["cause"] == "stopped" {
@@ -253,7 +253,7 @@ async fn stopped(follower: &ChainProcess) -> Result<String, Failure> {
 
 /// Proves the count by the other follower, and checks that without a node.
 async fn prove(
-    follower: &ChainProcess,
+    follower: &NodeProcess,
     folder: &Path,
     contract: &Address,
     sequencer: Account,

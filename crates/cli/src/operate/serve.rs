@@ -30,6 +30,18 @@ pub(crate) struct Options {
     /// The roles of this process: all, gateway, indexer, triggers, worker, sidecar, chain or agents; several with commas or by repeating it
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
+    /// Found a cluster with this node; needs cluster.ca_cert
+    #[cfg(feature = "agents")]
+    #[arg(long, conflicts_with = "join")]
+    bootstrap: bool,
+    /// Join a cluster through these members; needs cluster.ca_cert
+    #[cfg(feature = "agents")]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    join: Vec<String>,
+    /// Wait until a member runs `cluster add-node` for this node
+    #[cfg(feature = "agents")]
+    #[arg(long, conflicts_with_all = ["bootstrap", "join"])]
+    await_add: bool,
 }
 
 /// The settings file.
@@ -77,6 +89,11 @@ impl Options {
         let mut config = self.settings.load(context)?;
         config.api.host = self.host.unwrap_or(config.api.host);
         config.api.port = self.port.unwrap_or(config.api.port);
+        #[cfg(feature = "agents")]
+        if self.bootstrap || self.await_add || !self.join.is_empty() {
+            (config.cluster.enabled, config.cluster.bootstrap) = (true, self.bootstrap);
+            config.cluster.seeds.clone_from(&self.join);
+        }
         if !self.roles.is_empty() {
             config.roles = Roles::parse(self.roles.iter().map(String::as_str))
                 .map_err(|problem| Failure::usage(format!("--role: {problem}")))?;
@@ -95,7 +112,13 @@ fn write_logs(log: &LogConfig) -> Result<(), Failure> {
         LogStyle::Text => LogFormat::Text,
         LogStyle::Json => LogFormat::Json,
     };
-    bowline_runtime::install_logs(&log.filter, format)
+    // The cluster reports elections and failures itself; the consensus library logs every retry.
+    let filter = if log.filter.is_empty() || log.filter.contains("openraft") {
+        log.filter.clone()
+    } else {
+        format!("{},openraft=off", log.filter)
+    };
+    bowline_runtime::install_logs(&filter, format)
         .map_err(|error| Failure::usage(error.to_string()).next("try log.filter (RUST_LOG) `info`"))
 }
 
@@ -118,6 +141,8 @@ pub(crate) async fn start(config: Config, refused: impl FnOnce(Error) -> Failure
 }
 
 async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcome {
+    #[cfg(feature = "agents")]
+    let (config, program) = super::member::Program::launch(config)?;
     let style = config.log.format;
     for name in Config::unserved() {
         tracing::warn!(
@@ -148,8 +173,13 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
     bowline_runtime::background::start(crate::scheduler::give_way, config.line.bulky_share_percent)
         .map_err(|error| Failure::usage(format!("cannot start the runtime: {error}")))?;
+    let build = async {
+        #[cfg(feature = "agents")]
+        super::member::wait_on_standby(&config).await?;
+        Node::build(config).await.map_err(refused)
+    };
     let node = tokio::select! {
-        built = Node::build(config) => built.map_err(refused)?,
+        built = Box::pin(build) => built?,
         // A start may wait long for its database, and has acknowledged nothing.
         () = &mut stop => {
             tracing::info!(component = "node", "Stopped during the start");
@@ -168,7 +198,22 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
         };
         output::talk(&format!("bowline listens on {scheme}://{address} ({engine}); {page}"));
     }
-    node.run(stop).await.map_err(|error| Failure::new(Exit::Unreachable, error.to_string()))?;
+    let (restart, mut is_signalled) = (node.restart_request(), false);
+    let stop_or_restart = async {
+        tokio::select! {
+            () = &mut stop => is_signalled = true,
+            () = restart.begun() => {}
+        }
+    };
+    let ended = node.run(stop_or_restart).await;
+    #[cfg(feature = "agents")]
+    if restart.has_begun() && !is_signalled && futures_util::FutureExt::now_or_never(stop).is_none() {
+        if let Err(error) = ended {
+            tracing::warn!(component = "node", %error, "Shutdown before the restart was incomplete");
+        }
+        return Err(program.restart());
+    }
+    ended.map_err(|error| Failure::new(Exit::Unreachable, error.to_string()))?;
     Ok(Exit::Done)
 }
 

@@ -12,7 +12,7 @@ use bowline_client::{ApiError, ApiKey, Call, Client, Url, is_loopback, quoted};
 use bowline_types::{StreamId, TenantId};
 
 use crate::terminal::args::{GlobalArgs, StreamArgs};
-use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::local::Remembered;
 use crate::terminal::output::{self, Format};
 use crate::terminal::program;
@@ -184,7 +184,7 @@ impl Context {
 }
 
 /// Runs a command that uses the network.
-pub(crate) fn block_on(work: impl Future<Output = Outcome>) -> Outcome {
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -80,6 +80,9 @@ pub(super) struct RestoreOptions {
     /// The data folder to restore into; the node's own if left out
     #[arg(long, value_name = "DIR")]
     target: Option<PathBuf>,
+    /// The cluster member whose line to restore; by default the owner of the data folder
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
     /// Do not ask before restoring
     #[arg(long, short)]
     yes: bool,
@@ -210,13 +213,15 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
             let (id, place) = chosen.found(&data)?;
             common.as_bowline(&data, &place.words(["backup", "verify", &id]))
         }
-        Command::Restore(RestoreOptions { chosen, target, yes }) => {
+        Command::Restore(RestoreOptions { chosen, target, node, yes }) => {
             let (id, place) = chosen.found(&data)?;
             let target = target.unwrap_or(data);
             let question =
                 format!("put the backup {id} in the place of the store and agents in {}?", target.display());
             block_on(async { agreed_at_terminal(&question, yes).await.map(|()| Exit::Done) })?;
-            common.as_bowline(&target, &place.words(["backup", "restore", &id, "--replace"]))
+            let mut words = place.words(["backup", "restore", &id, "--replace"]);
+            words.extend(node.map(|node| format!("--node={node}")));
+            common.as_bowline(&target, &words)
         }
     }
 }

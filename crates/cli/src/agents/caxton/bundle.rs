@@ -14,10 +14,10 @@ use bowline_types::json_value;
 use clap::{Args, Subcommand};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Common, Site};
-use crate::agents::api::{PAGE, get};
+use crate::agents::api::{PAGE, entries, get};
 use crate::agents::units::{count, parse_duration, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -30,6 +30,9 @@ const LOGS_MAX: usize = 50;
 
 /// Bytes of a block of an archive.
 const BLOCK: usize = 512;
+
+/// Characters of a node's name that fit into a path of the archive.
+const NAME_CHARS_MAX: usize = 78;
 
 /// `caxton debug`.
 #[derive(Debug, Subcommand)]
@@ -70,6 +73,9 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
         let call = get(&["agents", &text(&agent["agent_id"]), "logs"]).query("limit", Some(PAGE));
         files.push((format!("logs/{}.json", text(&agent["name"])), told(site, call).await));
     }
+    if matches!(site.api.cluster().await, Ok(Some(_))) {
+        files.extend(cluster_files(site).await);
+    }
     let archive = archive(&files, SystemClock.now().micros().max(0).unsigned_abs() / 1_000_000);
     let refuse = |error: std::io::Error| {
         Failure::usage(format!("cannot write {}: {error}", file.display()))
@@ -80,6 +86,27 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
     packed.write_all(&archive).and_then(|()| packed.finish()?.sync_all()).map_err(refuse)?;
     output::line(&format!("{} has {} files", file.display(), files.len()))?;
     Ok(Exit::Done)
+}
+
+/// A folder for each member that responds, and a list of those that do not.
+async fn cluster_files(site: &Site<'_>) -> Vec<(String, String)> {
+    let mut files = vec![("nodes.json".to_owned(), told(site, get(&["agent-nodes"])).await)];
+    let response =
+        site.api.ask(get(&["cluster", "diagnostics"])).await.unwrap_or_else(
+            |failure| json!({ "silent": [{ "node": "all nodes", "problem": failure.cause }] }),
+        );
+    super::cluster::warn_of_silent(site, &response);
+    files.push(("silent-nodes.json".to_owned(), format!("{:#}", response["silent"])));
+    for node in entries(&response["data"]) {
+        let name: String = text(&node["status"]["node"]).chars().take(NAME_CHARS_MAX).collect();
+        files.extend([
+            (format!("nodes/{name}/cluster.json"), format!("{:#}", node["status"])),
+            (format!("nodes/{name}/events.json"), format!("{:#}", node["events"])),
+            (format!("nodes/{name}/settings.json"), text(&node["settings"])),
+            (format!("nodes/{name}/metrics.txt"), text(&node["metrics"])),
+        ]);
+    }
+    files
 }
 
 fn calls(last: Duration) -> Vec<(&'static str, Call)> {

@@ -1,89 +1,95 @@
-//! `caxton cluster`: the cluster's commands for a cluster of one node.
+//! `caxton cluster` and `bowline cluster`: the commands, and what their implementations share.
 //!
-//! Members, figures and checks are those of this node. A command that needs another node ends with an error, and
-//! changes nothing.
+//! Any member accepts any command. On an unclustered node, commands that inspect describe that node, and the others fail
+//! without changing anything.
 
-use std::cmp::Reverse;
-use std::time::{Duration, Instant};
+mod changes;
+pub(super) mod lifecycle;
+mod load;
+mod replicas;
+mod rollout;
+mod single;
+mod status;
 
-use bowline_client::Call;
-use bowline_node::{AuditScope, DataFolder};
-use bowline_types::Secret;
-use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use std::time::Duration;
 
+use clap::Subcommand;
+use serde_json::Value;
+
+use super::Site;
 use super::form::Form;
-use super::{Common, Site, process};
-use crate::agents::acts;
 use crate::agents::api::{entries, get, post};
-use crate::agents::node::{agreed_at_terminal, trouble};
-use crate::agents::units::{ABSENT, count, latency, size, text};
+use crate::agents::node::agreed_at_terminal;
+use crate::agents::units::{ABSENT, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
-use crate::verify::store::{StorePlace, audited, print_report};
 
-/// Time between two questions to the node.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
-
-/// The rows of `caxton cluster performance`: the figure, its place in the node's answer, and the target in
-/// microseconds.
-const TARGETS: [(&str, &str, &str, f64); 6] = [
-    ("Message routing P50", "routing", "p50_us", 100.0),
-    ("Message routing P99", "routing", "p99_us", 1_000.0),
-    ("Agent startup P50", "start", "p50_us", 10_000.0),
-    ("Agent startup P99", "start", "p99_us", 100_000.0),
-    ("Message processing P50", "handling", "p50_us", 1_000.0),
-    ("Message processing P99", "handling", "p99_us", 10_000.0),
-];
+const POLL: Duration = Duration::from_millis(250);
 
 /// `caxton cluster`.
 #[derive(Debug, Subcommand)]
-#[command(after_help = "The others (add-node, rebalance, upgrade, isolate, …) need several nodes.")]
 pub(super) enum Command {
     /// List the nodes
     Members,
-    /// Show whether the node works
+    /// Show whether this node is in the majority
     Status,
-    /// Compare the node's latencies with their targets
+    /// Compare the slowest node's latencies with their targets
     Performance,
-    /// Search for a partition of the network
+    /// Show which nodes reach each other
     DetectPartition {
-        /// The reaction to a partition: manual
-        #[arg(long = "resolve-strategy", value_name = "WORD")]
-        _strategy: Option<String>,
+        /// With `manual`, queued messages are not replayed until `resolve-partition`
+        #[arg(long, value_name = "WORD")]
+        resolve_strategy: Option<String>,
     },
-    /// Compare the nodes' state
+    /// Show a digest of each reachable node's state
     CompareState,
-    /// Measure the time to a node
+    /// Measure round trips over mutual TLS
+    #[command(alias = "verify-auth")]
     Ping {
-        /// The node; this one if left out
+        /// The node [default: all]
         node: Option<String>,
     },
-    /// Print changes until Ctrl-C
+    /// Print recent and new events until Ctrl-C
     Watch,
-    /// Check the node's store
+    /// Compare the nodes' replicas and audit their lines; exit 1 if one is corrupt or silent
     Verify {
-        /// Check signatures as well
+        /// Also check every checksum and signature
         #[arg(long)]
         deep: bool,
-        /// The node; this one if left out
+        /// The node [default: all]
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
     },
-    /// Stop the node
+    #[command(flatten)]
+    Change(changes::Command),
+    /// Upgrade one node at a time, starting with a canary
+    Upgrade(rollout::UpgradeOptions),
+    /// Restart one node at a time, the leader last
+    RollingRestart {
+        /// For the audit log
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        /// Do not wait until it has finished
+        #[arg(long)]
+        detach: bool,
+    },
+    /// Stop this machine's node, or all nodes
     Stop {
-        /// Every node
-        #[arg(long = "all")]
-        _all: bool,
+        /// Every node closes its stores and waits for `cluster start`
+        #[arg(long)]
+        all: bool,
         /// Do not ask before stopping
         #[arg(long, short)]
         yes: bool,
     },
-    /// See whether the node has started
+    /// Start the stopped nodes; run it on one of their machines
     Start {
-        /// Check its store as well
+        /// Verify them afterwards
         #[arg(long)]
         verify: bool,
+        /// After a restore, leave out members that do not respond
+        #[arg(long)]
+        force: bool,
     },
     /// Suspend agents to free this share of the memory; those of low priority first
     ShedLoad {
@@ -91,49 +97,125 @@ pub(super) enum Command {
         #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
         percentage: u8,
     },
-    /// Commands that need several nodes
-    #[command(name = "add-node", hide = true)]
-    #[command(aliases = ["remove", "leave", "rebalance", "resolve-partition", "isolate", "rejoin", "rebuild"])]
-    #[command(aliases = ["upgrade", "rolling-restart", "verify-auth"])]
-    OfSeveral(Rest),
 }
 
-/// The words of a command that is always refused.
-#[derive(Debug, Args)]
-pub(super) struct Rest {
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
-    _words: Vec<String>,
+pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
+    let (context, is_start) = (site.api.context, matches!(command, Command::Start { .. }));
+    Box::pin(dispatch(site, command)).await.map_err(|failure| {
+        let is_stopped = context.is_local() && bowline_coordinator::standby::is_stopped(context.data());
+        match failure.exit {
+            Exit::Unreachable if is_stopped && !is_start => {
+                failure.next("this node is stopped; run `cluster start`")
+            }
+            _ => failure,
+        }
+    })
 }
 
-/// The refusal of a command that needs several nodes.
-pub(super) fn alone(what: &str) -> Failure {
-    Failure::usage(format!("{what} needs several nodes, and this build hosts agents on one node"))
-}
-
-pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> Outcome {
+async fn dispatch(site: &Site<'_>, command: Command) -> Outcome {
     match command {
-        Command::Members => members(site).await,
-        Command::Status => status(site).await,
-        Command::Performance => performance(site).await,
-        Command::DetectPartition { .. } => only_one(site, "No network partition").await,
-        Command::CompareState => only_one(site, "Nothing differs").await,
-        Command::Ping { node } => ping(site, node).await,
-        Command::Watch => watch(site).await,
-        Command::Verify { deep, node } => verify(site, common, deep, node).await,
-        Command::Stop { yes, .. } => {
-            agreed_at_terminal("stop this node?", yes).await?;
-            process::stop(site).await
+        Command::Members => match site.api.cluster().await? {
+            Some(status) => status::members(site, &status),
+            None => single::members(site).await,
+        },
+        Command::Status => match site.api.cluster().await? {
+            Some(status) => status::show(site, &status).await,
+            None => single::status(site).await,
+        },
+        Command::Performance => load::performance(site).await,
+        Command::DetectPartition { resolve_strategy } => match site.api.cluster().await? {
+            Some(status) => status::partitions(site, &status, resolve_strategy.as_deref()).await,
+            None => single::only_one(site, "No network partition").await,
+        },
+        Command::CompareState => match site.api.cluster().await? {
+            Some(status) => replicas::compare(site, &status).await,
+            None => single::only_one(site, "Nothing differs").await,
+        },
+        Command::Ping { node } if site.api.cluster().await?.is_some() => status::ping(site, node).await,
+        Command::Ping { node } => single::ping(site, node).await,
+        Command::Watch if site.api.cluster().await?.is_some() => status::watch(site).await,
+        Command::Watch => single::watch(site).await,
+        Command::Verify { deep, node } => replicas::verify(site, deep, node).await,
+        Command::Change(change) => changes::run(site, change).await,
+        Command::Upgrade(options) => rollout::upgrade(site, options).await,
+        Command::RollingRestart { reason, detach } => rollout::restart(site, reason, detach).await,
+        Command::Stop { all, yes } => {
+            agreed_at_terminal(if all { "stop all nodes?" } else { "stop this node?" }, yes).await?;
+            if all { lifecycle::stop_all(site).await } else { super::process::stop(site).await }
         }
-        Command::Start { verify: wants_check } => {
-            process::start(site).await?;
-            if wants_check { verify(site, common, false, None).await } else { Ok(Exit::Done) }
+        Command::Start { verify, force } => {
+            lifecycle::start(site, force).await?;
+            if verify { replicas::verify(site, false, None).await } else { Ok(Exit::Done) }
         }
-        Command::ShedLoad { percentage } => shed_load(site, percentage).await,
-        Command::OfSeveral(_) => {
-            Err(alone("this command")
-                .next("`caxton cluster status` shows how this node is; nothing was changed"))
+        Command::ShedLoad { percentage } => load::shed_load(site, percentage).await,
+    }
+}
+
+/// The metrics of every node that responds.
+pub(super) struct Nodes {
+    pub(super) cluster: Option<Value>,
+    /// A list for a cluster; otherwise the one node.
+    pub(super) response: Value,
+}
+
+impl Nodes {
+    pub(super) async fn fetch(site: &Site<'_>) -> Result<Self, Failure> {
+        let cluster = site.api.cluster().await?;
+        let response =
+            site.api.ask(get(&[if cluster.is_some() { "agent-nodes" } else { "agent-node" }])).await?;
+        if !entries(&response["silent"]).is_empty() {
+            site.api.warn(format!("no response from {}", listed(&response["silent"])));
+        }
+        Ok(Self { cluster, response })
+    }
+
+    pub(super) fn all(&self) -> &[Value] {
+        if self.cluster.is_some() {
+            entries(&self.response["data"])
+        } else {
+            std::slice::from_ref(&self.response)
         }
     }
+}
+
+/// The cluster's status, for a command that needs a cluster.
+pub(super) async fn require(site: &Site<'_>) -> Result<Value, Failure> {
+    site.api.cluster().await?.ok_or_else(|| {
+        Failure::usage("this command needs a cluster, and this node is unclustered")
+            .next("start it with an authority and --bootstrap or --join; nothing was changed")
+    })
+}
+
+/// Runs an operation to its end, and returns its result.
+pub(super) async fn operate(site: &Site<'_>, name: &str, request: Value) -> Result<Value, Failure> {
+    let mut operation = site.api.ask(post(&["cluster", name], &request)?).await?;
+    while operation["result"].is_null() {
+        output::talk(&format!("{name} is in progress; it continues if you interrupt this command"));
+        operation = site.api.ask(get(&["cluster", "operations", &text(&operation["id"])])).await?;
+    }
+    warn_of_silent(site, &operation["result"]);
+    Ok(operation["result"].take())
+}
+
+pub(super) fn warn_of_silent(site: &Site<'_>, response: &Value) {
+    for silent in entries(&response["silent"]) {
+        site.api.warn(format!("no response from {}: {}", text(&silent["node"]), text(&silent["problem"])));
+    }
+}
+
+/// Prints the response as JSON if that is the format, and otherwise the lines.
+pub(super) fn report(site: &Site<'_>, response: &Value, lines: Vec<String>) -> Outcome {
+    output::line(&if site.form == Form::Json { response.to_string() } else { lines.join("\n") })?;
+    Ok(Exit::Done)
+}
+
+/// Whether a member is alive and serves in the majority.
+pub(super) fn is_active(member: &Value) -> bool {
+    member["status"] == "alive" && member["standing"] == "majority"
+}
+
+fn listed(names: &Value) -> String {
+    entries(names).iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
 /// The node's figures.
@@ -141,261 +223,12 @@ pub(super) async fn node(site: &Site<'_>) -> Result<Value, Failure> {
     site.api.ask(get(&["agent-node"])).await
 }
 
-fn agents(node: &Value) -> String {
-    count(&node["agents"]["total"]).to_string()
-}
-
 /// The processor time that a node uses, in percent.
 pub(super) fn cpu(node: &Value) -> String {
     node["cpu_percent"].as_f64().map_or_else(|| ABSENT.to_owned(), |percent| format!("{percent:.0}%"))
 }
 
-async fn members(site: &Site<'_>) -> Outcome {
-    let node = node(site).await?;
-    let entries = std::slice::from_ref(&node);
-    match site.form {
-        Form::Wide => {
-            let row = |node: &Value| {
-                let address = site.api.context.server().to_owned();
-                let memory = size(count(&node["memory"]["used_bytes"]));
-                [text(&node["node"]), "alive".to_owned(), address, agents(node), cpu(node), memory]
-            };
-            site.form.print(
-                &node,
-                entries,
-                ["NODE-ID", "STATUS", "ADDRESS", "AGENTS", "CPU", "MEMORY"],
-                row,
-            )?;
-        }
-        _ => {
-            let row =
-                |node: &Value| [text(&node["node"]), "alive".to_owned(), "0s ago".to_owned(), agents(node)];
-            site.form.print(&node, entries, ["NODE-ID", "STATUS", "LAST-SEEN", "AGENTS"], row)?;
-        }
-    }
-    Ok(Exit::Done)
-}
-
-async fn status(site: &Site<'_>) -> Outcome {
-    let node = node(site).await?;
-    if site.form == Form::Json {
-        output::line(&node.to_string())?;
-        return Ok(Exit::Done);
-    }
-    for line in status_lines(&node) {
-        output::line(&line)?;
-    }
-    Ok(Exit::Done)
-}
-
-/// A single node always has the majority. It is degraded if something holds its messages back.
-fn status_lines(node: &Value) -> [String; 3] {
-    let is_stuck = !node["store"]["stuck"].is_null();
-    let status = match trouble(node) {
-        Some(trouble) => format!("DEGRADED ({trouble})"),
-        None => "HEALTHY (majority partition)".to_owned(),
-    };
-    [
-        format!("Status: {status}"),
-        format!("Operations: {}", if is_stuck { "READ-ONLY" } else { "READ-WRITE" }),
-        "Nodes: 1/1 active".to_owned(),
-    ]
-}
-
-async fn performance(site: &Site<'_>) -> Outcome {
-    let node = node(site).await?;
-    let rows: Vec<Value> = TARGETS.iter().map(|target| measured(&node, *target)).collect();
-    let answer = json!({ "data": rows });
-    let row = |entry: &Value| ["metric", "target", "actual", "status"].map(|member| text(&entry[member]));
-    site.form.print(&answer, entries(&answer["data"]), ["METRIC", "TARGET", "ACTUAL", "STATUS"], row)?;
-    Ok(Exit::Done)
-}
-
-/// A figure beside its target. Without a measurement there is no verdict.
-fn measured(node: &Value, (metric, name, member, target_us): (&str, &str, &str, f64)) -> Value {
-    let times = &node["latencies"][name];
-    let actual = times[member].as_f64().filter(|_| count(&times["count"]) > 0);
-    let status = match actual {
-        Some(actual) if actual > target_us => "✗ DEGRADED",
-        Some(_) => "✓",
-        None => ABSENT,
-    };
-    let actual = actual.map_or_else(|| ABSENT.to_owned(), |actual| latency(actual / 1e3));
-    json!({ "metric": metric, "target": latency(target_us / 1e3), "actual": actual, "status": status })
-}
-
-async fn only_one(site: &Site<'_>, finding: &str) -> Outcome {
-    let name = text(&node(site).await?["node"]);
-    match site.form {
-        Form::Json => output::line(&json!({ "partitions": [[name]] }).to_string())?,
-        _ => output::line(&format!("{finding}: {name} is the only node"))?,
-    }
-    Ok(Exit::Done)
-}
-
-/// Refuses the name of another node than this one.
-async fn this_node(site: &Site<'_>, wanted: Option<String>) -> Result<String, Failure> {
-    let name = text(&node(site).await?["node"]);
-    match wanted.filter(|wanted| *wanted != name) {
-        Some(other) => Err(Failure::no(format!("there is no node `{}`", output::shown(&other, 64)))
-            .next(format!("this build hosts agents on one node, which is {name}"))),
-        None => Ok(name),
-    }
-}
-
-async fn ping(site: &Site<'_>, wanted: Option<String>) -> Outcome {
-    let name = this_node(site, wanted).await?;
-    let began = Instant::now();
-    site.api.ask(Call::get(&["health"])).await?;
-    let ms = began.elapsed().as_secs_f64() * 1e3;
-    match site.form {
-        Form::Json => output::line(&json!({ "node": name, "rtt_ms": ms }).to_string())?,
-        _ => output::line(&format!("{name}: {}", latency(ms)))?,
-    }
-    Ok(Exit::Done)
-}
-
-async fn watch(site: &Site<'_>) -> Outcome {
-    let mut told = String::new();
-    loop {
-        let node = node(site).await?;
-        let name = text(&node["node"]);
-        let line = match trouble(&node) {
-            Some(trouble) => format!("[WARN] {name}: {trouble}"),
-            None => format!(
-                "[INFO] {name} is alive with {}",
-                output::counted(count(&node["agents"]["total"]), "agent", "agents")
-            ),
-        };
-        if line != told {
-            output::line(&line)?;
-            output::flush()?;
-            told = line;
-        }
-        tokio::time::sleep(LOOK_PAUSE).await;
-    }
-}
-
-/// Checks the store in the data folder, or the database of the environment, as `bowline verify store` does.
-async fn verify(site: &Site<'_>, common: &Common, deep: bool, wanted: Option<String>) -> Outcome {
-    let name = match wanted {
-        Some(wanted) => this_node(site, Some(wanted)).await?,
-        // The store can be checked without the node.
-        None => this_node(site, None).await.unwrap_or_else(|_| "this node".to_owned()),
-    };
-    let database = std::env::var("DATABASE_URL").ok().filter(|url| !url.is_empty());
-    let place = match database {
-        Some(url) => StorePlace::Database(Secret::new(url)),
-        None => StorePlace::File(DataFolder::database_in(&common.data())),
-    };
-    let scope = AuditScope { stream: None, quick: !deep };
-    let mut snapshot = place.snapshot().await?;
-    let data = common.data();
-    let report = Box::pin(audited(site.api.context, snapshot.as_mut(), scope, Some(&data))).await?;
-    if report.is_clean() {
-        let events = output::counted(report.events, "event", "events");
-        output::line(&format!("{name} is consistent: {events} checked"))?;
-        return Ok(Exit::Done);
-    }
-    output::line(&format!("ERROR: {} state corruption detected", capitalized(&name)))?;
-    print_report(&report, scope)?;
-    Err(Failure::no("the store has faults").next("bring a good one back with `caxton backup restore`"))
-}
-
 fn capitalized(name: &str) -> String {
     let mut letters = name.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
-}
-
-/// Suspends agents, those of low priority first, and unloads them from memory.
-async fn shed_load(site: &Site<'_>, percentage: u8) -> Outcome {
-    let agents = site.api.all(&get(&["agents"])).await?;
-    let chosen = to_shed(&agents, percentage);
-    if chosen.is_empty() {
-        output::talk("no agent of low or normal priority uses memory: nothing was suspended");
-        return Ok(Exit::No);
-    }
-    for agent in &chosen {
-        acts::change(&site.api, &text(&agent["agent_id"]), "suspend", json!({})).await?;
-    }
-    site.api.ask(post(&["agent-node", "collect"], &json!({ "aggressive": true }))?).await?;
-    let memory: u64 = chosen.iter().map(|agent| count(&agent["memory_bytes"])).sum();
-    let suspended = output::counted(chosen.len() as u64, "agent", "agents");
-    output::talk(&format!(
-        "{suspended} with {} suspended; `caxton agent resume` brings them back",
-        size(memory)
-    ));
-    Ok(Exit::Done)
-}
-
-/// The agents that together use this share of all agents' memory. Agents of high priority are never chosen.
-fn to_shed(agents: &[Value], percentage: u8) -> Vec<&Value> {
-    let memory = |agent: &Value| count(&agent["memory_bytes"]);
-    let rank = |agent: &Value| if agent["priority"] == "low" { 0 } else { 1 };
-    let all: u64 = agents.iter().map(memory).sum();
-    let is_for_it = |agent: &&Value| {
-        memory(agent) > 0
-            && agent["priority"] != "high"
-            && matches!(agent["state"].as_str(), Some("running" | "loaded"))
-    };
-    let mut candidates: Vec<&Value> = agents.iter().filter(is_for_it).collect();
-    candidates.sort_by_key(|agent| (rank(agent), Reverse(memory(agent))));
-    let (wanted, mut shed) = (all.saturating_mul(percentage.into()).div_ceil(100), 0);
-    candidates.retain(|agent| {
-        let is_needed = shed < wanted;
-        shed += if is_needed { memory(agent) } else { 0 };
-        is_needed
-    });
-    candidates
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn figures_stand_beside_their_targets() {
-        let node = json!({ "latencies": {
-            "routing": { "p50_us": 40, "p99_us": 12_300, "count": 5 }, "start": { "p50_us": 0, "p99_us": 0, "count": 0 },
-        } });
-        let row = |at: usize| {
-            let entry = measured(&node, TARGETS[at]);
-            ["target", "actual", "status"].map(|member| text(&entry[member]))
-        };
-        assert_eq!(row(0), ["100μs", "40μs", "✓"]);
-        assert_eq!(row(1), ["1ms", "12.3ms", "✗ DEGRADED"]);
-        assert_eq!(row(2), ["10ms", "-", "-"]);
-    }
-
-    #[test]
-    fn a_node_that_can_not_write_is_degraded() {
-        let node = |stuck: Value| json!({ "store": { "stuck": stuck }, "breaker": { "state": "closed" } });
-        let lines = status_lines(&node(Value::Null));
-        assert_eq!(
-            lines,
-            ["Status: HEALTHY (majority partition)", "Operations: READ-WRITE", "Nodes: 1/1 active"]
-        );
-        let lines = status_lines(&node(json!("the disk is full")));
-        assert!(lines[0].starts_with("Status: DEGRADED") && lines[1] == "Operations: READ-ONLY", "{lines:?}");
-    }
-
-    #[test]
-    fn low_priority_and_large_memory_go_first_and_high_priority_stays() {
-        let agent = |name: &str, priority: &str, memory: u64| {
-            let mut agent = json!({ "name": name, "priority": priority, "memory_bytes": memory });
-            agent["state"] = json!("running");
-            agent
-        };
-        let agents =
-            [agent("a", "high", 50), agent("b", "normal", 30), agent("c", "low", 5), agent("d", "low", 15)];
-        let shed = |percentage| -> Vec<String> {
-            to_shed(&agents, percentage).into_iter().map(|agent| text(&agent["name"])).collect()
-        };
-        assert_eq!((shed(10), shed(20), shed(21)), (names("d"), names("dc"), names("dcb")));
-        assert_eq!(shed(100), names("dcb"));
-    }
-
-    fn names(letters: &str) -> Vec<String> {
-        letters.chars().map(String::from).collect()
-    }
 }

@@ -8,7 +8,6 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::Site;
-use super::cluster::alone;
 use super::form::Form;
 use crate::agents::acts::{self, Chosen, DeleteOptions, DisableOptions, InvokeOptions, One};
 use crate::agents::api::{entries, get};
@@ -16,7 +15,7 @@ use crate::agents::node::{agreed_at_terminal, states};
 use crate::agents::show::{self, ListOptions, LogsOptions, SlowOptions};
 use crate::agents::units::{count, millis, parse_duration, size, text};
 use crate::agents::{deploy, tasks};
-use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 
 /// `caxton agent`.
@@ -71,15 +70,12 @@ pub(super) enum Command {
 pub(super) struct DeployOptions {
     #[command(flatten)]
     options: deploy::Options,
-    /// Where to place it; only for several nodes
-    #[arg(long, value_name = "WORD", hide = true)]
-    placement_strategy: Option<String>,
-    /// Nodes to place it on; only for several nodes
-    #[arg(long, value_name = "NODES", hide = true)]
-    prefer_nodes: Option<String>,
-    /// The node to place it on; only for several nodes
-    #[arg(long, value_name = "NODE", hide = true)]
-    target_node: Option<String>,
+    /// How a cluster chooses the node
+    #[arg(long = "placement-strategy", value_name = "WORD", value_parser = ["least-loaded"])]
+    _placement_strategy: Option<String>,
+    /// Start on the healthy one of these nodes that has the fewest agents, or else on any node
+    #[arg(long, value_name = "NODES", value_delimiter = ',', conflicts_with = "target_node")]
+    prefer_nodes: Vec<String>,
 }
 
 /// `caxton agent restart`.
@@ -134,9 +130,22 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
 }
 
 pub(super) async fn deploy(site: &Site<'_>, options: DeployOptions) -> Outcome {
-    let DeployOptions { options, placement_strategy, prefer_nodes, target_node } = options;
-    if let Some(place) = placement_strategy.or(prefer_nodes).or(target_node) {
-        return Err(alone(&format!("placing an agent on `{place}`")).next("leave the placement out"));
+    let DeployOptions { mut options, prefer_nodes, .. } = options;
+    if !prefer_nodes.is_empty() {
+        let status = super::cluster::require(site).await?;
+        let members = entries(&status["members"]);
+        let preferred = prefer_nodes.iter().map(|name| {
+            members
+                .iter()
+                .find(|member| member["node"] == *name)
+                .ok_or_else(|| Failure::usage(format!("the cluster has no member named `{name}`")))
+        });
+        let usable = preferred
+            .collect::<Result<Vec<_>, _>>()?
+            .into_iter()
+            .filter(|member| super::cluster::is_active(member) && member["is_cordoned"] == false);
+        options.target_node =
+            usable.min_by_key(|member| count(&member["agents"])).map(|member| text(&member["node"]));
     }
     Box::pin(deploy::run(&site.api, options)).await
 }
@@ -144,16 +153,18 @@ pub(super) async fn deploy(site: &Site<'_>, options: DeployOptions) -> Outcome {
 async fn list(site: &Site<'_>, options: ListOptions) -> Outcome {
     let answer = json!({ "data": site.api.all(&options.call()).await? });
     let agents = entries(&answer["data"]);
-    match site.form {
-        Form::Wide => {
-            let titles = [
-                "AGENT ID", "NAME", "STATUS", "UPTIME", "MESSAGES", "WAITING", "P99", "MEMORY", "PRIORITY",
-                "VERSION",
-            ];
-            site.form.print(&answer, agents, titles, wide_row)?;
-        }
-        _ => site.form.print(&answer, agents, ["AGENT ID", "NAME", "STATUS", "UPTIME", "MESSAGES"], row)?,
+    let (is_wide, has_node) = (site.form == Form::Wide, show::has_several_nodes(&site.api, agents).await);
+    let mut titles = vec!["AGENT ID", "NAME", "STATUS", "UPTIME", "MESSAGES"];
+    if is_wide {
+        titles.extend(["WAITING", "P99", "MEMORY", "PRIORITY", "VERSION"]);
     }
+    titles.extend(has_node.then_some("NODE"));
+    let cells = |agent: &Value| {
+        let mut cells = if is_wide { wide_row(agent).to_vec() } else { row(agent).to_vec() };
+        cells.extend(has_node.then(|| text(&agent["node"])));
+        cells
+    };
+    site.form.print_rows(&answer, agents, &titles, &cells)?;
     if matches!(site.form, Form::Table | Form::Wide) {
         output::line(&footer(agents))?;
     }

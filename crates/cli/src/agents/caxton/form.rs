@@ -81,6 +81,17 @@ impl Form {
         titles: [&str; N],
         row: impl Fn(&Value) -> [String; N],
     ) -> Result<(), Failure> {
+        self.print_rows(answer, entries, &titles, &|entry| row(entry).to_vec())
+    }
+
+    /// Like [`Self::print`], for a number of columns that varies.
+    pub(super) fn print_rows(
+        &self,
+        answer: &Value,
+        entries: &[Value],
+        titles: &[&str],
+        row: &dyn Fn(&Value) -> Vec<String>,
+    ) -> Result<(), Failure> {
         match self {
             Self::Json => output::line(&serde_json::to_string_pretty(answer).unwrap_or_default()),
             Self::Custom(columns) => {
@@ -91,8 +102,8 @@ impl Form {
                 output::raw(table(titles, entries.iter().map(cells)).as_bytes())
             }
             Self::Table | Self::Wide => {
-                let titles = titles.map(str::to_owned).to_vec();
-                output::raw(table(titles, entries.iter().map(|entry| row(entry).to_vec())).as_bytes())
+                let titles = titles.iter().map(ToString::to_string).collect();
+                output::raw(table(titles, entries.iter().map(row)).as_bytes())
             }
         }
     }

@@ -11,10 +11,10 @@ use clap::Subcommand;
 use uuid::Uuid;
 
 use super::Common;
+use crate::agents::api::Api;
 use crate::agents::units::parse_duration;
-use crate::terminal::args::StreamArgs;
+use crate::terminal::context::block_on;
 use crate::terminal::exit::{Failure, Outcome};
-use crate::terminal::local::Remembered;
 
 /// Permissions for which a key that reads is enough.
 const READING: [&str; 6] =
@@ -78,7 +78,10 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
     let data = common.data();
     let tenant = match common.organization.organization {
         Some(organization) => organization,
-        None => Remembered::load_or_create(&data, StreamArgs::default())?.tenant_id,
+        None => {
+            let context = common.context(&common.form()?);
+            block_on(Api::new(&context, common.organization)?.default_organization())?
+        }
     };
     let mut words = vec!["api-keys".to_owned()];
     match command {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::cluster::{cpu, node};
+use super::cluster::{Nodes, cpu, lifecycle, node};
 use super::form::Form;
 use super::{Common, Site, process};
 use crate::agents::api::{entries, get};
@@ -19,7 +19,7 @@ use crate::agents::node::{
     self as host, Breaker, CollectOptions, DrainOptions, agreed_at_terminal, set_breaker, switch_all,
 };
 use crate::agents::units::{count, parse_duration, size, text};
-use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 
 /// Mailboxes in `caxton queue stats`, the fullest ones.
@@ -52,13 +52,13 @@ pub(super) enum MemoryCommand {
 pub(super) enum EmergencyCommand {
     /// Stop all agents at once; their messages wait
     Stop {
-        /// All agents of the node, as without an option
+        /// All agents on all nodes, as without an option
         #[arg(long = "all-agents", conflicts_with_all = ["cluster", "preserve_state"])]
         _all_agents: bool,
-        /// Stop the node itself
+        /// Stop all nodes until `cluster start`
         #[arg(long)]
         cluster: bool,
-        /// Stop the node once every agent's state is on the disk
+        /// Stop all nodes once every agent's state is on the disk
         #[arg(long)]
         preserve_state: bool,
         /// Copy the agents' store, with waiting messages, into this folder
@@ -103,7 +103,7 @@ pub(super) async fn queue(site: &Site<'_>, command: QueueCommand) -> Outcome {
 }
 
 async fn stats(site: &Site<'_>) -> Outcome {
-    let node = node(site).await?;
+    let nodes = Nodes::fetch(site).await?;
     let mut agents = site.api.all(&get(&["agents"])).await?;
     let waiting = |agent: &Value| count(&agent["mailbox"]["messages"]);
     agents.retain(|agent| waiting(agent) > 0);
@@ -115,14 +115,25 @@ async fn stats(site: &Site<'_>) -> Outcome {
             "bytes": mailbox["bytes"],
         })
     });
-    let mailboxes = &node["mailboxes"];
+    let total = |member: &str| nodes.all().iter().map(|node| count(&node["mailboxes"][member])).sum::<u64>();
+    // Every replica holds all dead letters.
+    let letters = nodes.all().iter().map(|node| count(&node["letters"])).max().unwrap_or(0);
+    let queued = nodes.cluster.as_ref().map(|status| {
+        let peers = entries(&status["members"])
+            .iter()
+            .filter(|member| member["status"] == "alive" && member["node"] != status["node"]);
+        peers.chain([status]).map(|node| count(&node["queued_writes"])).sum::<u64>()
+    });
     let answer = json!({
-        "depth": mailboxes["messages"], "bytes": mailboxes["bytes"], "bytes_max": mailboxes["bytes_max"],
-        "dead_letters": node["letters"], "queues": queues.collect::<Vec<_>>(),
+        "depth": total("messages"), "bytes": total("bytes"), "bytes_max": total("bytes_max"), "dead_letters": letters,
+        "queued_writes": queued.unwrap_or(0), "queues": queues.collect::<Vec<_>>(),
     });
     if site.form != Form::Json {
-        output::line(&format!("Queue depth: {}", count(&mailboxes["messages"])))?;
-        output::line(&format!("Dead letters: {}", count(&node["letters"])))?;
+        output::line(&format!("Queue depth: {}", total("messages")))?;
+        output::line(&format!("Dead letters: {letters}"))?;
+        if let Some(queued) = queued {
+            output::line(&format!("Queued writes: {queued}"))?;
+        }
     }
     let queues = entries(&answer["queues"]);
     if site.form == Form::Json || !queues.is_empty() {
@@ -136,12 +147,12 @@ async fn stats(site: &Site<'_>) -> Outcome {
 }
 
 pub(super) async fn resources(site: &Site<'_>) -> Outcome {
-    let node = node(site).await?;
+    let nodes = Nodes::fetch(site).await?;
     let row = |node: &Value| {
         let memory = size(count(&node["memory"]["used_bytes"]));
         [text(&node["node"]), cpu(node), memory, count(&node["agents"]["total"]).to_string()]
     };
-    site.form.print(&node, std::slice::from_ref(&node), ["NODE", "CPU", "MEMORY", "AGENTS"], row)?;
+    site.form.print(&nodes.response, nodes.all(), ["NODE", "CPU", "MEMORY", "AGENTS"], row)?;
     Ok(Exit::Done)
 }
 
@@ -149,13 +160,13 @@ pub(super) async fn memory(site: &Site<'_>, command: MemoryCommand) -> Outcome {
     match command {
         MemoryCommand::Gc(options) => host::collect(&site.api, options).await,
         MemoryCommand::Stats => {
-            let node = node(site).await?;
+            let nodes = Nodes::fetch(site).await?;
             let row = |node: &Value| {
                 let [used, limit] =
                     ["used_bytes", "limit_bytes"].map(|member| size(count(&node["memory"][member])));
                 [text(&node["node"]), used, limit, count(&node["agents"]["total"]).to_string()]
             };
-            site.form.print(&node, std::slice::from_ref(&node), ["NODE", "USED", "LIMIT", "AGENTS"], row)?;
+            site.form.print(&nodes.response, nodes.all(), ["NODE", "USED", "LIMIT", "AGENTS"], row)?;
             Ok(Exit::Done)
         }
     }
@@ -166,15 +177,23 @@ pub(super) async fn emergency(site: &Site<'_>, common: &Common, command: Emergen
         return switch_all(&site.api, true).await;
     };
     if !cluster && !preserve_state {
-        agreed_at_terminal("stop all agents of this node at once?", yes).await?;
+        agreed_at_terminal("stop all agents at once?", yes).await?;
         return switch_all(&site.api, false).await;
     }
-    agreed_at_terminal("stop this node with all its agents?", yes).await?;
-    process::stop(site).await?;
-    match dump_to {
-        Some(folder) => process::dump(&common.data(), &folder),
-        None => Ok(Exit::Done),
+    let data = common.data();
+    if dump_to.is_some() && !(site.api.context.is_local() && data.is_dir()) {
+        return Err(Failure::usage("--dump-to needs a node's data folder")
+            .next("run this command on a node; nothing was stopped"));
     }
+    agreed_at_terminal("stop all nodes with their agents?", yes).await?;
+    let exit = lifecycle::stop_all(site).await?;
+    if let Some(folder) = dump_to {
+        process::dump(&data, &folder)?;
+        if process::is_member(&data) {
+            Box::pin(lifecycle::back_up(&data, &folder)).await?;
+        }
+    }
+    Ok(exit)
 }
 
 pub(super) async fn breaker(site: &Site<'_>, command: BreakerCommand) -> Outcome {

@@ -83,8 +83,13 @@ pub(super) fn note_start(
     file.and_then(|mut file| file.write_all(&start)).map_err(refuse)
 }
 
+/// Whether the data folder belongs to a cluster member.
+pub(super) fn is_member(data: &Path) -> bool {
+    matches!(bowline_coordinator::saved_member(data), Ok(Some(_)))
+}
+
 /// Whether a process has the data folder.
-fn is_taken(data: &Path) -> bool {
+pub(super) fn is_taken(data: &Path) -> bool {
     data.exists() && matches!(DataFolder::open(data), Err(DataError::InUse(_)))
 }
 
@@ -159,7 +164,7 @@ pub(super) async fn start(site: &Site<'_>) -> Outcome {
 }
 
 /// Starts a process that outlives this one.
-fn launch(data: &Path) -> Result<(), Failure> {
+pub(super) fn launch(data: &Path) -> Result<(), Failure> {
     let refuse = |problem: &dyn std::fmt::Display| {
         Failure::usage(format!("the node can't be started from here: {problem}"))
             .next("start it with `caxton server start --config FILE`, or with its service manager")
@@ -194,10 +199,12 @@ pub(super) fn dump(data: &Path, to: &Path) -> Outcome {
     written.and_then(|()| File::open(to)?.sync_all()).map_err(refuse)?;
     let count = output::counted(files.len() as u64, "file", "files");
     output::line(&format!("{count} with {bytes} bytes are in {}", to.display()))?;
-    output::talk(&format!(
-        "to go on from them, put {}/{AGENTS} into a stopped node's data folder",
-        to.display()
-    ));
+    if !is_member(data) {
+        output::talk(&format!(
+            "to go on from them, put {}/{AGENTS} into a stopped node's data folder",
+            to.display()
+        ));
+    }
     Ok(Exit::Done)
 }
 

@@ -1,8 +1,7 @@
-//! `caxton security`: a private authority, and certificates for the API of nodes.
+//! `caxton security`: a private authority, and certificates for nodes and their API.
 //!
 //! An authority's files are never replaced, since all certificates from it would become worthless. A node reads its own
-//! files again while it runs, so a new certificate needs no restart. Nodes have none for each other, since each is
-//! alone.
+//! files again while it runs, so a new certificate needs no restart.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
@@ -11,23 +10,23 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bowline_coordinator::certificates::{Authority, Certificate, Issued, holder_named};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::Timestamp;
 use clap::{Args, Subcommand};
-use rcgen::CertificateParams;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::Common;
-use super::certificates::{Authority, Certificate, Issued, holder_named};
+use super::rotation;
 use super::server::settings_file;
 use crate::agents::api::entries;
-use crate::agents::units::{count, parse_duration, text};
+use crate::agents::units::{ABSENT, parse_duration, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 
 /// Where an installed node has its certificates.
-const FOLDER: &str = "/etc/caxton/certs";
+pub(super) const FOLDER: &str = "/etc/caxton/certs";
 
 /// The name of a new authority.
 const AUTHORITY: &str = "Caxton CA";
@@ -66,12 +65,12 @@ pub(super) enum Command {
         #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
         validity: Duration,
     },
-    /// Show how long the certificates of the node and of its authority are valid
+    /// Show how long the certificates of the nodes and of their authority are valid
     CertStatus {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Replace the node's key and certificate; it uses the new ones within seconds
+    /// Replace every node's key and certificate, without a restart
     #[command(alias = "renew-cert")]
     RotateCerts {
         #[command(flatten)]
@@ -127,6 +126,24 @@ fn parse_name(text: &str) -> Result<String, String> {
 }
 
 impl AuthorityArgs {
+    /// Also looks in the subfolder `certs`: the original runbook creates the files there, and later names them without it.
+    fn read(&self, folder: &Path) -> Result<Authority, Failure> {
+        let Files { certificate, key } = self.files(folder);
+        let [certificate, key] = [certificate, key].map(|path| {
+            let nested = path.with_file_name("certs").join(path.file_name().unwrap_or_default());
+            if path.exists() || !nested.exists() {
+                return path;
+            }
+            output::talk(&format!("note: {} does not exist; using {}", path.display(), nested.display()));
+            nested
+        });
+        Authority::read(&certificate, &key).map_err(|problem| {
+            Failure::usage(problem).next(
+                "make an authority with `caxton security init-ca`, or name it with --ca-cert and --ca-key",
+            )
+        })
+    }
+
     fn files(&self, folder: &Path) -> Files {
         let file = |named: &Option<PathBuf>, name: &str| named.clone().unwrap_or_else(|| folder.join(name));
         Files { certificate: file(&self.ca_cert, "ca.crt"), key: file(&self.ca_key, "ca.key") }
@@ -134,14 +151,28 @@ impl AuthorityArgs {
 }
 
 impl NodeArgs {
+    /// The cluster's status, unless the command concerns local files, which need no running node.
+    fn cluster(&self, common: &Common) -> Result<Option<Value>, Failure> {
+        if self.cert.is_some() {
+            return Ok(None);
+        }
+        match rotation::cluster(common) {
+            Err(_)
+                if !super::process::is_member(&common.data()) && bowline_client::is_loopback(&common.api) =>
+            {
+                Ok(None)
+            }
+            Err(failure) if self.files().certificate.exists() => {
+                output::talk(&format!("warning: only the local files are used: {}", failure.cause));
+                Ok(None)
+            }
+            status => status,
+        }
+    }
+
     fn files(&self) -> Files {
         let beside = |certificate: PathBuf| Files { key: certificate.with_extension("key"), certificate };
-        let of_settings = || {
-            let tables = bowline_node::read_tables(&settings_file()?).ok()?;
-            let tls = &tables["security"]["api"]["tls"];
-            Some(Files { certificate: tls["cert"].as_str()?.into(), key: tls["key"].as_str()?.into() })
-        };
-        let named = self.cert.clone().map(beside).or_else(of_settings);
+        let named = self.cert.clone().map(beside).or_else(api_files);
         named.unwrap_or_else(|| beside(Path::new(FOLDER).join("node.crt")))
     }
 }
@@ -209,48 +240,69 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
             let issued = Authority::create(AUTHORITY, now, validity).map_err(not_made)?;
             files.create(&issued)?;
             told(&files, &issued)?;
-            output::talk("next: caxton security gen-cert --node-id NAME, with the same --output");
+            output::talk(
+                "next: set security.cluster.mtls.ca_cert and run `caxton server start --bootstrap`, or run `caxton security gen-cert`",
+            );
         }
         Command::GenCert { node_id, names, authority, validity } => {
             let files = Files { certificate: folder.join("node.crt"), key: folder.join("node.key") };
             let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
             let names: Vec<String> = std::iter::once(node_id.clone()).chain(names).chain(local).collect();
             let holder = holder_named(&node_id, names).map_err(not_made)?;
-            let issued = issue(&authority.files(folder), holder, now, validity)?;
+            let issued = authority.read(folder)?.issue(holder, now, validity).map_err(not_made)?;
             files.create(&issued)?;
             told(&files, &issued)?;
             output::talk(
-                "next: name both files in `security.api.tls` of the settings; the node must be able to read them",
+                "next: put both files next to ca.crt on the node; for the API, name them in `security.api.tls`",
             );
         }
-        Command::CertStatus { node } => return status(common, &node.files(), now),
+        Command::CertStatus { node } => return status(common, &node, now),
         Command::RotateCerts { node, authority, before_expiry, validity } => {
-            let files = node.files();
-            let former = read(&files.certificate)?;
-            let left = left(&former, now);
-            if before_expiry.is_some_and(|time| left > time) {
-                output::line(&format!("{} is valid for {}", files.certificate.display(), days(left)))?;
-                return Ok(Exit::Done);
+            let Some(cluster) = node.cluster(common)? else {
+                return renew(&node.files(), &authority, before_expiry, validity);
+            };
+            let member = bowline_coordinator::saved_member(&common.data()).ok().flatten();
+            let folder =
+                member.as_ref().and_then(|member| member.tls.ca_cert.parent()).unwrap_or(Path::new(FOLDER));
+            let signer = authority.read(folder)?;
+            let exit = rotation::rotate(common, &cluster, &signer, before_expiry, validity)?;
+            // The API may have a public certificate, which this authority must not replace.
+            if let Some(api) = api_files().filter(|files| {
+                Certificate::read(&files.certificate)
+                    .is_ok_and(|certificate| signer.is_issuer_of(&certificate))
+            }) {
+                renew(&api, &authority, before_expiry, validity)?;
             }
-            let issued = issue(&authority.files(files.folder()), former.holder, now, validity)?;
-            files.write(&issued)?;
-            told(&files, &issued)?;
+            return Ok(exit);
         }
     }
     Ok(Exit::Done)
 }
 
-fn issue(
-    authority: &Files,
-    holder: CertificateParams,
-    now: Timestamp,
+/// Replaces one pair of files.
+fn renew(
+    files: &Files,
+    authority: &AuthorityArgs,
+    before_expiry: Option<Duration>,
     validity: Duration,
-) -> Result<Issued, Failure> {
-    let authority = Authority::read(&authority.certificate, &authority.key).map_err(|problem| {
-        Failure::usage(problem)
-            .next("make an authority with `caxton security init-ca`, or name it with --ca-cert and --ca-key")
-    })?;
-    authority.issue(holder, now, validity).map_err(not_made)
+) -> Outcome {
+    let (former, now) = (read(&files.certificate)?, SystemClock.now());
+    let left = left(former.until, now);
+    if before_expiry.is_some_and(|time| left > time) {
+        output::line(&format!("{} is valid for {}", files.certificate.display(), days(left)))?;
+        return Ok(Exit::Done);
+    }
+    let issued = authority.read(files.folder())?.issue(former.holder, now, validity).map_err(not_made)?;
+    files.write(&issued)?;
+    told(files, &issued)?;
+    Ok(Exit::Done)
+}
+
+/// The API's certificate and key, if the settings name them.
+fn api_files() -> Option<Files> {
+    let tables = bowline_node::read_tables(&settings_file()?).ok()?;
+    let tls = &tables["security"]["api"]["tls"];
+    Some(Files { certificate: tls["cert"].as_str()?.into(), key: tls["key"].as_str()?.into() })
 }
 
 fn told(files: &Files, issued: &Issued) -> Result<(), Failure> {
@@ -266,8 +318,8 @@ fn read(certificate: &Path) -> Result<Certificate, Failure> {
 }
 
 /// The time until a certificate ends; none if it has ended.
-fn left(certificate: &Certificate, now: Timestamp) -> Duration {
-    let micros = certificate.until.micros().saturating_sub(now.micros());
+pub(super) fn left(until: Timestamp, now: Timestamp) -> Duration {
+    let micros = until.micros().saturating_sub(now.micros());
     Duration::from_micros(u64::try_from(micros).unwrap_or(0))
 }
 
@@ -275,19 +327,32 @@ fn days(time: Duration) -> String {
     output::counted(time.as_secs() / DAY.as_secs(), "day", "days")
 }
 
-fn status(common: &Common, files: &Files, now: Timestamp) -> Outcome {
-    let node = read(&files.certificate)?;
-    let authority = Certificate::read(&files.folder().join("ca.crt")).ok();
-    let entry = |certificate: &Certificate| {
-        let left = left(certificate, now);
+fn status(common: &Common, node: &NodeArgs, now: Timestamp) -> Outcome {
+    let entry = |name: &str, until: Option<Timestamp>| {
+        let left = until.map(|until| left(until, now));
         json!({
-            "node_id": certificate.name, "expires_at": certificate.until,
-            "expires_in_secs": left.as_secs(), "status": judged(left),
+            "node_id": name, "expires_at": until, "expires_in_secs": left.map(|left| left.as_secs()),
+            "status": left.map_or("UNKNOWN", judged),
         })
     };
-    let answer = json!({ "data": std::iter::once(&node).chain(&authority).map(entry).collect::<Vec<_>>() });
+    let data: Vec<Value> = if let Some(cluster) = node.cluster(common)? {
+        let members = entries(&cluster["members"])
+            .iter()
+            .map(|member| entry(&text(&member["node"]), rotation::expiry(member)));
+        let api = api_files()
+            .map(|files| entry("API", read(&files.certificate).ok().map(|certificate| certificate.until)));
+        members.chain(api).chain([entry("CA", text(&cluster["authority_expires_at"]).parse().ok())]).collect()
+    } else {
+        let files = node.files();
+        let certificates =
+            [read(&files.certificate)?].into_iter().chain(Certificate::read(&files.folder().join("ca.crt")));
+        certificates.map(|certificate| entry(&certificate.name, Some(certificate.until))).collect()
+    };
+    let answer = json!({ "data": data });
     let row = |entry: &Value| {
-        let left = days(Duration::from_secs(count(&entry["expires_in_secs"])));
+        let left = entry["expires_in_secs"]
+            .as_u64()
+            .map_or_else(|| ABSENT.to_owned(), |secs| days(Duration::from_secs(secs)));
         [text(&entry["node_id"]), left, text(&entry["status"])]
     };
     let titles = ["NODE-ID", "EXPIRES-IN", "STATUS"];
@@ -353,14 +418,14 @@ mod tests {
         assert_eq!(made, Ok(Exit::Done));
         let file = folder.join("node.crt");
         let former = read(&file).unwrap();
-        let status = judged(left(&former, SystemClock.now()));
+        let status = judged(left(former.until, SystemClock.now()));
         assert_eq!((former.name.as_str(), status), ("node-1", "WARNING"));
         assert_eq!(types(&format!("cert-status --cert {}", file.display())), Ok(Exit::Done));
         let rotate = format!("rotate-certs --cert {}", file.display());
         assert_eq!(types(&format!("{rotate} --before-expiry 20d")), Ok(Exit::Done));
         assert_eq!(read(&file).unwrap().until, former.until);
         assert_eq!(types(&rotate), Ok(Exit::Done));
-        assert_eq!(judged(left(&read(&file).unwrap(), SystemClock.now())), "OK");
+        assert_eq!(judged(left(read(&file).unwrap().until, SystemClock.now())), "OK");
         for (name, is_its_own) in
             [("node-1", true), ("a.example", true), ("10.0.0.7", true), ("b.example", false)]
         {

@@ -1,7 +1,7 @@
 //! `caxton server` and `caxton init`: runs a node with the original's settings file, and shows its state.
 //!
 //! The node is that of `bowline serve`, with agents enabled. Its settings come from the original's file, and errors use
-//! the names of that file. There is no other node to join, so `--join` is refused.
+//! the names of that file.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use bowline_node::{CaxtonOverrides, Config, DataError, Error};
 use clap::{Args, Subcommand};
 
-use super::cluster::alone;
 use super::{Common, Site, process, settings};
 use crate::agents::node as host;
 use crate::operate::refusals::start_failed;
@@ -38,21 +37,27 @@ pub(super) struct StartOptions {
     /// The settings file, in the original's format [default: /etc/caxton/config.yaml if it is there]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Begin a cluster: this build's node is always alone, and starts at once
-    #[arg(long)]
+    /// Found a cluster with this node and its data; ignored once it is a member
+    #[arg(long, conflicts_with = "join")]
     bootstrap: bool,
     /// The node's name
     #[arg(long, env = "CAXTON_NODE_ID", value_name = "NAME")]
     node_id: Option<String>,
-    /// The address for other nodes; nothing listens there
+    /// The address for other nodes [default: 0.0.0.0:7946]
     #[arg(long, value_name = "ADDRESS")]
     bind_addr: Option<String>,
     /// Where the API is served, such as 0.0.0.0:8080
     #[arg(long, value_name = "ADDRESS")]
     api_addr: Option<String>,
-    /// Nodes to join; refused, since this build hosts agents on one node
-    #[arg(long, value_name = "ADDRESSES")]
-    join: Option<String>,
+    /// Join a cluster through these members, such as node-1:7946; ignored once the node is a member
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',')]
+    join: Vec<String>,
+    /// Wait until a member runs `cluster add-node` for this node
+    #[arg(long, conflicts_with_all = ["bootstrap", "join"])]
+    await_add: bool,
+    /// The address at which other nodes reach this one [default: the source address of its connections]
+    #[arg(long, value_name = "ADDRESS")]
+    advertise_addr: Option<String>,
     /// A setting under its name in the file, such as runtime.max_agents=100; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_setting)]
     overrides: Vec<(String, String)>,
@@ -70,15 +75,18 @@ pub(super) struct InitOptions {
     /// The node's name
     #[arg(long, value_name = "NAME", default_value = "node-1")]
     node_id: String,
-    /// The address for other nodes; kept for a later version
+    /// The address for other nodes
     #[arg(long, value_name = "ADDRESS")]
     bind_addr: Option<String>,
     /// Where the API is served
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8080")]
     api_addr: String,
-    /// Nodes to wait for; kept for a later version
+    /// The expected number of members
     #[arg(long, value_name = "COUNT")]
     bootstrap_expect: Option<u32>,
+    /// The folder with the cluster's ca.crt
+    #[arg(long, value_name = "DIR")]
+    cert_dir: Option<PathBuf>,
 }
 
 fn parse_setting(text: &str) -> Result<(String, String), String> {
@@ -95,15 +103,34 @@ pub(super) fn settings_file() -> Option<PathBuf> {
 }
 
 impl StartOptions {
+    fn configure_cluster(&self, config: &mut Config) {
+        let cluster = &mut config.cluster;
+        cluster.bootstrap |= self.bootstrap;
+        cluster.bind_address = self.bind_addr.clone().or(cluster.bind_address.take());
+        cluster.advertise_address = self.advertise_addr.clone().or(cluster.advertise_address.take());
+        cluster.enabled |= self.await_add;
+        if self.await_add || !self.join.is_empty() {
+            (cluster.bootstrap, cluster.seeds) = (false, self.join.clone());
+            if cluster.ca_cert.is_none() && bowline_coordinator::saved_member(&config.data) == Ok(None) {
+                cluster.ca_cert =
+                    Some(Path::new(super::security::FOLDER).join("ca.crt")).filter(|file| file.exists());
+            }
+        }
+    }
+
     /// These options as arguments with absolute paths, for a later start.
     fn words(&self, file: Option<&Path>, data: &Path) -> Vec<String> {
         let whole =
             |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string();
         let mut words = vec!["server".to_owned(), "start".to_owned(), format!("--data-dir={}", whole(data))];
         words.extend(file.map(|file| format!("--config={}", whole(file))));
-        for (name, value) in
-            [("node-id", &self.node_id), ("api-addr", &self.api_addr), ("log-level", &self.log_level)]
-        {
+        for (name, value) in [
+            ("node-id", &self.node_id),
+            ("api-addr", &self.api_addr),
+            ("log-level", &self.log_level),
+            ("bind-addr", &self.bind_addr),
+            ("advertise-addr", &self.advertise_addr),
+        ] {
             words.extend(value.iter().map(|value| format!("--{name}={value}")));
         }
         words.extend(self.overrides.iter().map(|(name, value)| format!("--override={name}={value}")));
@@ -113,9 +140,6 @@ impl StartOptions {
 
 /// Runs a node with agents.
 pub(super) async fn start(common: &Common, options: StartOptions) -> Outcome {
-    if options.join.is_some() {
-        return Err(alone("--join").next("leave it out: the node starts alone"));
-    }
     let file = options.config.clone().or_else(settings_file);
     let flags = CaxtonOverrides {
         node_id: options.node_id.clone(),
@@ -125,19 +149,16 @@ pub(super) async fn start(common: &Common, options: StartOptions) -> Outcome {
         settings: options.overrides.clone(),
     };
     let loaded = settings::load(common, file.as_deref(), flags);
-    let (config, remarks) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
+    let (mut config, remarks) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
+    options.configure_cluster(&mut config);
     serve::install_logs(&config)?;
     for remark in remarks {
         tracing::warn!(component = "agents", remark, "Setting has no effect here");
     }
-    if options.bootstrap || options.bind_addr.is_some() {
-        tracing::warn!(
-            component = "agents",
-            "This node is alone: it waits for no other node, and none can join it"
-        );
-    }
+
     // A file that is only valid together with its overrides cannot be a baseline anyway.
     let overrides = config.set_outside(file.as_deref()).unwrap_or_default();
+    config.cluster.process.overrides.clone_from(&overrides);
     process::note_start(&config.data, options.words(file.as_deref(), &config.data), overrides)?;
     Box::pin(serve::start(config, |error| refused(error, file.as_deref()))).await
 }
@@ -147,9 +168,8 @@ fn refused(error: Error, file: Option<&Path>) -> Failure {
     let place =
         file.map_or_else(|| "a settings file (--config)".to_owned(), |file| file.display().to_string());
     match error {
-        Error::Config(error) => {
-            Failure::usage(Config::told_for_caxton(&error.to_string())).next(format!("change it in {place}"))
-        }
+        Error::Config(error) => Failure::usage(Config::told_for_caxton(&error.to_string()))
+            .next(format!("check the flags and {place}")),
         Error::Data(DataError::InUse(data) | DataError::NotShared(data)) => {
             Failure::usage(format!("the data folder {} is in use by another node", data.display()))
                 .next("stop that one with `caxton cluster stop`, or name another folder with --data-dir")
@@ -190,6 +210,12 @@ pub(super) fn init(common: &Common, options: &InitOptions) -> Outcome {
     let cluster: String = address.chain(expected).collect();
     if !cluster.is_empty() {
         text += &format!("coordination:\n  cluster:\n{cluster}");
+    }
+    if let Some(folder) = &options.cert_dir {
+        text += &format!(
+            "security:\n  cluster:\n    mtls:\n      enabled: true\n      ca_cert: {:?}\n",
+            folder.join("ca.crt")
+        );
     }
     let file = &options.config;
     let folder = file.parent().unwrap_or(Path::new("."));
@@ -241,7 +267,7 @@ mod tests {
         assert_eq!(init(&cli.common, &options), Ok(Exit::Done));
         assert!(init(&cli.common, &options).unwrap_err().cause.contains("cannot write"));
         let (config, remarks) = Config::load_caxton(Some(&file), &CaxtonOverrides::default()).unwrap();
-        assert_eq!((config.api.port, config.data.as_path(), remarks.len()), (81, site.path(), 1));
+        assert_eq!((config.api.port, config.data.as_path(), remarks.len()), (81, site.path(), 0));
         assert_eq!(config.problems(), Vec::<String>::new());
     }
 }

@@ -3,20 +3,38 @@
 //! A file is read as by `caxton server start` in the same shell. Secrets are masked on both sides. Settings from flags and
 //! the environment are reported as overrides, not as drift.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use bowline_client::Call;
+use bowline_client::{Call, answers};
 use bowline_node::{CaxtonOverrides, Config, ConfigError, Drift};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::form::Form;
 use super::server::settings_file;
-use super::{Common, Site, process};
-use crate::agents::api::entries;
+use super::{Common, Site, cluster, process};
+use crate::agents::api::{entries, get};
 use crate::agents::units::text;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+
+/// Settings that legitimately differ between members.
+const PER_NODE: &[&str] = &[
+    "data",
+    "agents.node",
+    "agents.metrics_address",
+    "api.host",
+    "api.port",
+    "cluster.node",
+    "cluster.bootstrap",
+    "cluster.seeds",
+    "cluster.bind_address",
+    "cluster.advertise_address",
+    "cluster.ca_cert",
+    "cluster.node_cert",
+    "cluster.node_key",
+];
 
 /// `caxton config`.
 #[derive(Debug, Subcommand)]
@@ -88,6 +106,9 @@ async fn diff(site: &Site<'_>, common: &Common, baseline: &Path) -> Outcome {
     let running = running(site).await?;
     let mut outside =
         wanted.set_outside(Some(baseline)).map_err(|error| Failure::usage(error.to_string()))?;
+    if matches!(site.api.cluster().await, Ok(Some(_))) {
+        return diff_members(site, baseline, &wanted, &outside).await;
+    }
     let folders = [Path::new(running["data"].as_str().unwrap_or_default()), &wanted.data];
     let recorded = folders.into_iter().filter(|_| site.api.context.is_local()).find_map(process::overrides);
     let is_start_known = recorded.is_some();
@@ -119,6 +140,49 @@ async fn diff(site: &Site<'_>, common: &Common, baseline: &Path) -> Outcome {
     let row = |entry: &Value| ["setting", "baseline", "running"].map(|member| text(&entry[member]));
     site.form.print(&answer, entries(&answer["data"]), ["SETTING", "BASELINE", "RUNNING"], row)?;
     Ok(if drift.is_empty() { Exit::Done } else { Exit::No })
+}
+
+/// Compares every member. The settings that identify a node are compared only on the node that is asked.
+async fn diff_members(
+    site: &Site<'_>,
+    baseline: &Path,
+    wanted: &Config,
+    outside: &BTreeSet<String>,
+) -> Outcome {
+    let (asked, response) =
+        (cluster::require(site).await?, site.api.ask(get(&["cluster", "diagnostics"])).await?);
+    cluster::warn_of_silent(site, &response);
+    let (mut differences, mut overrides) = (Vec::new(), Vec::new());
+    for member in entries(&response["data"]) {
+        let (node, running) = (&member["status"]["node"], answers::parse(&text(&member["settings"]))?);
+        for Drift { setting, wanted, found } in wanted.drift(&running) {
+            let (name, is_identity) =
+                (Config::told_for_caxton(&setting), PER_NODE.contains(&setting.as_str()));
+            let entry = json!({ "node": node, "setting": name, "baseline": wanted, "running": found });
+            if outside.contains(&setting) || entries(&member["overrides"]).iter().any(|name| *name == setting)
+            {
+                if !is_identity {
+                    output::talk(&format!(
+                        "note: {name} is {found} on {}; a flag or the environment overrides the file",
+                        text(node)
+                    ));
+                }
+                overrides.push(entry);
+            } else if !is_identity || *node == asked["node"] {
+                differences.push(entry);
+            }
+        }
+    }
+    if differences.is_empty() && site.form != Form::Json {
+        let nodes = output::counted(entries(&response["data"]).len() as u64, "node runs", "nodes run");
+        output::line(&format!("{nodes} with the settings of {}", baseline.display()))?;
+    } else {
+        let answer = json!({ "data": differences, "overrides": overrides, "silent": response["silent"] });
+        let row =
+            |entry: &Value| ["node", "setting", "baseline", "running"].map(|member| text(&entry[member]));
+        site.form.print(&answer, &differences, ["NODE", "SETTING", "BASELINE", "RUNNING"], row)?;
+    }
+    Ok(if differences.is_empty() && entries(&response["silent"]).is_empty() { Exit::Done } else { Exit::No })
 }
 
 fn validate(common: &Common, file: Option<&Path>, is_strict: bool) -> Outcome {

@@ -52,6 +52,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let made = create_backup_until(&destination, &create, &mut reporter(context, &bar), stop_signal()).await;
     bar.finish_and_clear();
     let manifest = made.map_err(refused)?;
+    #[cfg(feature = "agents")]
+    warn_of_missing_lines(&manifest);
     let keys: Vec<_> = DataFolder::key_files()
         .filter(|key| manifest.files.iter().any(|file| file.name == format!("{key}.gz")))
         .collect();
@@ -84,5 +86,16 @@ async fn stop_signal() {
     tokio::select! {
         () = interrupt() => {}
         _ = terminate.recv() => {}
+    }
+}
+
+#[cfg(feature = "agents")]
+fn warn_of_missing_lines(manifest: &bowline_node::Manifest) {
+    for file in &manifest.files {
+        if let bowline_node::FileRole::Part { path, .. } = &file.role
+            && let Some((node, false)) = bowline_coordinator::backup::line_of(path)
+        {
+            output::talk(&format!("warning: {node} did not provide its event line, so the backup lacks it"));
+        }
     }
 }

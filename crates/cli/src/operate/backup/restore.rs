@@ -5,7 +5,9 @@
 
 use std::ops::ControlFlow;
 
-use bowline_node::{BackupError, BackupId, PlacedPart, RestoreOptions, RestoreTo, Restored, restore_backup};
+use bowline_node::{
+    BackupError, BackupId, PlacedPart, RestoreOptions, RestoreTo, Restored, restore_member_backup,
+};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_store::{EndedKeys, KeyEnds};
 use bowline_types::Secret;
@@ -46,6 +48,9 @@ pub(crate) struct Options {
     /// Keep the backup's schema version, so that the release that made it can open the store
     #[arg(long)]
     no_migrate: bool,
+    /// The cluster member whose line to restore [default: the owner of the data folder, or else the one that made the backup]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
@@ -68,7 +73,13 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let restored = until_interrupted(async {
         let mut progress = reporter(context, &bar);
         let mut watch = |_| ControlFlow::Continue(());
-        Ok(Box::pin(restore_backup(&destination, &restore, &mut progress, &mut watch)).await)
+        Ok(Box::pin(restore_member_backup(
+            &destination,
+            (&restore, options.node.as_deref()),
+            &mut progress,
+            &mut watch,
+        ))
+        .await)
     })
     .await;
     bar.finish_and_clear();
@@ -80,7 +91,14 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             false => print_findings(findings)?,
         }
     }
-    report(context, restored.map_err(refused)?)
+    let reported = report(context, restored.map_err(refused)?);
+    #[cfg(feature = "agents")]
+    if bowline_coordinator::standby::is_stopped(&config.data) {
+        output::talk(
+            "next: `cluster start --verify` founds a new cluster from this node, and rebuilds the other members",
+        );
+    }
+    reported
 }
 
 fn report(context: &Context, restored: Restored) -> Outcome {

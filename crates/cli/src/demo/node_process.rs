@@ -1,6 +1,6 @@
-//! A node of the demo's chain, in a process of its own: this binary with `serve`.
+//! A node of a demo, in a process of its own: this binary with `serve`.
 //!
-//! It gets a settings file and no variable of the environment, so that the demo's nodes share nothing but the chain. It ends with the
+//! It gets a settings file and no variable of the environment, so that the demo's nodes share nothing by accident. It ends with the
 //! demo, killed: what it had acknowledged is on its disk.
 
 use std::fs::{self, File};
@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// A running node.
 #[derive(Debug)]
-pub(super) struct ChainProcess {
+pub(super) struct NodeProcess {
     child: Child,
     folder: PathBuf,
     url: Url,
@@ -33,16 +33,16 @@ pub(super) struct ChainProcess {
 
 /// Where a node has its files, and what it is told.
 #[derive(Debug, Clone)]
-pub(super) struct ChainSettings {
+pub(super) struct NodeSettings {
     /// Its own folder.
     pub(super) folder: PathBuf,
     /// The settings file's content.
     pub(super) settings: Value,
 }
 
-impl ChainSettings {
+impl NodeSettings {
     /// Starts the node and waits until it listens.
-    pub(super) async fn start(&self) -> Result<ChainProcess, Failure> {
+    pub(super) async fn start(&self) -> Result<NodeProcess, Failure> {
         let folder = &self.folder;
         let failed = |error: std::io::Error| {
             Failure::usage(format!("cannot start a node in {}: {error}", folder.display()))
@@ -61,10 +61,10 @@ impl ChainSettings {
         let mut child = command.spawn().map_err(failed)?;
         let url = tokio::time::timeout(START_MAX, address(&mut child, &log)).await;
         let url = url.unwrap_or(None).ok_or_else(|| {
-            Failure::new(Exit::Unreachable, "a node of the chain does not start")
+            Failure::new(Exit::Unreachable, "a node of the demo does not start")
                 .next(format!("{} says why", log.display()))
         })?;
-        Ok(ChainProcess { child, folder: folder.clone(), url })
+        Ok(NodeProcess { child, folder: folder.clone(), url })
     }
 }
 
@@ -83,7 +83,7 @@ async fn address(child: &mut Child, log: &Path) -> Option<Url> {
     }
 }
 
-impl ChainProcess {
+impl NodeProcess {
     pub(super) fn url(&self) -> &Url {
         &self.url
     }

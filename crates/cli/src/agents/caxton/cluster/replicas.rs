@@ -1,0 +1,77 @@
+//! `cluster verify` and `cluster compare-state`.
+//!
+//! A node that does not respond is named, and never counts as consistent.
+
+use serde_json::{Value, json};
+
+use super::lifecycle::local_member;
+use super::{Form, Site, capitalized, operate, report, single};
+use crate::agents::api::entries;
+use crate::agents::units::text;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+const DIGEST_CHARS: usize = 16;
+
+pub(super) async fn verify(site: &Site<'_>, deep: bool, node: Option<String>) -> Outcome {
+    match site.api.cluster().await {
+        Ok(Some(_)) => {}
+        Err(failure) if !site.api.context.is_local() || local_member(site)?.is_some() => return Err(failure),
+        // A single node's store can be checked while it is stopped.
+        Ok(None) | Err(_) => return Box::pin(single::verify(site, deep, node)).await,
+    }
+    let result = operate(site, "verify", json!({ "deep": deep, "node": node })).await?;
+    let (mut lines, mut failure) = (Vec::new(), None);
+    for replica in entries(&result["replicas"]) {
+        let (node, state, line) =
+            (text(&replica["node"]), entries(&replica["problems"]), entries(&replica["line_problems"]));
+        if state.is_empty() && line.is_empty() {
+            lines.push(format!(
+                "{node} is consistent: {} rows at log index {} checked",
+                replica["rows"], replica["index"]
+            ));
+            continue;
+        }
+        lines.push(format!("ERROR: {} state corruption detected", capitalized(&node)));
+        lines.extend(state.iter().map(|problem| format!("  {}", text(problem))));
+        lines.extend(line.iter().map(|problem| format!("  event line: {}", text(problem))));
+        failure = Some(Failure::no(format!("{node} is corrupt")).next(match state.is_empty() {
+            true => format!("a rebuild does not repair the event line; run `bowline verify store` on {node}"),
+            false => {
+                format!("`cluster isolate --node {node}`, then `cluster rebuild --node {node} --from-peers`")
+            }
+        }));
+    }
+    report(site, &result, lines)?;
+    if !entries(&result["silent"]).is_empty() {
+        failure.get_or_insert(Failure::no("some nodes could not be verified").next("see `cluster members`"));
+    }
+    failure.map_or(Ok(Exit::Done), Err)
+}
+
+pub(super) async fn compare(site: &Site<'_>, status: &Value) -> Outcome {
+    let result = operate(site, "compare-state", json!({})).await?;
+    let replicas = entries(&result["replicas"]);
+    let row = |member: &Value| {
+        let node = text(&member["node"]);
+        let Some(replica) = replicas.iter().find(|replica| replica["node"] == node) else {
+            return [node.as_str(), "unreachable", "-", "-", "-"].map(str::to_owned);
+        };
+        let digest = text(&replica["digest"]).chars().take(DIGEST_CHARS).collect();
+        [node, text(&member["standing"]), text(&replica["index"]), digest, text(&member["queued_writes"])]
+    };
+    site.form.print(
+        &result,
+        entries(&status["members"]),
+        ["NODE-ID", "PARTITION", "LOG-INDEX", "DIGEST", "QUEUED-WRITES"],
+        row,
+    )?;
+    if let Some(corrupt) = replicas.iter().find(|replica| !entries(&replica["problems"]).is_empty()) {
+        return Err(Failure::no(format!("{}: {}", text(&corrupt["node"]), text(&corrupt["problems"])))
+            .next("run `cluster verify --deep`"));
+    }
+    if site.form != Form::Json {
+        output::line("No conflict between the nodes that responded")?;
+    }
+    Ok(Exit::Done)
+}

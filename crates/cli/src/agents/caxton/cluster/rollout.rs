@@ -1,0 +1,209 @@
+//! `cluster upgrade` and `cluster rolling-restart`.
+//!
+//! The cluster runs the plan; these commands only start and follow it, and tolerate the restart of the node that they ask.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use bowline_coordinator::releases::{parse_version, publish};
+use bowline_types::Timestamp;
+use bowline_ves::SecretKey;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::{POLL, Site, listed, report, require};
+use crate::agents::api::{entries, post};
+use crate::agents::units::{count, parse_duration, span, text};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::local::create_file;
+use crate::terminal::output;
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, disable_version_flag = true)]
+pub(in crate::agents::caxton) struct UpgradeOptions {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// The same as `start --version`; without it, the same as `status`
+    #[arg(long = "version", value_name = "VERSION", value_parser = parse_version)]
+    release: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Download and check a release on every node, then roll it out in the background
+    Start {
+        /// A release in cluster.upgrade.source, such as v1.2.0
+        #[arg(long = "version", value_name = "VERSION", value_parser = parse_version)]
+        release: String,
+        /// How long the first node must stay healthy
+        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
+        canary_duration: Duration,
+        /// Wait until all nodes are upgraded
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Show the progress of the latest upgrade, rollback or rolling restart
+    Status,
+    /// Return the upgraded nodes to their previous version, or cancel a rolling restart
+    Rollback {
+        /// Do not wait until it has finished
+        #[arg(long)]
+        detach: bool,
+    },
+    /// Copy a binary into a release folder and sign it; needs no node
+    Sign(SignOptions),
+}
+
+#[derive(Debug, Args)]
+struct SignOptions {
+    /// The bowline binary
+    binary: PathBuf,
+    /// The release's version
+    #[arg(long = "version", value_name = "VERSION", value_parser = parse_version)]
+    release: String,
+    /// The signing key, 64 hex digits; it is created if the file does not exist
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+    /// The release folder
+    #[arg(long, value_name = "DIR")]
+    into: PathBuf,
+    /// The binary's processor architecture [default: this machine's]
+    #[arg(long, value_parser = ["x86_64", "aarch64"])]
+    arch: Option<String>,
+}
+
+pub(super) async fn upgrade(site: &Site<'_>, options: UpgradeOptions) -> Outcome {
+    let (request, wait) = match (options.command, options.release) {
+        (Some(Command::Start { release, canary_duration, wait }), _) => {
+            (json!({ "version": release, "canary_secs": canary_duration.as_secs() }), wait)
+        }
+        (None, Some(release)) => (json!({ "version": release }), false),
+        (Some(Command::Status), _) | (None, None) => return show(site, &require(site).await?),
+        (Some(Command::Rollback { detach }), _) => {
+            return execute(site, &["cluster", "upgrade", "rollback"], json!({}), !detach).await;
+        }
+        (Some(Command::Sign(options)), _) => return sign(site, &options),
+    };
+    execute(site, &["cluster", "upgrade"], request, wait).await
+}
+
+pub(super) async fn restart(site: &Site<'_>, reason: Option<String>, detach: bool) -> Outcome {
+    execute(site, &["cluster", "rolling-restart"], json!({ "reason": reason }), !detach).await
+}
+
+/// Starts a plan, and follows it through its downloads, or with `wait` to its end.
+async fn execute(site: &Site<'_>, path: &[&str], request: Value, wait: bool) -> Outcome {
+    require(site).await?;
+    let mut status = site.api.ask(post(path, &request)?).await?["data"].take();
+    let (started, mut responded, mut shown) = (status["plan"].clone(), Instant::now(), String::new());
+    while status["plan"]["phase"] == "preparing" || (wait && is_running(&status["plan"])) {
+        if let Some(current) = activity(&status["plan"]).filter(|current| *current != shown) {
+            output::talk(&current);
+            shown = current;
+        }
+        tokio::time::sleep(POLL).await;
+        match require(site).await {
+            // A node that has just restarted may still show an earlier state.
+            Ok(current) if current["standing"] == "majority" => {
+                (status, responded) = (current, Instant::now())
+            }
+            _ if responded.elapsed().as_secs() < count(&started["step_secs_max"]) => {}
+            _ => {
+                return Err(Failure::new(Exit::Unreachable, "this node has not returned")
+                    .next("run `cluster upgrade status` on another node"));
+            }
+        }
+    }
+    show(site, &status)?;
+    let has_failed = ["kind", "problem"].iter().any(|member| status["plan"][member] != started[member]);
+    Ok(if has_failed { Exit::No } else { Exit::Done })
+}
+
+fn is_running(plan: &Value) -> bool {
+    matches!(plan["phase"].as_str(), Some("preparing" | "canary" | "rolling"))
+}
+
+fn activity(plan: &Value) -> Option<String> {
+    if !entries(&plan["waiting_for"]).is_empty() {
+        return Some(format!("waiting for {} to become healthy", listed(&plan["waiting_for"])));
+    }
+    let step = entries(&plan["steps"]).iter().find(|step| step["state"] == "restarting")?;
+    Some(format!("restarting {}", text(&step["node"])))
+}
+
+fn show(site: &Site<'_>, status: &Value) -> Outcome {
+    report(site, &status["plan"], describe(status))
+}
+
+fn describe(status: &Value) -> Vec<String> {
+    let plan = &status["plan"];
+    let (Some(kind), Some(phase)) = (plan["kind"].as_str(), plan["phase"].as_str()) else {
+        return vec!["PHASE: Idle (`cluster upgrade start --version VERSION` starts an upgrade)".to_owned()];
+    };
+    let (rolling, completed, verb) = match kind {
+        "upgrade" => ("Rolling upgrade", "Completed", "upgraded"),
+        "rollback" => ("Rolling back", "Rolled back", "rolled back"),
+        _ => ("Rolling restart", "Completed", "restarted"),
+    };
+    let title = match phase {
+        "rolling" => rolling,
+        "completed" => completed,
+        other => &super::capitalized(other),
+    };
+    let steps = entries(&plan["steps"]);
+    let done = steps.iter().filter(|step| step["state"] == "done").count();
+    let mut lines = vec![format!("PHASE: {title}"), format!("PROGRESS: {done}/{} nodes {verb}", steps.len())];
+    let (canary, healthy_secs) = canary(status);
+    if kind == "upgrade" && is_running(plan) {
+        lines.push(format!("CANARY: {canary}"));
+    }
+    if is_running(plan) {
+        let observation =
+            if phase == "rolling" { 0 } else { count(&plan["canary_secs"]).saturating_sub(healthy_secs) };
+        let secs = observation + (steps.len() - done) as u64 * count(&plan["step_secs"]);
+        lines.push(format!(
+            "ETA: {}",
+            if secs < 7_200 { output::counted(secs.div_ceil(60), "minute", "minutes") } else { span(secs) }
+        ));
+        lines.extend(activity(plan).map(|activity| format!("NOW: {activity}")));
+    }
+    if kind == "upgrade" {
+        lines.push(format!("VERSION: {}", text(&plan["subject"])));
+    }
+    lines.extend(plan["problem"].as_str().map(|problem| format!("PROBLEM: {problem}")));
+    lines
+}
+
+/// The canary's state, and the seconds since its upgrade.
+fn canary(status: &Value) -> (String, u64) {
+    let is_canary = |entry: &&Value| entry["node"] == status["plan"]["canary"];
+    let Some(step) =
+        entries(&status["plan"]["steps"]).iter().find(is_canary).filter(|step| step["state"] == "done")
+    else {
+        return ("Pending".to_owned(), 0);
+    };
+    let [now, since] =
+        [&status["time"], &step["since"]].map(|time| text(time).parse().map_or(0, Timestamp::micros));
+    let secs = u64::try_from(now - since).unwrap_or(0) / 1_000_000;
+    let is_healthy = entries(&status["members"]).iter().find(is_canary).is_some_and(super::is_active);
+    (if is_healthy { format!("Healthy for {}", span(secs)) } else { "Unhealthy".to_owned() }, secs)
+}
+
+fn sign(site: &Site<'_>, options: &SignOptions) -> Outcome {
+    let unusable =
+        |error: &dyn std::fmt::Display| Failure::usage(format!("{}: {error}", options.key.display()));
+    if !options.key.exists() {
+        let key = SecretKey::random().map_err(|error| unusable(&error))?;
+        create_file(&options.key, hex::encode(key.seed()).as_bytes())?;
+        output::talk(&format!("created the signing key {}; keep it off the nodes", options.key.display()));
+    }
+    let seed = std::fs::read_to_string(&options.key).map_err(|error| unusable(&error))?;
+    let key = SecretKey::parse_hex(seed.trim()).map_err(|error| unusable(&error))?;
+    let release = (options.release.as_str(), options.arch.as_deref().unwrap_or(std::env::consts::ARCH));
+    let file = publish(&options.into, &options.binary, release, &key)
+        .map_err(|error| Failure::usage(error.to_string()))?;
+    let source = std::path::absolute(&options.into).unwrap_or_else(|_| options.into.clone());
+    output::talk(&format!("signed {}; every node needs these settings:", file.display()));
+    let settings = format!("cluster:\n  upgrade:\n    source: {source:?}\n    keys: [\"{}\"]", key.public());
+    report(site, &json!({ "file": file, "source": source, "public_key": key.public() }), vec![settings])
+}

@@ -1,0 +1,165 @@
+//! `cluster members|status|detect-partition|ping|watch` on a member.
+//!
+//! They show one node's view, so they work on both sides of a partition.
+
+use serde_json::{Value, json};
+
+use super::{Form, POLL, Site, cpu, is_active, listed, node, operate, report};
+use crate::agents::api::{entries, get};
+use crate::agents::node::trouble;
+use crate::agents::units::{ABSENT, count, millis, size, span, text};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Past events with which `watch` begins, since healing is often over before it is typed.
+const BACKLOG_MAX: usize = 20;
+
+pub(super) fn members(site: &Site<'_>, status: &Value) -> Outcome {
+    let state = |member: &Value| match member["standing"].as_str() {
+        Some(standing @ ("damaged" | "isolated" | "removed")) if member["status"] == "alive" => {
+            standing.to_owned()
+        }
+        _ => text(&member["status"]),
+    };
+    let members = entries(&status["members"]);
+    if site.form == Form::Wide {
+        let row = |member: &Value| {
+            let [node, address, agents, role, version] =
+                ["node", "address", "agents", "role", "version"].map(|name| text(&member[name]));
+            let memory = member["memory_bytes"].as_u64().map_or_else(|| ABSENT.to_owned(), size);
+            [node, state(member), address, agents, cpu(member), memory, role, version]
+        };
+        site.form.print(
+            status,
+            members,
+            ["NODE-ID", "STATUS", "ADDRESS", "AGENTS", "CPU", "MEMORY", "ROLE", "VERSION"],
+            row,
+        )?;
+    } else {
+        let row = |member: &Value| {
+            let seen = member["last_seen_secs"]
+                .as_u64()
+                .map_or_else(|| ABSENT.to_owned(), |secs| format!("{} ago", span(secs)));
+            [text(&member["node"]), state(member), seen, text(&member["agents"])]
+        };
+        site.form.print(status, members, ["NODE-ID", "STATUS", "LAST-SEEN", "AGENTS"], row)?;
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn show(site: &Site<'_>, status: &Value) -> Outcome {
+    let (members, disk) = (entries(&status["members"]), status["disk_problem"].as_str());
+    let has_majority = status["standing"] == "majority";
+    let cause = match status["standing"].as_str().unwrap_or_default() {
+        "majority" => trouble(&node(site).await?).or(disk.map(str::to_owned)),
+        "minority" => Some("minority partition".to_owned()),
+        "starting" if status["cluster_id"].is_null() => Some("waiting for `cluster add-node`".to_owned()),
+        "starting" => Some("catching up".to_owned()),
+        other => Some(format!("this node is {other}")),
+    };
+    let mut lines = vec![
+        cause.map_or_else(
+            || "Status: HEALTHY (majority partition)".to_owned(),
+            |cause| format!("Status: DEGRADED ({cause})"),
+        ),
+        format!("Operations: {}", if has_majority && disk.is_none() { "READ-WRITE" } else { "READ-ONLY" }),
+    ];
+    if !has_majority || status["queued_writes"] != 0 {
+        lines.push(format!("Queued writes: {}", status["queued_writes"]));
+    }
+    let active = members
+        .iter()
+        .filter(|member| if has_majority { is_active(member) } else { member["status"] == "alive" });
+    lines.push(format!("Nodes: {}/{} active", active.count(), members.len()));
+    lines.extend(status["leader"].as_str().map(|leader| format!("Leader: {leader}")));
+    report(site, status, lines)?;
+    if count(&status["members_expected"]) > members.len() as u64 {
+        site.api.warn(format!(
+            "only {} of {} expected nodes have joined",
+            members.len(),
+            status["members_expected"]
+        ));
+    }
+    if status["is_replay_held"] == true {
+        site.api.warn("replay is held until `cluster resolve-partition --prefer majority`".to_owned());
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option<&str>) -> Outcome {
+    let (sides, mut lines) = (entries(&status["partitions"]), Vec::new());
+    for (letter, side) in ('A'..).zip(sides).filter(|_| sides.len() > 1) {
+        let share = if side["is_majority"] == true { "majority" } else { "minority" };
+        lines.push(format!("Partition {letter}: [{}] ({share})", listed(&side["nodes"])));
+    }
+    for member in
+        entries(&status["members"]).iter().filter(|member| !entries(&member["cannot_reach"]).is_empty())
+    {
+        lines.push(format!("{} cannot reach {}", text(&member["node"]), listed(&member["cannot_reach"])));
+    }
+    let is_partitioned = !lines.is_empty();
+    let verdict = if is_partitioned {
+        "WARNING: Network partition detected"
+    } else {
+        "No network partition: all nodes reach each other"
+    };
+    lines.insert(0, verdict.to_owned());
+    match strategy {
+        None | Some("auto" | "automatic") => {}
+        Some("manual") => {
+            operate(site, "hold-replay", json!({})).await?;
+            lines.push(
+                "Action: queued messages are held until `cluster resolve-partition --prefer majority`"
+                    .to_owned(),
+            );
+        }
+        Some(other) => {
+            return Err(Failure::usage(format!("unknown strategy `{other}`; expected manual or auto")));
+        }
+    }
+    let partitions: Vec<_> = sides.iter().map(|side| &side["nodes"]).collect();
+    let majority = sides.iter().find(|side| side["is_majority"] == true).map(|side| &side["nodes"]);
+    report(
+        site,
+        &json!({ "partitions": partitions, "majority": majority, "is_partitioned": is_partitioned }),
+        lines,
+    )
+}
+
+pub(super) async fn ping(site: &Site<'_>, node: Option<String>) -> Outcome {
+    let response = site.api.ask(get(&["cluster", "ping"]).query("node", node.as_ref())).await?;
+    let pings = entries(&response["data"]);
+    let lines = pings.iter().map(|ping| match ping["problem"].as_str() {
+        Some(problem) => format!("{}: unreachable ({problem})", text(&ping["node"])),
+        None => format!("{}: {}", text(&ping["node"]), millis(&ping["rtt_ms"])),
+    });
+    report(site, if node.is_some() { &response["data"][0] } else { &response }, lines.collect())?;
+    Ok(if pings.iter().all(|ping| ping["problem"].is_null()) { Exit::Done } else { Exit::No })
+}
+
+pub(super) async fn watch(site: &Site<'_>) -> Outcome {
+    let mut cursor = None::<String>;
+    loop {
+        let page = match site.api.ask(get(&["cluster", "events"]).query("cursor", cursor.as_ref())).await {
+            Err(failure) if failure.exit == Exit::Unreachable => {
+                site.api.warn("the node does not respond; retrying".to_owned());
+                tokio::time::sleep(POLL).await;
+                continue;
+            }
+            page => page?,
+        };
+        let events = entries(&page["data"]);
+        let skipped = if cursor.is_none() { events.len().saturating_sub(BACKLOG_MAX) } else { 0 };
+        for event in &events[skipped..] {
+            let time =
+                if site.form == Form::Wide { format!("{} ", text(&event["time"])) } else { String::new() };
+            report(
+                site,
+                event,
+                vec![format!("{time}[{}] {}", text(&event["level"]).to_uppercase(), text(&event["text"]))],
+            )?;
+        }
+        output::flush()?;
+        cursor = Some(text(&page["next"]));
+    }
+}

@@ -1,0 +1,71 @@
+//! Rotates the certificates of all cluster members.
+//!
+//! Each member creates its own key, and this process signs the requests. The authority's key stays on this machine, and the
+//! members' keys on theirs.
+
+use std::time::Duration;
+
+use bowline_coordinator::certificates::Authority;
+use bowline_runtime::{Clock as _, SystemClock};
+use bowline_types::Timestamp;
+use serde_json::{Value, json};
+
+use super::cluster::{operate, report, warn_of_silent};
+use super::security::left;
+use super::{Common, Site};
+use crate::agents::api::{Api, entries, post};
+use crate::agents::units::text;
+use crate::terminal::context::block_on;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+
+pub(super) fn cluster(common: &Common) -> Result<Option<Value>, Failure> {
+    block_on(Api::new(&common.context(&common.form()?), common.organization)?.cluster())
+}
+
+/// When a member's certificate expires; `None` if it does not respond.
+pub(super) fn expiry(member: &Value) -> Option<Timestamp> {
+    member["certificate_expires_at"].as_str().filter(|_| member["status"] == "alive")?.parse().ok()
+}
+
+pub(super) fn rotate(
+    common: &Common,
+    status: &Value,
+    authority: &Authority,
+    before_expiry: Option<Duration>,
+    validity: Duration,
+) -> Outcome {
+    let (form, now) = (common.form()?, SystemClock.now());
+    let context = common.context(&form);
+    let site = &Site { api: Api::new(&context, common.organization)?, form };
+    let is_due = |member: &&Value| {
+        before_expiry.zip(expiry(member)).is_none_or(|(time, until)| left(until, now) <= time)
+    };
+    let due: Vec<_> =
+        entries(&status["members"]).iter().filter(is_due).map(|member| text(&member["node"])).collect();
+    if due.is_empty() {
+        return report(site, &json!({ "rotated": [] }), vec!["no certificate is due".to_owned()]);
+    }
+    block_on(async {
+        let response = site.api.ask(post(&["cluster", "signing-requests"], &json!({}))?).await?;
+        warn_of_silent(site, &response);
+        let mut rotated = Vec::new();
+        for node in &due {
+            let Some(request) = response["requests"][node].as_str() else { continue };
+            let certificate = authority
+                .sign_request(request, node, now, validity)
+                .map_err(|error| Failure::no(format!("{node} sent an invalid signing request: {error}")))?;
+            operate(site, "certificates", json!({ "node": node, "certificate": certificate })).await?;
+            rotated.push(node);
+        }
+        report(
+            site,
+            &json!({ "rotated": rotated }),
+            rotated.iter().map(|node| format!("{node}: certificate rotated")).collect(),
+        )?;
+        match rotated.len() == due.len() {
+            true => Ok(Exit::Done),
+            false => Err(Failure::no("some nodes keep their certificates")
+                .next("repeat this command when they are reachable")),
+        }
+    })
+}

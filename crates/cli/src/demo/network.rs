@@ -1,0 +1,56 @@
+//! A loopback network that can be partitioned without privileges.
+//!
+//! Each node has its own IP address and advertises a relay. A relay recognizes the caller by its source address, and drops the
+//! connections that cross the partition.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+#[derive(Debug, Default)]
+pub(crate) struct Network {
+    cut_off: watch::Sender<Vec<IpAddr>>,
+    relays: JoinSet<()>,
+}
+
+impl Network {
+    /// Returns the address that a node must bind, and the one that it must advertise.
+    pub(crate) async fn attach(&mut self, node: u8, port: u16) -> io::Result<(SocketAddr, SocketAddr)> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let (target, advertised) = (SocketAddr::new(address_of(node), port), listener.local_addr()?);
+        self.relays.spawn(relay(listener, target, self.cut_off.subscribe()));
+        Ok((target, advertised))
+    }
+
+    /// Separates these nodes from the others. An empty list heals the network.
+    pub(crate) fn partition(&self, nodes: &[u8]) {
+        self.cut_off.send_replace(nodes.iter().copied().map(address_of).collect());
+    }
+}
+
+fn address_of(node: u8) -> IpAddr {
+    Ipv4Addr::new(127, 0, 1, node).into()
+}
+
+async fn relay(listener: TcpListener, target: SocketAddr, cut_off: watch::Receiver<Vec<IpAddr>>) {
+    while let Ok((client, source)) = listener.accept().await {
+        let mut cut_off = cut_off.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = cut_off.wait_for(|side| side.contains(&source.ip()) != side.contains(&target.ip())) => {}
+                _ = forward(client, target) => {}
+            }
+        });
+    }
+}
+
+async fn forward(mut client: TcpStream, target: SocketAddr) -> io::Result<()> {
+    let mut server = TcpStream::connect(target).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop)
+}

@@ -1,0 +1,62 @@
+//! The process of a cluster member: the release that it runs, its restarts, and its standby.
+//!
+//! A restart replaces the process image and keeps the process ID, so it needs no supervisor and does not disturb one.
+
+use std::env;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use bowline_coordinator::{Error, releases, standby};
+use bowline_node::{Config, DataFolder};
+
+use crate::terminal::exit::Failure;
+
+/// With these variables, the installed program tells a downloaded release its version and the way back.
+const RELEASE: &str = "CAXTON_RUNNING_RELEASE";
+const INSTALLED: &str = "CAXTON_INSTALLED_PROGRAM";
+
+/// The path of the installed program, determined before a package upgrade can replace the file.
+pub(super) struct Program(PathBuf);
+
+impl Program {
+    /// Executes the release that the data folder selects. Returns only if this process is the one to serve.
+    pub(super) fn launch(mut config: Config) -> Result<(Config, Self), Failure> {
+        if let (Ok(release), Some(installed)) = (env::var(RELEASE), env::var_os(INSTALLED)) {
+            config.cluster.process.release = Some(release);
+            return Ok((config, Self(installed.into())));
+        }
+        let installed =
+            env::current_exe().unwrap_or_else(|_| env::args_os().next().unwrap_or_default().into());
+        match releases::launch(&config.data).map_err(|error| Failure::usage(error.to_string()))? {
+            Some((version, program)) => {
+                tracing::info!(component = "cluster", version, "Starting the downloaded release");
+                Err(execute(Command::new(program).env(RELEASE, version).env(INSTALLED, installed))
+                    .next("to run the installed program, delete releases/selection.json in the data folder"))
+            }
+            None => Ok((config, Self(installed))),
+        }
+    }
+
+    /// Returns only if the program cannot be executed.
+    pub(super) fn restart(self) -> Failure {
+        execute(Command::new(self.0).env_remove(RELEASE).env_remove(INSTALLED))
+    }
+}
+
+fn execute(command: &mut Command) -> Failure {
+    let mut arguments = env::args_os();
+    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    Failure::usage(format!("cannot execute {}: {error}", command.get_program().display()))
+}
+
+/// Returns once the member is not stopped.
+pub(super) async fn wait_on_standby(config: &Config) -> Result<(), Failure> {
+    fn lock(data: &Path) -> Result<Box<dyn Send>, Error> {
+        Ok(Box::new(DataFolder::open(data).map_err(Error::failed)?))
+    }
+    let waited = standby::wait(&config.cluster, &config.data, lock).await;
+    waited.map_err(|error| {
+        Failure::usage(error.to_string()).next("this member is stopped; `cluster start` starts it")
+    })
+}
