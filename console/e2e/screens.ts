@@ -68,6 +68,7 @@ function screensOf(site: Site): Record<string, [string, string]> {
     mailbox: [tenant, "It sends no messages"],
     settings: [tenant, "administrator"],
     audit: [tenant, "administrator"],
+    cluster: ["", "This node is unclustered"],
     backups: ["", "No backup is there"],
     configuration: ["", "batch_events_max"],
     check: [ofStream, "Drop files here"],

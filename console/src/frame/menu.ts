@@ -3,6 +3,7 @@
 import { person, session } from "../api/client";
 import { agent } from "../pages/agents/agent";
 import { agents } from "../pages/agents/agents";
+import { cluster } from "../pages/agents/cluster";
 import { cascades, conversation, conversations, message } from "../pages/agents/conversations";
 import { deployments } from "../pages/agents/deployments";
 import { task, tasks } from "../pages/agents/tasks";
@@ -84,6 +85,7 @@ export const SECTIONS: { text: string; entries: Entry[] }[] = [
       { text: "Cascades", pages: { cascades } },
       { text: "Given up", pages: { undelivered } },
       { text: "Deployments", pages: { deployments } },
+      { text: "Cluster", pages: { cluster } },
     ],
   },
   {

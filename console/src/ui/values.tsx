@@ -106,10 +106,10 @@ export function CommandLine({
 
 const GOOD = new Set(
   `healthy ready done active valid anchored succeeded success closed enabled yes live resolved ok connected approved running handled
-  answered completed accepted`.split(/\s+/),
+  answered completed accepted alive`.split(/\s+/),
 );
 const BAD = new Set(
-  "wrong dead failed open degraded not_ready revoked refused no fail rejected late lost slow expired blocked".split(" "),
+  "wrong dead failed open degraded not_ready revoked refused no fail rejected late lost slow expired blocked damaged".split(" "),
 );
 
 /** A state as a word with a colour; the word says it all. */

@@ -151,6 +151,16 @@ export interface paths {
     post: operations["suspend_agents"];
     delete?: never;
   };
+  "/api/v1/agent-nodes": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_agent_nodes"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/agent-tasks": {
     parameters: {
       query?: never;
@@ -650,6 +660,216 @@ export interface paths {
     get: operations["explain_transaction"];
     put?: never;
     post?: never;
+    delete?: never;
+  };
+  "/api/v1/cluster": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_cluster"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/cluster/add-node": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["add_cluster_node"];
+    delete?: never;
+  };
+  "/api/v1/cluster/certificates": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["install_cluster_certificate"];
+    delete?: never;
+  };
+  "/api/v1/cluster/compare-state": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["compare_cluster_state"];
+    delete?: never;
+  };
+  "/api/v1/cluster/diagnostics": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_cluster_diagnostics"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/cluster/events": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_cluster_events"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/cluster/hold-replay": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["hold_cluster_replay"];
+    delete?: never;
+  };
+  "/api/v1/cluster/isolate": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["isolate_cluster_node"];
+    delete?: never;
+  };
+  "/api/v1/cluster/operations/{id}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_cluster_operation"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/cluster/ping": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["ping_cluster"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/cluster/rebalance": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["rebalance_cluster"];
+    delete?: never;
+  };
+  "/api/v1/cluster/rebuild": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["rebuild_cluster_node"];
+    delete?: never;
+  };
+  "/api/v1/cluster/rejoin": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["rejoin_cluster_node"];
+    delete?: never;
+  };
+  "/api/v1/cluster/remove": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["remove_cluster_node"];
+    delete?: never;
+  };
+  "/api/v1/cluster/resolve-partition": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["resolve_cluster_partition"];
+    delete?: never;
+  };
+  "/api/v1/cluster/rolling-restart": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["restart_cluster"];
+    delete?: never;
+  };
+  "/api/v1/cluster/signing-requests": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["create_cluster_signing_requests"];
+    delete?: never;
+  };
+  "/api/v1/cluster/stop": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["stop_cluster"];
+    delete?: never;
+  };
+  "/api/v1/cluster/upgrade": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["start_cluster_upgrade"];
+    delete?: never;
+  };
+  "/api/v1/cluster/upgrade/rollback": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["roll_back_cluster_upgrade"];
+    delete?: never;
+  };
+  "/api/v1/cluster/verify": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["verify_cluster"];
     delete?: never;
   };
   "/api/v1/consumers": {
@@ -1616,6 +1836,7 @@ export interface components {
       messages_failed: number;
       messages_handled: number;
       name: string;
+      node: string;
       priority: components["schemas"]["AgentPriority"];
       reason?: string | null;
       restarts: number;
@@ -1968,6 +2189,10 @@ export interface components {
       limit_bytes: number;
       modules_bytes: number;
       used_bytes: number;
+    };
+    AgentNodes: {
+      data: components["schemas"]["AgentNode"][];
+      silent: string[];
     };
     AgentPage: {
       data: components["schemas"]["Agent"][];
@@ -2603,6 +2828,184 @@ export interface components {
       newStatus: string;
       schemaId: string;
       success: boolean;
+    };
+    ClusterAddRequest: {
+      address: string;
+    };
+    ClusterAgentMove: {
+      agent: string;
+      from: string;
+      problem?: string | null;
+      to: string;
+    };
+    ClusterCertificateRequest: {
+      certificate: string;
+      node: string;
+    };
+    ClusterDiagnosticsList: {
+      data: components["schemas"]["ClusterNodeDiagnostics"][];
+      silent: components["schemas"]["ClusterSilentNode"][];
+    };
+    ClusterEvent: {
+      level: string;
+      sequence: number;
+      text: string;
+      time: string;
+    };
+    ClusterEventList: {
+      data: components["schemas"]["ClusterEvent"][];
+      next: string;
+    };
+    ClusterMember: {
+      address: string;
+      agents: number;
+      applied_index?: number | null;
+      cannot_reach: string[];
+      certificate_expires_at?: string | null;
+      clock_offset_ms: number;
+      cpu_percent?: number | null;
+      damage?: string | null;
+      is_cordoned: boolean;
+      is_disk_low: boolean;
+      last_seen_secs?: number | null;
+      mailbox_messages?: number | null;
+      memory_bytes?: number | null;
+      memory_limit_bytes?: number | null;
+      node: string;
+      queued_writes?: number | null;
+      role: string;
+      rtt_ms?: number | null;
+      standing?: string | null;
+      status: string;
+      version?: string | null;
+    };
+    ClusterNodeDiagnostics: {
+      events: components["schemas"]["ClusterEvent"][];
+      metrics: string;
+      overrides: string[];
+      settings: string;
+      status: components["schemas"]["ClusterStatus"];
+    };
+    ClusterNodeRequest: {
+      node?: string | null;
+    };
+    ClusterOperation: {
+      id: string;
+      result?: components["schemas"]["ClusterOutcome"] | null;
+    };
+    ClusterOutcome: {
+      moves: components["schemas"]["ClusterAgentMove"][];
+      nodes: string[];
+      replicas: components["schemas"]["ClusterReplica"][];
+      silent: components["schemas"]["ClusterSilentNode"][];
+    };
+    ClusterPartition: {
+      is_majority: boolean;
+      nodes: string[];
+    };
+    ClusterPing: {
+      node: string;
+      problem?: string | null;
+      rtt_ms?: number | null;
+    };
+    ClusterPingList: {
+      data: components["schemas"]["ClusterPing"][];
+    };
+    ClusterPlan: {
+      canary?: string | null;
+      canary_secs: number;
+      id: string;
+      kind: components["schemas"]["ClusterPlanKind"];
+      phase: components["schemas"]["ClusterPlanPhase"];
+      previous_upgrade: components["schemas"]["ClusterPlanStep"][];
+      problem?: string | null;
+      step_secs: number;
+      step_secs_max: number;
+      steps: components["schemas"]["ClusterPlanStep"][];
+      subject: string;
+      waiting_for: string[];
+    };
+    ClusterPlanKind: "upgrade" | "rollback" | "restart";
+    ClusterPlanPhase: "preparing" | "canary" | "rolling" | "completed" | "failed";
+    ClusterPlanStep: {
+      from: string;
+      node: string;
+      process: string;
+      since: string;
+      state: components["schemas"]["ClusterStepState"];
+      to: string;
+    };
+    ClusterRebalanceRequest: {
+      dry_run?: boolean;
+      strategy?: components["schemas"]["ClusterRebalanceStrategy"];
+    };
+    ClusterRebalanceStrategy: "least-loaded" | "even-distribution";
+    ClusterRejection: {
+      peer: string;
+      problem: string;
+      time: string;
+    };
+    ClusterRemoveRequest: {
+      drain_timeout_secs?: number | null;
+      force?: boolean;
+      node: string;
+    };
+    ClusterReplica: {
+      digest: string;
+      index: number;
+      line_problems: string[];
+      node: string;
+      problems: string[];
+      rows: number;
+      tables: {
+        [key: string]: string;
+      };
+    };
+    ClusterRestartRequest: {
+      reason?: string | null;
+    };
+    ClusterSigningRequests: {
+      requests: {
+        [key: string]: string;
+      };
+      silent: components["schemas"]["ClusterSilentNode"][];
+    };
+    ClusterSilentNode: {
+      node: string;
+      problem: string;
+    };
+    ClusterStatus: {
+      authority_expires_at?: string | null;
+      cluster_id?: string | null;
+      convergence_ms: number;
+      default_organization?: string | null;
+      disk_problem?: string | null;
+      is_replay_held: boolean;
+      leader?: string | null;
+      log_bytes: number;
+      log_entries: number;
+      members: components["schemas"]["ClusterMember"][];
+      members_expected: number;
+      node: string;
+      partitions: components["schemas"]["ClusterPartition"][];
+      plan?: components["schemas"]["ClusterPlan"] | null;
+      queued_writes: number;
+      rejections: components["schemas"]["ClusterRejection"][];
+      standing: string;
+      term: number;
+      time: string;
+    };
+    ClusterStatusResponse: {
+      data?: components["schemas"]["ClusterStatus"] | null;
+    };
+    ClusterStepState: "downloading" | "pending" | "restarting" | "done";
+    ClusterUpgradeRequest: {
+      canary_secs?: number | null;
+      version: string;
+    };
+    ClusterVerifyRequest: {
+      deep?: boolean;
+      node?: string | null;
     };
     CommitRequest: {
       max_events?: number | null;
@@ -4201,6 +4604,20 @@ export interface operations {
       };
     };
   };
+  list_agent_nodes: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["AgentNodes"];
+        };
+      };
+    };
+  };
   list_agent_tasks: {
     parameters: {
       query?: {
@@ -4305,7 +4722,9 @@ export interface operations {
   };
   deploy_agent: {
     parameters: {
-      query?: never;
+      query?: {
+        node?: string;
+      };
       path?: never;
     };
     requestBody: {
@@ -5312,6 +5731,370 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["TransactionLife"];
+        };
+      };
+    };
+  };
+  get_cluster: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterStatusResponse"];
+        };
+      };
+    };
+  };
+  add_cluster_node: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterAddRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  install_cluster_certificate: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterCertificateRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  compare_cluster_state: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  get_cluster_diagnostics: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterDiagnosticsList"];
+        };
+      };
+    };
+  };
+  list_cluster_events: {
+    parameters: {
+      query?: {
+        cursor?: string;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterEventList"];
+        };
+      };
+    };
+  };
+  hold_cluster_replay: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  isolate_cluster_node: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterNodeRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  get_cluster_operation: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  ping_cluster: {
+    parameters: {
+      query?: {
+        node?: string;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterPingList"];
+        };
+      };
+    };
+  };
+  rebalance_cluster: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterRebalanceRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  rebuild_cluster_node: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterNodeRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  rejoin_cluster_node: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterNodeRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  remove_cluster_node: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterRemoveRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  resolve_cluster_partition: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  restart_cluster: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterRestartRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterStatusResponse"];
+        };
+      };
+    };
+  };
+  create_cluster_signing_requests: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterSigningRequests"];
+        };
+      };
+    };
+  };
+  stop_cluster: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
+  start_cluster_upgrade: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterUpgradeRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterStatusResponse"];
+        };
+      };
+    };
+  };
+  roll_back_cluster_upgrade: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterStatusResponse"];
+        };
+      };
+    };
+  };
+  verify_cluster: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterVerifyRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
         };
       };
     };
