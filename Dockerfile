@@ -30,7 +30,7 @@ COPY config/runbook.yaml /etc/bowline/runbook.yaml
 ENV BOWLINE_DATA=/var/lib/bowline
 USER bowline
 WORKDIR /var/lib/bowline
-EXPOSE 8080 42069
+EXPOSE 7946 8080 42069
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["bowline"]
 CMD ["serve", "--config", "/etc/bowline/runbook.yaml"]

@@ -378,6 +378,56 @@ groups:
           summary: '{{ $labels.instance }} has taken {{ $value | humanizePercentage }} of the memory that it may have'
           cause: 'Agents use much memory, or too many of them are loaded.'
           fix: 'bowline agent collect --aggressive'
+  - name: cluster
+    rules:
+      - alert: ClusterCertificateExpiring
+        expr: caxton_cluster_certificate_expiry_timestamp_seconds > 0 and caxton_cluster_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 5m
+        labels: { severity: P2 }
+        annotations:
+          summary: 'The cluster certificate of {{ $labels.instance }} expires within 30 days'
+          cause: 'It has not been rotated. Peers reject an expired certificate.'
+          fix: 'caxton security rotate-certs'
+      - alert: ClusterLeaderUnstable
+        expr: changes(caxton_cluster_term[10m]) > 5
+        for: 1m
+        labels: { severity: P2 }
+        annotations:
+          summary: '{{ $labels.instance }} has seen {{ $value }} elections in ten minutes'
+          cause: 'The network or the disks are too slow for cluster.election_timeout_ms.'
+          fix: 'bowline cluster ping; bowline cluster watch'
+      - alert: ClusterNodeDamaged
+        expr: caxton_cluster_damaged > 0
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: 'The replica on {{ $labels.instance }} is corrupt'
+          cause: 'A checksum failed.'
+          fix: 'bowline cluster verify --deep; then bowline cluster rebuild --node NODE --from-peers'
+      - alert: ClusterNodeDegraded
+        expr: caxton_cluster_degraded > 0
+        for: 1m
+        labels: { severity: P0 }
+        annotations:
+          summary: '{{ $labels.instance }} is outside the majority and runs no agents'
+          cause: 'A partition, the loss of most nodes, or an isolation.'
+          fix: 'bowline cluster status; bowline cluster detect-partition'
+      - alert: ClusterNodeDown
+        expr: caxton_cluster_nodes_failed > 0
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach {{ $value }} members'
+          cause: 'A node has crashed or is partitioned.'
+          fix: 'bowline cluster members'
+      - alert: ClusterWritesQueued
+        expr: caxton_cluster_queued_writes > 0
+        for: 5m
+        labels: { severity: P1 }
+        annotations:
+          summary: '{{ $value }} messages exist only on the disk of {{ $labels.instance }}'
+          cause: 'The node is in a minority, or an operator holds the replay.'
+          fix: 'bowline cluster status; bowline cluster resolve-partition --prefer majority'
   - name: machine
     rules:
       - alert: CpuHigh

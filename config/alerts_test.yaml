@@ -591,3 +591,35 @@ tests:
           - { labels: '{alertname="AgentMessagesHeld", severity="P2"}', value: 1 }
           - { labels: '{alertname="AgentMessagesPileUp", severity="P2"}', value: 1 }
           - { labels: '{alertname="AgentsSlow", severity="P3"}', value: 1 }
+  - name: "a cluster member has every problem"
+    interval: 1m
+    input_series:
+      - { series: 'caxton_cluster_certificate_expiry_timestamp_seconds{instance="x"}', values: '86400x20' }
+      - { series: 'caxton_cluster_term{instance="x"}', values: '1+1x20' }
+      - { series: 'caxton_cluster_damaged{instance="x"}', values: '1x20' }
+      - { series: 'caxton_cluster_degraded{instance="x"}', values: '1x20' }
+      - { series: 'caxton_cluster_nodes_failed{instance="x"}', values: '1x20' }
+      - { series: 'caxton_cluster_queued_writes{instance="x"}', values: '142x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Cluster.*"})'
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="ClusterCertificateExpiring", severity="P2"}', value: 1 }
+          - { labels: '{alertname="ClusterLeaderUnstable", severity="P2"}', value: 1 }
+          - { labels: '{alertname="ClusterNodeDamaged", severity="P1"}', value: 1 }
+          - { labels: '{alertname="ClusterNodeDegraded", severity="P0"}', value: 1 }
+          - { labels: '{alertname="ClusterNodeDown", severity="P1"}', value: 1 }
+          - { labels: '{alertname="ClusterWritesQueued", severity="P1"}', value: 1 }
+  - name: "an unclustered node raises no cluster alert"
+    interval: 1m
+    input_series:
+      - { series: 'caxton_cluster_certificate_expiry_timestamp_seconds{instance="x"}', values: '0x20' }
+      - { series: 'caxton_cluster_term{instance="x"}', values: '0x20' }
+      - { series: 'caxton_cluster_damaged{instance="x"}', values: '0x20' }
+      - { series: 'caxton_cluster_degraded{instance="x"}', values: '0x20' }
+      - { series: 'caxton_cluster_nodes_failed{instance="x"}', values: '0x20' }
+      - { series: 'caxton_cluster_queued_writes{instance="x"}', values: '0x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Cluster.*"})'
+        eval_time: 15m
+        exp_samples: []

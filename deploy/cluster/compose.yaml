@@ -1,0 +1,44 @@
+# Three cluster nodes on one machine. The first start is `NODE_1_START=--bootstrap docker compose up -d`.
+name: caxton
+
+x-node: &node
+  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.3.0}
+  entrypoint: [caxton]
+  environment:
+    CAXTON_DATA_DIR: /var/lib/bowline
+  depends_on:
+    authority: { condition: service_completed_successfully }
+  restart: unless-stopped
+  stop_grace_period: 60s
+  healthcheck:
+    test: [CMD, curl, --fail, --silent, --max-time, "3", "http://127.0.0.1:8080/ready"]
+    interval: 5s
+    start_period: 30s
+
+services:
+  authority:
+    image: *image
+    entrypoint: [sh, -c, "test -f ca.crt || caxton security init-ca --output ."]
+    # A new volume gets the owner of the folder on which it is first mounted.
+    volumes: ["certs:/var/lib/bowline"]
+  node-1:
+    <<: *node
+    command: [server, start, --node-id=node-1, "--advertise-addr=node-1:7946", "${NODE_1_START:---join=node-2:7946,node-3:7946}"]
+    ports: ["127.0.0.1:8081:8080"]
+    volumes: ["node-1:/var/lib/bowline", "certs:/etc/caxton/certs:ro", "./config.yaml:/etc/caxton/config.yaml:ro"]
+  node-2:
+    <<: *node
+    command: [server, start, --node-id=node-2, "--advertise-addr=node-2:7946", "--join=node-1:7946,node-3:7946"]
+    ports: ["127.0.0.1:8082:8080"]
+    volumes: ["node-2:/var/lib/bowline", "certs:/etc/caxton/certs:ro", "./config.yaml:/etc/caxton/config.yaml:ro"]
+  node-3:
+    <<: *node
+    command: [server, start, --node-id=node-3, "--advertise-addr=node-3:7946", "--join=node-1:7946,node-2:7946"]
+    ports: ["127.0.0.1:8083:8080"]
+    volumes: ["node-3:/var/lib/bowline", "certs:/etc/caxton/certs:ro", "./config.yaml:/etc/caxton/config.yaml:ro"]
+
+volumes:
+  certs: {}
+  node-1: {}
+  node-2: {}
+  node-3: {}
