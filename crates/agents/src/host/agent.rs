@@ -116,6 +116,10 @@ impl Agent {
         self.placement().map(|placement| Fence { agent: self.id, epoch: placement.epoch })
     }
 
+    pub(crate) fn is_being_removed(&self) -> bool {
+        self.schedule().is_gone
+    }
+
     /// Whether it executes in this process.
     pub(crate) fn is_local(&self) -> bool {
         self.placement.is_none() || !self.schedule().is_remote

@@ -50,7 +50,10 @@ impl Host {
         if !is_first {
             return Err(HostError::NoSuchAgent);
         }
-        self.agents().remove(agent);
+        // In a cluster, the agent exists on every node until its removal is committed.
+        if !self.store().is_replicated() {
+            self.agents().remove(agent);
+        }
         let timers = agent.adjust(AgentSchedule::take_timers);
         for (id, timer) in timers {
             self.node().alarms.cancel(timer.at, Alarm::Timer(id), agent.id());

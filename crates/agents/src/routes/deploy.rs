@@ -307,11 +307,10 @@ impl Open {
             if member.settled_standing().await != Standing::Majority {
                 return Err(node_unavailable("the node is not ready for agents"));
             }
-            self.host
-                .agents()
-                .find(tenant_id, name.as_str())
-                .map(|agent| self.owned(agent.id()))
-                .transpose()?;
+            let agent = self.host.agents().find(tenant_id, name.as_str());
+            if agent.is_some_and(|agent| agent.is_being_removed() || self.owned(agent.id()).is_err()) {
+                return Err(node_unavailable("the agent is being moved or removed"));
+            }
         }
         let record = self.host.agents().find(tenant_id, name.as_str()).map(|agent| agent.record());
         let current = record

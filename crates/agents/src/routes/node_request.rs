@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_http::ApiError;
-use bowline_types::{AgentId, TenantId};
+use bowline_types::{AgentId, Code, TenantId};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -199,7 +199,10 @@ impl Open {
             }
             OwnerRequest::RollBack { id, by } => self.roll_back_here(id, by).await.and_then(render),
             OwnerRequest::Remove { force, by } => {
-                whole(async move { host.remove(&subject, force, &by).await }).await.and_then(render)
+                match whole(async move { host.remove(&subject, force, &by).await }).await {
+                    Ok(()) => return render(()),
+                    Err(error) => Err(error),
+                }
             }
             OwnerRequest::Revert { allow_state_loss, by } => {
                 self.revert_here(subject, by, allow_state_loss).await.and_then(render)
@@ -211,8 +214,13 @@ impl Open {
                 changed.and_then(|()| render(AgentAnswer::of(&self.host, &agent)))
             }
         };
-        if changed.is_ok() {
-            self.committed().await?;
+        match &changed {
+            Ok(_) => self.committed().await?,
+            // The concurrent removal may still fail, so the agent is not reported as missing yet.
+            Err(error) if self.member.is_some() && error.code() == Code::AgentNotFound => {
+                return Err(node_unavailable("the agent is being removed"));
+            }
+            Err(_) => {}
         }
         if agent.is_local() { changed } else { Err(HostError::Store(StoreFault::OutcomeUnknown).into()) }
     }
