@@ -10,9 +10,14 @@ use anyhow::{Context, Result, bail};
 
 /// A program that has the name of its Debian package.
 pub(crate) fn program(name: &str) -> Result<PathBuf> {
+    program_of(name, name)
+}
+
+/// A program from a Debian package.
+pub(crate) fn program_of(package: &str, name: &str) -> Result<PathBuf> {
     // Debian installs some servers outside the PATH of ordinary users.
     let find = || on_path(name).or_else(|| existing(&format!("/usr/sbin/{name}")));
-    find_or_install(find, name, &format!("install `{name}`; docs/testing.md lists the versions"))
+    find_or_install(find, package, &format!("install `{name}`; docs/testing.md lists the versions"))
 }
 
 /// The program `redis-server`, with `redis-cli` on the PATH.

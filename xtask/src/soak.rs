@@ -23,7 +23,7 @@ use crate::{new_subsystem, toolchains};
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Minutes for killing nodes; with --fuzz, for fuzzing alone
+    /// Minutes for killing nodes, tripled for cluster faults; with --fuzz, for fuzzing alone
     #[arg(long, default_value_t = 10, value_name = "MINUTES")]
     minutes: u64,
 
@@ -41,7 +41,8 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 12] = [
+const TESTS: [&str; 13] = [
+    CLUSTER_TESTS,
     "what_was_acknowledged_survives_every_kill",
     "a_node_that_is_killed_while_it_anchors",
     "a_node_with_all_roles_is_killed",
@@ -62,6 +63,8 @@ const TESTS: [&str; 12] = [
     // Once, with a hundred times as many modules.
     "both_engines_agree_on_generated_modules",
 ];
+/// Faults on three and on five nodes, for three times as long as the other experiments.
+const CLUSTER_TESTS: &str = "histories_survive_faults";
 /// The test that takes a real Casper node, and the variable that names its program.
 const CASPER_NODE_TEST: &str = "a_sidecar_says_what_its_casper_node_says";
 const CASPER_NODE: &str = "CASPER_NODE_BIN";
@@ -70,11 +73,12 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 9] = [
+const TARGETS: [&str; 10] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
     "canonical",
+    "cluster_frame",
     "envelope",
     "evidence",
     "header",
@@ -125,6 +129,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
             ));
             continue;
         }
+        let secs = if filter == CLUSTER_TESTS { secs.saturating_mul(3) } else { secs };
         let options = test::Options {
             filter: Some(filter.to_owned()),
             quick: false,

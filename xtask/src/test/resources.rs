@@ -25,6 +25,8 @@ const PROVIDERS: &[(&str, Provider)] = &[
     ("BOWLINE_TEST_REDIS", |_| text(packages::redis()?)),
     ("BOWLINE_TEST_NATS", |_| text(packages::program("nats-server")?)),
     ("BOWLINE_TEST_STRACE", |_| text(packages::program("strace")?)),
+    ("BOWLINE_TEST_IP", |_| text(packages::program_of("iproute2", "ip")?)),
+    ("BOWLINE_TEST_NFT", |_| text(packages::program_of("nftables", "nft")?)),
     ("BOWLINE_TEST_FAKETIME", |_| text(packages::faketime()?)),
     ("BOWLINE_TEST_OPENSSL", |_| text(packages::program("openssl")?)),
     ("BOWLINE_TEST_BASH", |_| {

@@ -1,0 +1,195 @@
+//! The faults and their repairs.
+//!
+//! A fault lasts until the cluster has visibly reacted and every counter works through an unaffected node, not for a fixed
+//! time, so a slow machine runs the same experiment.
+
+use std::time::{Duration, Instant};
+
+use super::nodes::{Nodes, ON_SMALL_DISK};
+use super::random;
+use super::workload::Workload;
+use crate::site::until;
+
+const BUSY_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Fault {
+    /// SIGKILL for the leader and as many others as the cluster tolerates.
+    KillMinority,
+    KillAll,
+    PauseLeader,
+    /// The leader is on the smaller side.
+    Split,
+    /// The leader sends packets and receives none.
+    DeafLeader,
+    /// A follower can open connections and accepts none.
+    UnreachableFollower,
+    PacketLoss,
+    ClockSkew,
+    FullDisk,
+    FlipLogBit,
+    FlipStateBit,
+    /// The leader is killed, and returns after the entries that it needs are purged.
+    Compaction,
+    /// Must not cause a failover. Only a soak has the machine to itself.
+    BusyProcessors,
+}
+
+impl Fault {
+    /// The faults that need no special setup.
+    pub(super) const ANYWHERE: [Self; 7] = [
+        Self::KillMinority,
+        Self::KillAll,
+        Self::PauseLeader,
+        Self::Split,
+        Self::DeafLeader,
+        Self::UnreachableFollower,
+        Self::PacketLoss,
+    ];
+
+    pub(super) async fn run(self, nodes: &mut Nodes, workload: &Workload) {
+        let leader = nodes.leader().await;
+        let mut followers = nodes.except(&[leader]);
+        followers.rotate_left(random(nodes.apis.len() - 1));
+        let minority = [&[leader], &followers[1..followers.len() / 2]].concat();
+        let follower = followers[0];
+        match self {
+            Self::KillMinority => {
+                nodes.kill(&minority);
+                until_failed_over(nodes, workload, &minority).await;
+                nodes.restart(&minority).await;
+            }
+            Self::KillAll => {
+                nodes.kill(&nodes.except(&[]));
+                nodes.restart(&nodes.except(&[])).await;
+            }
+            Self::PauseLeader => {
+                nodes.processes[leader].pause();
+                until_failed_over(nodes, workload, &[leader]).await;
+                nodes.processes[leader].resume();
+            }
+            Self::Split => {
+                nodes.network.split(&minority, &nodes.except(&minority));
+                until_failed_over(nodes, workload, &minority).await;
+                until(async || nodes.status(leader).await["queued_writes"].as_u64() > Some(0)).await;
+            }
+            Self::DeafLeader => {
+                followers.iter().for_each(|other| nodes.network.drop_packets(*other, leader));
+                until_failed_over(nodes, workload, &[leader]).await;
+            }
+            Self::UnreachableFollower => {
+                nodes
+                    .except(&[follower])
+                    .iter()
+                    .for_each(|other| nodes.network.block_connections(*other, follower));
+                until_failed_over(nodes, workload, &[follower]).await;
+            }
+            Self::PacketLoss => {
+                followers.iter().for_each(|other| nodes.network.degrade(*other, leader));
+                workload.until_progress(&followers).await;
+            }
+            Self::ClockSkew => skew_clocks(nodes, workload, [leader, follower]).await,
+            Self::FullDisk => fill_disk(nodes, workload).await,
+            Self::FlipLogBit => flip_bit(nodes, workload, follower, ("cluster/log.redb", b"total")).await,
+            Self::FlipStateBit => {
+                flip_bit(nodes, workload, follower, ("agents/agents.redb", b"ledger-0")).await
+            }
+            Self::Compaction => return_after_compaction(nodes, workload, leader).await,
+            Self::BusyProcessors => occupy_processors(nodes).await,
+        }
+        nodes.network.heal();
+    }
+}
+
+async fn until_failed_over(nodes: &Nodes, workload: &Workload, victims: &[usize]) {
+    let witness = nodes.except(victims)[0];
+    until(async || {
+        let status = nodes.status(witness).await;
+        victims.iter().all(|victim| status["members"][victim]["agents"] == 0)
+    })
+    .await;
+    workload.until_progress(&[witness]).await;
+}
+
+/// Two days exceed the time for which message IDs are remembered. Certificates are valid from an hour ago.
+async fn skew_clocks(nodes: &Nodes, workload: &Workload, skewed: [usize; 2]) {
+    let witness = nodes.except(&skewed)[0];
+    for (offsets, is_skewed) in [(["+2d", "-30m"], true), (["+0", "+0"], false)] {
+        for (node, offset) in skewed.into_iter().zip(offsets) {
+            nodes.set_clock(node, offset);
+        }
+        until(async || {
+            let members = &nodes.status(witness).await["members"];
+            skewed
+                .iter()
+                .all(|node| (members[node]["clock_offset_ms"].as_i64().unwrap().abs() > 600_000) == is_skewed)
+        })
+        .await;
+        workload.until_progress(&nodes.except(&[])).await;
+    }
+}
+
+/// A node pauses if it notices the shortage in time, and exits if a write of its state fails first.
+async fn fill_disk(nodes: &mut Nodes, workload: &Workload) {
+    nodes.processes[ON_SMALL_DISK].pause();
+    nodes.disk.as_ref().unwrap().leave(0);
+    nodes.processes[ON_SMALL_DISK].resume();
+    until_failed_over(nodes, workload, &[ON_SMALL_DISK]).await;
+    nodes.disk.as_ref().unwrap().clear();
+    if nodes.status(ON_SMALL_DISK).await.is_null() {
+        assert!(!nodes.processes[ON_SMALL_DISK].ended().await.success());
+        nodes.processes[ON_SMALL_DISK].until_said("No space left").await;
+        println!("the node with the full disk exited");
+        nodes.restart(&[ON_SMALL_DISK]).await;
+    }
+}
+
+/// Flips a bit in every copy of a text, because some of the copies are on free pages.
+async fn flip_bit(nodes: &mut Nodes, workload: &Workload, victim: usize, (file, text): (&str, &[u8])) {
+    workload.until_progress(&[victim]).await;
+    nodes.kill(&[victim]);
+    let path = nodes.processes[victim].data().join(file);
+    let mut bytes = std::fs::read(&path).unwrap();
+    let copies: Vec<_> =
+        (0..bytes.len()).filter(|at| bytes[*at] == text[0] && bytes[*at..].starts_with(text)).collect();
+    assert!(!copies.is_empty());
+    copies.into_iter().for_each(|at| bytes[at] ^= 1);
+    std::fs::write(path, bytes).unwrap();
+    nodes.restart(&[victim]).await;
+    let witness = nodes.except(&[victim])[0];
+    until(async || nodes.status(witness).await["members"][victim]["standing"] == "damaged").await;
+    for step in ["isolate", "rebuild --from-peers", "verify", "rejoin"] {
+        nodes.operate(witness, &format!("cluster {step} --node node-{victim}")).await;
+    }
+}
+
+async fn return_after_compaction(nodes: &mut Nodes, workload: &Workload, victim: usize) {
+    nodes.kill(&[victim]);
+    until_failed_over(nodes, workload, &[victim]).await;
+    let others = nodes.except(&[victim]);
+    let missed = nodes.applied_index(others[0]).await;
+    for node in others {
+        until(async || {
+            nodes.applied_index(node).await
+                > missed + nodes.status(node).await["log_entries"].as_u64().unwrap()
+        })
+        .await;
+    }
+    nodes.restart(&[victim]).await;
+    nodes.processes[victim].until_said("Installed a snapshot").await;
+}
+
+async fn occupy_processors(nodes: &Nodes) {
+    let failovers = || {
+        nodes.processes.iter().map(|process| process.said().matches("Redistributing").count()).sum::<usize>()
+    };
+    let (before, start) = (failovers(), Instant::now());
+    let spin = move || {
+        while start.elapsed() < BUSY_TIME {
+            std::hint::spin_loop();
+        }
+    };
+    let threads = 4 * std::thread::available_parallelism().unwrap().get();
+    futures_util::future::join_all((0..threads).map(|_| tokio::task::spawn_blocking(spin))).await;
+    assert_eq!(failovers(), before, "busy processors caused a failover");
+}

@@ -1,0 +1,141 @@
+//! Real cluster processes under faults, with clients whose histories are checked afterwards.
+//!
+//! The counters and the registry of agents must be linearizable, and each acknowledged message must be handled once. Two
+//! scripted scenarios show that the same check fails for a build without fencing or serials.
+
+mod faults;
+mod history;
+mod network;
+mod nodes;
+mod workload;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use self::faults::Fault;
+use self::history::Verdict;
+use self::network::Network;
+use self::nodes::{Nodes, Setup};
+use self::workload::Workload;
+use crate::site::{TestSite, soak_secs, until};
+
+mod external {
+    tests! { Sqlite:
+        cluster_faults {
+            histories_survive_faults_on_three_nodes,
+            histories_survive_faults_on_five_nodes,
+        }
+    }
+}
+
+mod control {
+    tests! { Sqlite:
+        cluster_faults {
+            a_stale_owner_and_a_late_proposal_change_nothing,
+        }
+    }
+}
+
+#[cfg(debug_assertions)]
+mod canary {
+    tests! { Sqlite:
+        cluster_faults {
+            the_check_fails_without_fencing,
+            the_check_fails_without_serials,
+        }
+    }
+}
+
+async fn histories_survive_faults_on_three_nodes(site: Arc<TestSite>) {
+    use Fault::*;
+    let setup = Setup { size: 3, has_faulty_hardware: true, defect: "" };
+    survive(site, setup, &[PauseLeader, DeafLeader, ClockSkew, FullDisk, FlipLogBit, Compaction]).await;
+}
+
+async fn histories_survive_faults_on_five_nodes(site: Arc<TestSite>) {
+    use Fault::*;
+    let setup = Setup { size: 5, has_faulty_hardware: false, defect: "" };
+    survive(site, setup, &[KillMinority, Split, PacketLoss, UnreachableFollower, FlipStateBit]).await;
+}
+
+async fn a_stale_owner_and_a_late_proposal_change_nothing(site: Arc<TestSite>) {
+    let (mut nodes, workload) = scripted(site, "").await;
+    deliver_a_proposal_late(&nodes, &workload).await;
+    read_from_a_stale_owner(&nodes, &workload).await;
+    assert_eq!(workload.finish(&mut nodes).await, Verdict::default());
+}
+
+#[cfg(debug_assertions)]
+async fn the_check_fails_without_fencing(site: Arc<TestSite>) {
+    let (mut nodes, workload) = scripted(site, "no-fencing").await;
+    let counter = read_from_a_stale_owner(&nodes, &workload).await;
+    assert_eq!(workload.finish(&mut nodes).await.not_linearizable, [counter]);
+}
+
+#[cfg(debug_assertions)]
+async fn the_check_fails_without_serials(site: Arc<TestSite>) {
+    let (mut nodes, workload) = scripted(site, "no-serials").await;
+    let counter = deliver_a_proposal_late(&nodes, &workload).await;
+    assert_eq!(workload.finish(&mut nodes).await.not_linearizable, [counter]);
+}
+
+/// Injects each fault once. A soak continues with random faults, and gives each cluster size half of its time.
+async fn survive(site: Arc<TestSite>, setup: Setup, faults: &[Fault]) {
+    let (start, secs) = (Instant::now(), soak_secs().unwrap_or(0) / 2);
+    let mut nodes = Nodes::form(site, Network::best(setup.size).await, setup).await;
+    let workload = Workload::deploy(&nodes).await;
+    let clients = workload.start_clients();
+    let pool = [faults, &Fault::ANYWHERE].concat();
+    let further =
+        std::iter::once(Fault::BusyProcessors).chain(std::iter::repeat_with(|| pool[random(pool.len())]));
+    for fault in faults.iter().copied().chain(further.take_while(|_| start.elapsed().as_secs() < secs)) {
+        println!("{:.0?}: {fault:?}; {}", start.elapsed(), nodes.footprint().await);
+        Box::pin(fault.run(&mut nodes, &workload)).await;
+        nodes.until_healthy().await;
+        nodes.rebalance().await;
+    }
+    workload.stop_clients(clients).await;
+    assert_eq!(workload.finish(&mut nodes).await, Verdict::default());
+    nodes.caxton(0, "cluster verify --deep").await.must(0);
+}
+
+async fn scripted(site: Arc<TestSite>, defect: &'static str) -> (Nodes, Arc<Workload>) {
+    let nodes =
+        Nodes::form(site, Network::proxies(3).await, Setup { size: 3, has_faulty_hardware: false, defect })
+            .await;
+    let workload = Workload::deploy(&nodes).await;
+    (nodes, workload)
+}
+
+/// Cuts off a counter's owner, counts on its successor, and then asks the former owner.
+async fn read_from_a_stale_owner(nodes: &Nodes, workload: &Workload) -> String {
+    let leader = nodes.leader().await;
+    let (counter, owner) = workload.counter_away_from(leader).await;
+    until(async || workload.read(owner, &counter).await).await;
+    nodes.network.split(&[owner], &nodes.except(&[owner]));
+    until(async || workload.add(leader, &counter).await).await;
+    workload.read(owner, &counter).await;
+    nodes.network.heal();
+    counter
+}
+
+/// Holds a counter's write in the network until its owner has resent it and written newer values.
+async fn deliver_a_proposal_late(nodes: &Nodes, workload: &Workload) -> String {
+    let leader = nodes.leader().await;
+    let (counter, owner) = workload.counter_away_from(leader).await;
+    for round in 0..4 {
+        if round == 1 {
+            nodes.network.degrade(owner, leader);
+        }
+        until(async || workload.add(leader, &counter).await).await;
+    }
+    nodes.network.heal();
+    // Renewals advance the log past the released write.
+    let index = nodes.applied_index(leader).await;
+    until(async || nodes.applied_index(leader).await > index + 6).await;
+    counter
+}
+
+fn random(bound: usize) -> usize {
+    uuid::Uuid::new_v4().as_fields().0 as usize % bound
+}

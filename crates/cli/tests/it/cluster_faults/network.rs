@@ -1,0 +1,190 @@
+//! The network between the nodes. Clients always reach every node.
+//!
+//! With the privilege to do so, each node gets a network namespace, and nftables drops its packets. The namespaces are unnamed
+//! and disappear with the test's processes. Otherwise the nodes talk through loopback proxies.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use bowline_conformance::free_port;
+use bowline_neighbours::Switchboard;
+
+use crate::site::{from_xtask, until};
+
+/// RFC 2544 reserves 198.18.0.0/15 for tests. It has this many subnets of eight addresses.
+const SUBNETS: u16 = 1 << 14;
+
+pub(super) struct Network {
+    /// The address before the first node's.
+    base: Ipv4Addr,
+    port: u16,
+    kind: Kind,
+}
+
+enum Kind {
+    Namespaces { nodes: Vec<Namespace>, _hub: Namespace },
+    Proxies { switchboard: Switchboard, advertised: Vec<SocketAddr> },
+}
+
+/// A process that keeps a namespace alive until its input closes.
+struct Namespace(Child);
+
+impl Network {
+    pub(super) async fn best(size: usize) -> Self {
+        if Command::new("unshare")
+            .args(["--net", "true"])
+            .output()
+            .is_ok_and(|output| output.status.success())
+        {
+            return Self::namespaces(size).await;
+        }
+        println!(
+            "network namespaces need root; using loopback proxies, which delay instead of dropping packets"
+        );
+        Self::proxies(size).await
+    }
+
+    pub(super) async fn proxies(size: usize) -> Self {
+        let (base, port) = (Ipv4Addr::new(127, 0, 2, 0), free_port());
+        let (mut switchboard, mut advertised) = (Switchboard::default(), Vec::new());
+        for node in 0..size {
+            advertised.push(switchboard.add(address(base, node)).await);
+            switchboard.route((address(base, node), port).into());
+        }
+        Self { base, port, kind: Kind::Proxies { switchboard, advertised } }
+    }
+
+    async fn namespaces(size: usize) -> Self {
+        // The reserved port makes the subnet and the interface's name unique among concurrent tests.
+        let (port, hub, mut nodes) = (free_port(), Namespace::new().await, Vec::new());
+        let base =
+            Ipv4Addr::from_bits(Ipv4Addr::new(198, 18, 0, 1).to_bits() + u32::from(port % SUBNETS) * 8);
+        hub.run("ip", "link add name hub up type bridge");
+        let attach = |ip: &dyn Fn(&str), name: &str, address: IpAddr| {
+            ip(&format!("link add name bowline{port} type veth peer name {name} netns {}", hub.0.id()));
+            hub.run("ip", &format!("link set dev {name} master hub up"));
+            ip(&format!("address add {address}/29 dev bowline{port}"));
+            ip(&format!("link set dev bowline{port} up"));
+        };
+        attach(&|line| run(&mut Command::new(program("ip")), line), "clients", base.into());
+        for node in 0..size {
+            let namespace = Namespace::new().await;
+            attach(&|line| namespace.run("ip", line), &format!("node{node}"), address(base, node));
+            namespace.run("ip", "link set dev lo up");
+            namespace.run(
+                "nft",
+                "add table ip faults ; add chain ip faults input { type filter hook input priority 0 ; }",
+            );
+            nodes.push(namespace);
+        }
+        Self { base, port, kind: Kind::Namespaces { nodes, _hub: hub } }
+    }
+
+    pub(super) fn ip(&self, node: usize) -> IpAddr {
+        address(self.base, node)
+    }
+
+    pub(super) fn seed(&self) -> SocketAddr {
+        match &self.kind {
+            Kind::Namespaces { .. } => (self.ip(0), self.port).into(),
+            Kind::Proxies { advertised, .. } => advertised[0],
+        }
+    }
+
+    /// The words before a node's command, and its address flags.
+    pub(super) fn launch(&self, node: usize) -> (String, String) {
+        match &self.kind {
+            Kind::Namespaces { nodes, .. } => (
+                format!("nsenter --net --target {}", nodes[node].0.id()),
+                format!("--bind-addr 0.0.0.0:{}", self.port),
+            ),
+            Kind::Proxies { advertised, .. } => (
+                String::new(),
+                format!("--bind-addr {}:{} --advertise-addr {}", self.ip(node), self.port, advertised[node]),
+            ),
+        }
+    }
+
+    pub(super) fn split(&self, side: &[usize], others: &[usize]) {
+        for (&one, &other) in side.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
+            self.drop_packets(one, other);
+            self.drop_packets(other, one);
+        }
+    }
+
+    pub(super) fn drop_packets(&self, from: usize, to: usize) {
+        self.filter((from, to), "", Switchboard::block);
+    }
+
+    /// Connections that `to` opens keep working.
+    pub(super) fn block_connections(&self, from: usize, to: usize) {
+        self.filter((from, to), &format!("tcp dport {}", self.port), Switchboard::block);
+    }
+
+    /// Drops a tenth of the packets; with proxies, stalls the connections that are open now.
+    pub(super) fn degrade(&self, from: usize, to: usize) {
+        self.filter((from, to), "numgen random mod 10 0", Switchboard::strand);
+    }
+
+    pub(super) fn heal(&self) {
+        match &self.kind {
+            Kind::Namespaces { nodes, .. } => {
+                nodes.iter().for_each(|node| node.run("nft", "flush chain ip faults input"))
+            }
+            Kind::Proxies { switchboard, .. } => switchboard.heal(),
+        }
+    }
+
+    fn filter(
+        &self,
+        (from, to): (usize, usize),
+        condition: &str,
+        substitute: fn(&Switchboard, IpAddr, IpAddr),
+    ) {
+        match &self.kind {
+            Kind::Namespaces { nodes, .. } => nodes[to]
+                .run("nft", &format!("add rule ip faults input ip saddr {} {condition} drop", self.ip(from))),
+            Kind::Proxies { switchboard, .. } => substitute(switchboard, self.ip(from), self.ip(to)),
+        }
+    }
+}
+
+impl Namespace {
+    async fn new() -> Self {
+        let holder =
+            Self(Command::new("unshare").args(["--net", "cat"]).stdin(Stdio::piped()).spawn().unwrap());
+        // Until then, a rule would be added to the machine's own network.
+        let of = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/net")).unwrap();
+        until(async || of(holder.0.id()) != of(std::process::id())).await;
+        holder
+    }
+
+    fn run(&self, name: &str, line: &str) {
+        run(
+            Command::new("nsenter").args(["--net", "--target", &self.0.id().to_string()]).arg(program(name)),
+            line,
+        );
+    }
+}
+
+impl Drop for Namespace {
+    fn drop(&mut self) {
+        // Waiting closes the input first.
+        drop(self.0.wait());
+    }
+}
+
+fn address(base: Ipv4Addr, node: usize) -> IpAddr {
+    Ipv4Addr::from_bits(base.to_bits() + 1 + node as u32).into()
+}
+
+fn program(name: &str) -> PathBuf {
+    let installed = Some(PathBuf::from("/usr/sbin").join(name)).filter(|path| path.is_file());
+    installed.unwrap_or_else(|| from_xtask(&format!("BOWLINE_TEST_{}", name.to_uppercase())).into())
+}
+
+fn run(command: &mut Command, line: &str) {
+    let output = command.args(line.split_whitespace()).output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+}

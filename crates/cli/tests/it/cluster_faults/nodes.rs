@@ -1,0 +1,184 @@
+//! The `caxton server start` processes of a fault test.
+//!
+//! Node `n` is named `node-N`, counted from 0, and keeps its addresses across restarts.
+
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_conformance::free_port;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::network::Network;
+use crate::client::Api;
+use crate::filesystem::SmallDisk;
+use crate::node::{ADMIN_KEY, BINARY, Ended, Node, Spec, run_program};
+use crate::site::{TestSite, from_xtask, soak_binary, until};
+
+/// The node whose data is on the small disk.
+pub(super) const ON_SMALL_DISK: usize = 1;
+
+#[derive(Clone, Copy)]
+pub(super) struct Setup {
+    pub(super) size: usize,
+    /// Adds adjustable clocks, a small disk and a short log.
+    pub(super) has_faulty_hardware: bool,
+    pub(super) defect: &'static str,
+}
+
+pub(super) struct Nodes {
+    pub(super) processes: Vec<Node>,
+    pub(super) apis: Vec<Api>,
+    pub(super) network: Network,
+    pub(super) disk: Option<SmallDisk>,
+    site: Arc<TestSite>,
+}
+
+impl Nodes {
+    pub(super) async fn form(site: Arc<TestSite>, network: Network, setup: Setup) -> Self {
+        symlink(soak_binary().as_deref().unwrap_or(BINARY), site.path("caxton")).unwrap();
+        symlink("/usr/bin/env", site.path("env")).unwrap();
+        let disk = setup.has_faulty_hardware.then(|| SmallDisk::mount(&site, 384));
+        let organization = uuid::Uuid::new_v4().to_string();
+        let api = |node| {
+            Api::new(&format!("http://{}:{}", network.ip(node), free_port()))
+                .with_key(ADMIN_KEY)
+                .and("x-organization-id", &organization)
+        };
+        let mut nodes =
+            Self { processes: Vec::new(), apis: (0..setup.size).map(api).collect(), network, disk, site };
+        nodes.caxton(0, "security init-ca --output certs").await.must(0);
+        let specs: Vec<_> = (0..setup.size).map(|node| nodes.spec(node, setup)).collect();
+        nodes.processes = join_all(specs.iter().map(Spec::start)).await;
+        nodes.until_healthy().await;
+        nodes
+    }
+
+    fn spec(&self, node: usize, setup: Setup) -> Spec {
+        let data = match &self.disk {
+            Some(disk) if node == ON_SMALL_DISK => disk.folder("data"),
+            _ => self.site.path(&format!("node-{node}")),
+        };
+        let (prefix, addresses) = self.network.launch(node);
+        let line = format!(
+            "{prefix} {site}/caxton server start {start} {addresses} --node-id node-{node} --data-dir {data} --api-addr {api} \
+             --override server.metrics_port=0 --override runtime.max_agents=100 \
+             --override cluster.ca_cert={site}/certs/ca.crt --override cluster.log_entries_max={entries}",
+            site = self.site.path("").display(),
+            start =
+                if node == 0 { "--bootstrap".to_owned() } else { format!("--join {}", self.network.seed()) },
+            data = data.display(),
+            api = self.apis[node].address().trim_start_matches("http://"),
+            entries = if setup.has_faulty_hardware { 200 } else { 10_000 },
+        );
+        let spec = Spec::new(data)
+            .called(self.site.path("env"), &line.split_whitespace().collect::<Vec<_>>())
+            .env("BOWLINE_CLUSTER_DEFECT", setup.defect);
+        if !setup.has_faulty_hardware {
+            return spec;
+        }
+        spec.env("LD_PRELOAD", &from_xtask("BOWLINE_TEST_FAKETIME"))
+            .env("FAKETIME_TIMESTAMP_FILE", self.set_clock(node, "+0").to_str().unwrap())
+            .env("FAKETIME_CACHE_DURATION", "1")
+            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+    }
+
+    pub(super) fn set_clock(&self, node: usize, offset: &str) -> PathBuf {
+        let path = self.site.path(&format!("clock-{node}"));
+        std::fs::rename(self.site.write("clock", offset), &path).unwrap();
+        path
+    }
+
+    pub(super) fn kill(&mut self, nodes: &[usize]) {
+        nodes.iter().for_each(|node| self.processes[*node].kill());
+    }
+
+    pub(super) async fn restart(&mut self, nodes: &[usize]) {
+        let started = join_all(nodes.iter().map(|node| self.processes[*node].again())).await;
+        nodes.iter().zip(started).for_each(|(node, process)| self.processes[*node] = process);
+    }
+
+    pub(super) async fn caxton(&self, node: usize, line: &str) -> Ended {
+        let environment = [("CAXTON_API", self.apis[node].address()), ("CAXTON_TOKEN", ADMIN_KEY)];
+        run_program(
+            &self.site.path("caxton"),
+            &self.site.path(""),
+            &environment,
+            &line.split(' ').collect::<Vec<_>>(),
+            "",
+        )
+        .await
+    }
+
+    /// Gives every node agents again, so that the next fault hits some.
+    pub(super) async fn rebalance(&self) {
+        self.operate(0, "cluster rebalance --strategy even-distribution").await;
+    }
+
+    /// Repeats a command that an election may interrupt.
+    pub(super) async fn operate(&self, node: usize, line: &str) {
+        until(async || {
+            let failure = Some(self.caxton(node, line).await).filter(|ended| ended.code != Some(0));
+            failure.inspect(|ended| println!("{line}: {ended:?}")).is_none()
+        })
+        .await;
+    }
+
+    /// Waits until every node votes, reaches all others and has replayed its queue.
+    pub(super) async fn until_healthy(&self) {
+        let is_healthy = |member: &&Value| {
+            member["status"] == "alive"
+                && member["standing"] == "majority"
+                && member["role"] != "learner"
+                && member["cannot_reach"] == json!([])
+        };
+        for node in self.except(&[]) {
+            until(async || {
+                let status = self.status(node).await;
+                status["queued_writes"] == 0
+                    && status["members"].as_array().unwrap().iter().filter(is_healthy).count()
+                        == self.apis.len()
+            })
+            .await;
+        }
+    }
+
+    /// Null if the node does not respond.
+    pub(super) async fn status(&self, node: usize) -> Value {
+        let response = tokio::time::timeout(
+            Duration::from_secs(20),
+            self.apis[node].try_ask("GET", "/api/v1/cluster", ""),
+        )
+        .await;
+        response.ok().and_then(Result::ok).map_or(Value::Null, |response| response.body()["data"].take())
+    }
+
+    pub(super) async fn applied_index(&self, node: usize) -> u64 {
+        self.status(node).await["members"][node]["applied_index"].as_u64().unwrap()
+    }
+
+    pub(super) async fn leader(&self) -> usize {
+        let mut leader = None;
+        until(async || {
+            leader = number(&self.status(0).await["leader"]);
+            leader.is_some()
+        })
+        .await;
+        leader.unwrap()
+    }
+
+    pub(super) async fn footprint(&self) -> String {
+        let memory: Vec<_> = self.processes.iter().map(|process| process.memory_bytes_max() >> 20).collect();
+        format!("peak memory {memory:?} MiB, log {} bytes", self.status(0).await["log_bytes"])
+    }
+
+    pub(super) fn except(&self, excluded: &[usize]) -> Vec<usize> {
+        (0..self.apis.len()).filter(|node| !excluded.contains(node)).collect()
+    }
+}
+
+pub(super) fn number(name: &Value) -> Option<usize> {
+    name.as_str()?.strip_prefix("node-")?.parse().ok()
+}

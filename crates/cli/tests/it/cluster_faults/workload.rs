@@ -1,0 +1,253 @@
+//! The clients of a fault test, which use all nodes, including the faulty ones.
+//!
+//! They increment and read counters, deploy, read and remove agents, and send `exactly_once` messages to ledgers. A ledger
+//! message is retried under its ID until it is acknowledged, so the final totals are known exactly.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use super::history::{History, MESSAGE_WEIGHT, Step, TAGS, Verdict};
+use super::nodes::{Nodes, number};
+use super::random;
+use crate::agents_node::{Team, one_more};
+use crate::client::Api;
+use crate::site::{soon, until};
+
+const COUNTER: &[u8] = include_bytes!("../../../../agents/modules/counter.wasm");
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(3);
+/// Per client and node, so that the load does not grow with the cluster.
+const PACE: Duration = Duration::from_millis(40);
+
+pub(super) struct Workload {
+    apis: Vec<Api>,
+    start: Instant,
+    history: Mutex<History>,
+    /// The acknowledged total of each ledger.
+    ledgers: Vec<AtomicU64>,
+    is_stopped: AtomicBool,
+}
+
+impl Workload {
+    /// Puts a counter and a ledger on each node.
+    pub(super) async fn deploy(nodes: &Nodes) -> Arc<Self> {
+        let (apis, ledgers) = (nodes.apis.clone(), nodes.apis.iter().map(|_| AtomicU64::new(0)).collect());
+        let workload = Self {
+            apis,
+            start: Instant::now(),
+            history: Mutex::default(),
+            ledgers,
+            is_stopped: AtomicBool::new(false),
+        };
+        for (node, api) in workload.apis.iter().enumerate() {
+            for name in [format!("counter-{node}"), format!("ledger-{node}")] {
+                until(async || {
+                    api.post(&format!("/api/v1/agents?node=node-{node}"), deployment(&name).to_string())
+                        .await
+                        .status
+                        == 201
+                })
+                .await;
+                until(async || workload.total(node, &name).await.is_some()).await;
+            }
+        }
+        Arc::new(workload)
+    }
+
+    pub(super) fn start_clients(self: &Arc<Self>) -> JoinSet<()> {
+        let mut clients = JoinSet::new();
+        for node in 0..self.apis.len() {
+            clients.spawn(self.clone().use_counters(node));
+            clients.spawn(self.clone().fill_ledgers(node));
+        }
+        clients.spawn(self.clone().use_registry());
+        clients
+    }
+
+    pub(super) async fn stop_clients(&self, clients: JoinSet<()>) {
+        self.is_stopped.store(true, SeqCst);
+        soon(clients.join_all()).await;
+        assert!(self.ledgers.iter().all(|total| total.load(SeqCst) > 0));
+    }
+
+    /// Kills all nodes, so that the final values come from their disks, and checks everything.
+    pub(super) async fn finish(&self, nodes: &mut Nodes) -> Verdict {
+        nodes.until_healthy().await;
+        nodes.kill(&nodes.except(&[]));
+        nodes.restart(&nodes.except(&[])).await;
+        nodes.until_healthy().await;
+        for index in 0..self.apis.len() {
+            until(async || self.read(0, &format!("counter-{index}")).await).await;
+        }
+        let (team, mut verdict) = (Team { api: self.apis[0].clone() }, self.history.lock().unwrap().check());
+        for (index, acknowledged) in self.ledgers.iter().enumerate() {
+            let (ledger, acknowledged) = (format!("ledger-{index}"), acknowledged.load(SeqCst));
+            until(async || self.total(0, &ledger).await.is_some()).await;
+            team.until_idle(&ledger).await;
+            // A message that was in hand during two crashes is set aside for an operator.
+            for letter in team.api.get(&format!("/api/v1/agent-letters?agent={ledger}")).await.json()["data"]
+                .as_array()
+                .unwrap()
+            {
+                assert_eq!(letter["problem"], "the process ended twice while it was handled", "{letter}");
+                team.change("agent-letters/replay", json!({ "message_ids": [letter["message_id"]] })).await;
+                team.until_idle(&ledger).await;
+            }
+            println!("{ledger}: {} messages acknowledged", acknowledged / MESSAGE_WEIGHT);
+            verdict.count_ledger(acknowledged, team.counted(&ledger).await[1]);
+        }
+        verdict
+    }
+
+    /// Waits until every counter has been incremented through each of these nodes.
+    pub(super) async fn until_progress(&self, nodes: &[usize]) {
+        for node in nodes {
+            let add = async |index| until(async || self.add(*node, &format!("counter-{index}")).await).await;
+            futures_util::future::join_all((0..self.apis.len()).map(add)).await;
+        }
+    }
+
+    /// A counter that runs on another node, and that node.
+    pub(super) async fn counter_away_from(&self, node: usize) -> (String, usize) {
+        for name in (0..self.apis.len()).map(|index| format!("counter-{index}")) {
+            let agent = self.apis[node].get(&format!("/api/v1/agents/{name}")).await.json();
+            if let Some(owner) = number(&agent["node"]).filter(|owner| *owner != node) {
+                return (name, owner);
+            }
+        }
+        panic!("all counters run on node-{node}");
+    }
+
+    pub(super) async fn add(&self, node: usize, counter: &str) -> bool {
+        let (start, request) = (self.now(), json!({ "delivery": "exactly_once", "content": {} }));
+        let total = self.invoke(node, counter, request).await;
+        self.record(counter, start, total.map_or(Step::OpenRaise, Step::Raised));
+        total.is_some()
+    }
+
+    pub(super) async fn read(&self, node: usize, counter: &str) -> bool {
+        let start = self.now();
+        self.total(node, counter)
+            .await
+            .inspect(|total| self.record(counter, start, Step::Read(*total)))
+            .is_some()
+    }
+
+    async fn use_counters(self: Arc<Self>, node: usize) {
+        while self.pace().await {
+            let counter = format!("counter-{}", self.any());
+            if random(2) == 0 {
+                self.add(node, &counter).await
+            } else {
+                self.read(node, &counter).await
+            };
+        }
+    }
+
+    async fn fill_ledgers(self: Arc<Self>, home: usize) {
+        while self.pace().await {
+            let (ledger, weight, mut node) = (self.any(), MESSAGE_WEIGHT + random(TAGS) as u64, home);
+            let mut message = one_more(&format!("ledger-{ledger}"), "exactly_once");
+            message["content"] = json!({ "add": weight });
+            while !matches!(self.request(node, "POST messages", &message).await, Some((202, _))) {
+                self.pace().await;
+                node = self.any();
+            }
+            self.ledgers[ledger].fetch_add(weight, SeqCst);
+        }
+    }
+
+    /// Each name is used once, so that open writes cannot excuse later anomalies.
+    async fn use_registry(self: Arc<Self>) {
+        while self.pace().await {
+            let name = format!("entry-{}", self.now());
+            tokio::join!(self.register(&name), self.look_up(&name));
+            self.look_up(&name).await;
+            while !tokio::join!(self.remove(&name), self.look_up(&name)).0 {}
+            self.look_up(&name).await;
+        }
+    }
+
+    async fn register(&self, name: &str) {
+        let start = self.now();
+        match self.request(self.any(), "POST agents", &deployment(name)).await {
+            Some((201, body)) if body["state"] == "completed" => self.record(name, start, Step::Raised(1)),
+            _ => self.record(name, start, Step::OpenRaise),
+        }
+    }
+
+    async fn remove(&self, name: &str) -> bool {
+        let start = self.now();
+        let step =
+            match self.request(self.any(), &format!("DELETE agents/{name}?force=true"), &Value::Null).await {
+                Some((204, _)) => Step::Removed,
+                Some((404, _)) => Step::Read(0),
+                _ => Step::OpenRemoval,
+            };
+        self.record(name, start, step);
+        !matches!(step, Step::OpenRemoval)
+    }
+
+    async fn look_up(&self, name: &str) {
+        let first = self.any();
+        for node in (first..first + 3).map(|node| node % self.apis.len()) {
+            let start = self.now();
+            if let Some((status @ (200 | 404), _)) =
+                self.request(node, &format!("GET agents/{name}"), &Value::Null).await
+            {
+                self.record(name, start, Step::Read(u64::from(status == 200)));
+            }
+        }
+        tokio::time::sleep(PACE).await;
+    }
+
+    async fn total(&self, node: usize, agent: &str) -> Option<u64> {
+        self.invoke(node, agent, json!({ "performative": "query-ref" })).await
+    }
+
+    async fn invoke(&self, node: usize, agent: &str, request: Value) -> Option<u64> {
+        self.request(node, &format!("POST agents/{agent}/invoke"), &request).await?.1["content"]["total"]
+            .as_u64()
+    }
+
+    /// `None` without a response, and for a read that is marked as stale.
+    async fn request(&self, node: usize, line: &str, body: &Value) -> Option<(u16, Value)> {
+        let (method, path) = line.split_once(' ').unwrap();
+        let (path, body) =
+            (format!("/api/v1/{path}"), if body.is_null() { String::new() } else { body.to_string() });
+        let response = tokio::time::timeout(REQUEST_TIME_MAX, self.apis[node].try_ask(method, &path, body))
+            .await
+            .ok()?
+            .ok()?;
+        assert!(![400, 401, 403].contains(&response.status), "{line}: {}", response.text);
+        let is_current = method != "GET" || response.header("bowline-stale").is_empty();
+        is_current.then(|| (response.status, serde_json::from_str(&response.text).unwrap_or_default()))
+    }
+
+    /// Limits a client's rate, and returns whether it should continue.
+    async fn pace(&self) -> bool {
+        tokio::time::sleep(PACE * self.apis.len() as u32).await;
+        !self.is_stopped.load(SeqCst)
+    }
+
+    fn record(&self, object: &str, start: i64, step: Step) {
+        self.history.lock().unwrap().record(object, [start, self.now()], step);
+    }
+
+    fn any(&self) -> usize {
+        random(self.apis.len())
+    }
+
+    fn now(&self) -> i64 {
+        self.start.elapsed().as_micros() as i64
+    }
+}
+
+fn deployment(name: &str) -> Value {
+    json!({ "name": name, "module": STANDARD.encode(COUNTER) })
+}
