@@ -72,9 +72,10 @@ fn named(status: &Status, matches: impl Fn(&MemberStatus) -> bool) -> Option<Str
 fn quorum(status: &Status) -> Finding {
     match status.standing {
         Standing::Majority => Finding::ok("this node is in the majority").with("term", status.term),
-        Standing::Minority => {
-            Finding::fail("this node is in a minority and runs no agents", "bowline cluster detect-partition")
-        }
+        Standing::Minority => Finding::fail(
+            "this node is in a minority and runs no agents",
+            "start the other nodes or repair the network; bowline cluster members",
+        ),
         Standing::Starting if status.cluster_id.is_none() => {
             Finding::warn("this node waits to be added", "on a member: bowline cluster add-node HOST:PORT")
         }
@@ -102,7 +103,11 @@ fn members(status: &Status) -> Finding {
         let expected = status.members_expected.max(count as u32 + 1);
         return Finding::warn(
             format!("only {count} of {expected} members have joined"),
-            "start another node with --join",
+            if status.rejections.is_empty() {
+                "start another node with --join"
+            } else {
+                "bowline doctor --check cluster_tls"
+            },
         );
     }
     Finding::ok("all members are alive").with("members", count)
@@ -144,7 +149,8 @@ fn tls(status: &Status) -> Finding {
     if let Some(rejection) = status.rejections.last() {
         return Finding::warn(
             format!("a connection with {} was rejected: {}", rejection.peer, rejection.problem),
-            "give all nodes the same cluster.ca_cert and distinct names",
+            "check the nodes' names and cluster.ca_cert; if a wiped node was bootstrapped again, stop it, remove it from the \
+             original cluster and join it with an empty folder, but keep the other nodes' data",
         );
     }
     match expiring(30) {

@@ -115,7 +115,7 @@ fn validate(pem: &str, settings: &Settings) -> Result<()> {
         .verify_client_cert(leaf, intermediates, UnixTime::now())
         .map_err(|error| {
             Error::invalid(format!(
-                "the certificate is not valid under the authority {}: {error}",
+                "the certificate is not valid under the authority {} ({error}); sign it with that authority",
                 settings.tls.ca_cert.display()
             ))
         })?;

@@ -91,7 +91,9 @@ impl Member {
             *stage = Stage::Healed;
         }
         let (name, queued) = (self.cluster.name(), self.workload.queued_writes());
-        if queued > 0 && self.is_replay_held() {
+        // The cluster is not synchronized while any node holds messages.
+        let peers = self.status()?.members;
+        if self.is_replay_held() && (queued > 0 || peers.iter().any(|peer| peer.queued_writes > Some(0))) {
             self.announce(format!("{name} holds {queued} queued messages until `cluster resolve-partition`"))
                 .await;
             *stage = Stage::Held;

@@ -92,13 +92,18 @@ impl Member {
         let is_alive = member.health == Health::Alive;
         if !force && !is_alive {
             return Err(Error::conflict(format!(
-                "{node} is unreachable; --force removes it, and abandons any messages that it has queued"
+                "{node} is unreachable; `cluster remove --force` removes it, and abandons any messages that it has queued"
             )));
         }
         if !force && member.report.is_some_and(|report| report.load.queued_writes > 0) {
             return Err(Error::conflict(format!(
-                "{node} has queued messages; replay them with `cluster resolve-partition`, or use --force"
+                "{node} has queued messages; replay them with `cluster resolve-partition`, or use `cluster remove --force`"
             )));
+        }
+        if is_alive && member.is_voter && !self.has_majority_without(&node) {
+            return Err(Error::conflict(
+                "the other voters would have no live majority; repair or remove the failed nodes first",
+            ));
         }
         let removal = async {
             let moves = if is_alive && member.has_session {
@@ -118,6 +123,20 @@ impl Member {
             tracing::warn!(component = "cluster", node, %error, "Node may still be cordoned; run `cluster rejoin`");
         }
         result
+    }
+
+    /// Predicts whether the leader will accept a removal, so that a rejected one moves no agent.
+    fn has_majority_without(&self, node: &str) -> bool {
+        let mut others = self.cluster.view().members;
+        others.retain(|other| {
+            other.name != node && !other.is_isolated && (other.is_voter || other.has_session)
+        });
+        let needed = match others.len() {
+            0 | 1 => 1,
+            2..=4 => 2,
+            _ => 3,
+        };
+        others.iter().filter(|other| other.health == Health::Alive && other.has_session).count() >= needed
     }
 
     async fn drain(&self, node: &str, time_max: Duration) -> Result<Vec<AgentMove>> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
-use bowline_cluster::ClusterNode;
+use bowline_cluster::{ClusterNode, Standing};
 use bowline_http::openapi::Fragment;
 use bowline_part::{
     ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Look, Part, PartError, Role,
@@ -205,7 +205,12 @@ impl FactSource for Member {
     }
 
     async fn facts(&self) -> Result<Value, StoreError> {
-        Ok(json!({ "standing": self.cluster.standing(), "members": self.cluster.peers().len() + 1 }))
+        let standing = self.cluster.standing();
+        let can_queue = standing == Standing::Minority && self.config.queued_writes_max > 0;
+        Ok(json!({
+            "standing": standing, "members": self.cluster.peers().len() + 1,
+            "accepts_messages": standing == Standing::Majority || can_queue,
+        }))
     }
 
     fn stopped(&self) -> Vec<String> {

@@ -56,6 +56,12 @@ pub(crate) fn stopped(parts: &[PartFacts]) -> Vec<String> {
     parts.iter().flat_map(|part| part.source.stopped()).collect()
 }
 
+/// Whether this node is a cluster member that rejects messages. The cluster's facts come from memory.
+pub(crate) async fn is_out_of_cluster(parts: &[PartFacts]) -> bool {
+    let Some(cluster) = parts.iter().find(|part| part.source.key() == "cluster") else { return false };
+    !cluster.source.facts().await.is_ok_and(|facts| facts["accepts_messages"] == true)
+}
+
 /// Whether a sync of any part's files has failed.
 pub(crate) fn has_failed_sync(parts: &[PartFacts]) -> bool {
     parts.iter().any(|part| part.source.has_failed_sync())

@@ -126,6 +126,9 @@ pub(super) async fn ready(State(api): State<Api>) -> Response {
     {
         failing.push("disk");
     }
+    if facts::is_out_of_cluster(&api.facts).await {
+        failing.push("cluster");
+    }
     if draining {
         failing.push("draining");
     }
@@ -192,7 +195,7 @@ struct Readiness {
     database: &'static str,
     engine: &'static str,
     response_time_ms: u64,
-    /// The reasons why requests can't be served: `database`, `schema`, `disk`, `draining`.
+    /// The reasons why requests can't be served: `database`, `schema`, `disk`, `cluster`, `draining`.
     failing: Vec<&'static str>,
     /// Other halted work, each as `NAME: cause`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
