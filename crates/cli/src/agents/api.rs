@@ -159,6 +159,9 @@ fn refused(error: ApiError) -> Failure {
     }
     let failure = Failure::from(error);
     let next = match failure.code.as_deref() {
+        Some("OUTCOME_UNKNOWN") => {
+            "check `bowline cluster status`, then repeat the command on a node in the majority"
+        }
         Some("AGENT_NOT_FOUND") => "`bowline agent list` shows the agents",
         Some("AGENT_STATE_CONFLICT") => "`bowline agent show NAME` tells an agent's state",
         Some("INVALID_WASM") => "`bowline agent create NAME` makes a folder with an agent that builds",

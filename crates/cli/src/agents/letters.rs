@@ -104,7 +104,7 @@ async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
     let page = contents::parse(&answer)?;
     let letters = entries(&page["data"]);
     if letters.is_empty() {
-        output::talk("there is no such dead letter");
+        output::talk("no dead letters found");
         return Ok(Exit::Done);
     }
     let row = |letter: &Value| {

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::AgentRef;
 use crate::terminal::output;
 
@@ -69,7 +69,7 @@ pub(crate) struct ListOptions {
 /// One API key.
 #[derive(Debug, Args)]
 pub(crate) struct KeyOptions {
-    /// The first 16 or more hex digits of the key's hash, as `list` shows them
+    /// The first 16 or more hex digits of the key's hash, as `list --output wide` shows them
     #[arg(value_name = "PREFIX")]
     prefix: String,
     /// The tenant; the remembered one if left out
@@ -99,9 +99,22 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     }
 }
 
+/// The named or remembered tenant, or else the cluster's default.
+async fn tenant(context: &Context, named: Option<TenantId>) -> Result<TenantId, Failure> {
+    let known = context.tenant(named);
+    if known.is_ok() || context.only_prints() {
+        return known;
+    }
+    let status = context.client()?.json::<serde_json::Value>(&Call::get(&["api", "v1", "cluster"])).await;
+    status
+        .ok()
+        .and_then(|status| status["data"]["default_organization"].as_str()?.parse().ok())
+        .map_or(known, Ok)
+}
+
 async fn create(context: &Context, options: CreateOptions) -> Outcome {
     let body = json!({
-        "tenantId": context.tenant(options.tenant)?,
+        "tenantId": tenant(context, options.tenant).await?,
         "storeIds": options.stores,
         "readOnly": options.read_only,
         "admin": options.admin,
@@ -133,7 +146,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         Some(agent) => Call::get(&["api", "v1", "agents", agent, "api-keys"]),
         None => Call::get(&["api", "v1", "api-keys"]),
     };
-    let tenant = context.tenant(options.tenant)?;
+    let tenant = tenant(context, options.tenant).await?;
     let call = call.query("tenant_id", Some(tenant)).query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
@@ -171,7 +184,7 @@ fn per_minute(limit: Option<u32>) -> String {
 
 async fn show(context: &Context, options: KeyOptions) -> Outcome {
     let call = Call::get(&["api", "v1", "api-keys", &options.prefix])
-        .query("tenant_id", Some(context.tenant(options.tenant)?));
+        .query("tenant_id", Some(tenant(context, options.tenant).await?));
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
@@ -196,7 +209,7 @@ async fn show(context: &Context, options: KeyOptions) -> Outcome {
 async fn revoke(context: &Context, options: RevokeOptions) -> Outcome {
     let RevokeOptions { key: options, keep_made, revoke_made } = options;
     let call = Call::delete(&["api", "v1", "api-keys", &options.prefix])
-        .query("tenant_id", Some(context.tenant(options.tenant)?))
+        .query("tenant_id", Some(tenant(context, options.tenant).await?))
         .query("keep_made", (keep_made || revoke_made).then_some(keep_made));
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     match context.is_json() {

@@ -133,7 +133,7 @@ pub(crate) fn refused(error: BackupError) -> Failure {
         }
         BackupError::NotHandedOver { .. } => (
             Exit::Unreachable,
-            "run as the user that runs the node, and see its log; restart a node of an older version",
+            "run as the node's user, and see its log; a cluster member needs a majority, and a node of an older version a restart",
         ),
         BackupError::Engine { .. } => {
             (Exit::Usage, "name a PostgreSQL database with --database-url, or a data folder with --data")

@@ -206,11 +206,12 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
         }
     };
     let ended = node.run(stop_or_restart).await;
-    #[cfg(feature = "agents")]
     if restart.has_begun() && !is_signalled && futures_util::FutureExt::now_or_never(stop).is_none() {
-        if let Err(error) = ended {
+        if let Err(error) = &ended {
             tracing::warn!(component = "node", %error, "Shutdown before the restart was incomplete");
         }
+        tracing::info!(component = "node", "Restarting at the request of the cluster");
+        #[cfg(feature = "agents")]
         return Err(program.restart());
     }
     ended.map_err(|error| Failure::new(Exit::Unreachable, error.to_string()))?;

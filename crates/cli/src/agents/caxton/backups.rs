@@ -233,7 +233,14 @@ fn create(common: &Common, data: &Path, options: &CreateOptions) -> Outcome {
     common.as_bowline(data, &line)?;
     remember(data, &place)?;
     block_on(async {
-        let newest = place.backups().await?.iter().map(id_of).next_back();
+        let backups = place.backups().await?;
+        // The short ID has only minutes, so it may already be taken.
+        let newest = backups.split_last().map(|(newest, older)| {
+            match older.iter().any(|other| id_of(other) == id_of(newest)) {
+                true => newest.id.to_string(),
+                false => id_of(newest),
+            }
+        });
         output::talk(&format!("its id is {}", newest.unwrap_or_default()));
         Ok(Exit::Done)
     })

@@ -107,6 +107,9 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
             Exit::Unreachable if is_stopped && !is_start => {
                 failure.next("this node is stopped; run `cluster start`")
             }
+            Exit::Unreachable if failure.code.is_none() && failure.cause.starts_with("cannot reach") => {
+                failure.next("start this node, or run the command on another member")
+            }
             _ => failure,
         }
     })
@@ -199,7 +202,10 @@ pub(super) async fn operate(site: &Site<'_>, name: &str, request: Value) -> Resu
 
 pub(super) fn warn_of_silent(site: &Site<'_>, response: &Value) {
     for silent in entries(&response["silent"]) {
-        site.api.warn(format!("no response from {}: {}", text(&silent["node"]), text(&silent["problem"])));
+        let [node, problem] = ["node", "problem"].map(|member| text(&silent[member]));
+        let cause =
+            if problem == format!("{node} is unreachable") { String::new() } else { format!(": {problem}") };
+        site.api.warn(format!("no response from {node}{cause}"));
     }
 }
 

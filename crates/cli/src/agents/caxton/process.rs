@@ -37,6 +37,9 @@ const LOG_FILE: &str = "caxton.log";
 const AGENTS: &str = "agents";
 const COMPILED: &str = "compiled";
 
+/// The folder with the messages that a cluster member accepted in a minority.
+const QUEUED: &str = "queued";
+
 /// The longest time for a node to end, and to start.
 const ENDING_TIME_MAX: Duration = Duration::from_secs(60);
 const START_TIME_MAX: Duration = Duration::from_secs(30);
@@ -191,6 +194,9 @@ pub(super) fn dump(data: &Path, to: &Path) -> Outcome {
     let _folder = DataFolder::open(data).map_err(|error| Failure::usage(error.to_string()))?;
     let mut files = Vec::new();
     copy(&data.join(AGENTS), &to.join(AGENTS), Path::new(AGENTS), &mut files).map_err(refuse)?;
+    if data.join(QUEUED).is_dir() {
+        copy(&data.join(QUEUED), &to.join(QUEUED), Path::new(QUEUED), &mut files).map_err(refuse)?;
+    }
     let bytes: u64 = files.iter().filter_map(|file| file["bytes"].as_u64()).sum();
     let manifest = json!({ "made_at": SystemClock.now(), "data": data, "files": files });
     let manifest = serde_json::to_vec_pretty(&manifest).unwrap_or_default();

@@ -145,6 +145,9 @@ fn report(context: &Context, restored: Restored) -> Outcome {
     ];
     output::fields(fields.into_iter().chain(parts))?;
     let made_at = restored.manifest.created_at;
+    if restored.parts.iter().any(|placed| placed.part == "cluster") {
+        output::talk("\nnote: on SQLite, newer API keys return from any member that is not restored too");
+    }
     output::talk(&match restored.key_ends {
         KeyEnds::CarriedOver(_) => {
             format!("\nKeys that were registered after {made_at} are not in the backup: register them again.")

@@ -69,6 +69,10 @@ fn processes(facts: &ProcessFacts) -> Finding {
     let missing: Vec<Role> = needed().into_iter().filter(|role| !runs(role)).collect();
     let finding = match missing.first() {
         None => Finding::ok("a process of each role runs"),
+        // `caxton server start` runs these two roles, and needs no other process.
+        Some(_) if asked == ["gateway", "agents"] && missing.len() + 1 == needed().len() => {
+            Finding::nothing("this system only hosts agents; no process runs triggers")
+        }
         Some(first) => {
             let words: Vec<&str> = missing.iter().map(|role| role.word).collect();
             let name = first.application_name;
@@ -117,6 +121,7 @@ mod tests {
             assert_eq!(sick.status, Status::Fail, "{sick:?}");
             assert!(sick.cause.ends_with(named), "{sick:?}");
         }
+        assert!(found(Ok(None), Ok(&["gateway", "agents"])).has_no_subject);
         assert_eq!(found(Err("away".to_owned()), Ok(&all)).status, Status::Skipped);
         assert_eq!(found(Ok(None), Err("away".to_owned())).status, Status::Skipped);
     }

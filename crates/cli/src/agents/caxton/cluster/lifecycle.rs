@@ -91,7 +91,9 @@ pub(super) async fn start(site: &Site<'_>, force: bool) -> Outcome {
     wait(LAUNCH_TIME_MAX, "this machine's node has not started", responds).await?;
     let started = standby::start_all(&member, force).await.map_err(|error| Failure::no(error.to_string()))?;
     if let Some(founder) = &started.founder {
-        output::talk(&format!("{founder} was restored; the other nodes rebuild from it"));
+        output::talk(&format!(
+            "{founder} was restored; the other nodes rebuild from it, and get agents with `cluster rebalance`"
+        ));
     }
     if !started.silent.is_empty() {
         site.api.warn(format!("no response from {}", started.silent.join(", ")));

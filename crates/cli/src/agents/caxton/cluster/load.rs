@@ -36,8 +36,12 @@ pub(super) async fn performance(site: &Site<'_>) -> Outcome {
     });
     let mut rows: Vec<Value> = slowest.collect();
     if let Some(status) = &nodes.cluster {
-        let time = &status["convergence_ms"];
-        let is_good = time.as_f64() < Some(CONVERGENCE_MS_MAX) && entries(&status["partitions"]).len() == 1;
+        // Gossip has not converged for as long as a member has been silent.
+        let silences = entries(&status["members"])
+            .iter()
+            .map(|member| member["last_seen_secs"].as_f64().map_or(f64::INFINITY, |secs| secs * 1e3));
+        let ms = silences.chain(status["convergence_ms"].as_f64()).fold(0.0, f64::max);
+        let (time, is_good) = (&json!(ms), ms < CONVERGENCE_MS_MAX);
         let verdict = if is_good { "✓" } else { "✗ DEGRADED" };
         rows.push(json!({ "metric": "Gossip convergence", "target": "<5s", "actual": millis(time), "status": verdict }));
     }

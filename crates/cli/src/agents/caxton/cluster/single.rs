@@ -58,6 +58,7 @@ pub(super) async fn status(site: &Site<'_>) -> Outcome {
     for line in status_lines(&node) {
         output::line(&line)?;
     }
+    output::talk("note: this node is unclustered");
     Ok(Exit::Done)
 }
 

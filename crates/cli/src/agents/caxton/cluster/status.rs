@@ -70,7 +70,9 @@ pub(super) async fn show(site: &Site<'_>, status: &Value) -> Outcome {
     let active = members
         .iter()
         .filter(|member| if has_majority { is_active(member) } else { member["status"] == "alive" });
-    lines.push(format!("Nodes: {}/{} active", active.count(), members.len()));
+    if status["standing"] != "removed" {
+        lines.push(format!("Nodes: {}/{} active", active.count(), members.len()));
+    }
     lines.extend(status["leader"].as_str().map(|leader| format!("Leader: {leader}")));
     report(site, status, lines)?;
     if count(&status["members_expected"]) > members.len() as u64 {
@@ -78,6 +80,14 @@ pub(super) async fn show(site: &Site<'_>, status: &Value) -> Outcome {
             "only {} of {} expected nodes have joined",
             members.len(),
             status["members_expected"]
+        ));
+    }
+    if members.len() == 1
+        && let Some(rejection) = entries(&status["rejections"]).last()
+    {
+        site.api.warn(format!(
+            "this node has no peers, but rejected {}; run `bowline doctor --check cluster_tls`",
+            text(&rejection["peer"])
         ));
     }
     if status["is_replay_held"] == true {
@@ -104,6 +114,10 @@ pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option
         "No network partition: all nodes reach each other"
     };
     lines.insert(0, verdict.to_owned());
+    let has_majority = status["standing"] == "majority";
+    if sides.len() > 1 && !has_majority {
+        lines.push("The unreachable nodes may be down, in which case no majority exists; run this command on one of them".to_owned());
+    }
     match strategy {
         None | Some("auto" | "automatic") => {}
         Some("manual") => {
@@ -118,7 +132,8 @@ pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option
         }
     }
     let partitions: Vec<_> = sides.iter().map(|side| &side["nodes"]).collect();
-    let majority = sides.iter().find(|side| side["is_majority"] == true).map(|side| &side["nodes"]);
+    let majority =
+        sides.iter().find(|side| has_majority && side["is_majority"] == true).map(|side| &side["nodes"]);
     report(
         site,
         &json!({ "partitions": partitions, "majority": majority, "is_partitioned": is_partitioned }),
