@@ -30,7 +30,7 @@ pub(crate) fn settings(more: &Value) -> String {
 }
 
 /// The module of an example agent.
-fn module(example: &str) -> Vec<u8> {
+pub(crate) fn module(example: &str) -> Vec<u8> {
     let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agents/modules");
     let path = modules.join(example).with_extension("wasm");
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))

@@ -20,18 +20,18 @@ use crate::commands::Person;
 use crate::node::{ADMIN_KEY, Node};
 use crate::site::{TestSite, closed_url, from_xtask, until};
 
-const SECRETS: [&str; 3] = ["bearer-4f9c2a71", "header-8d1e6b30", "query-5a7c9e12"];
+pub(crate) const SECRETS: [&str; 3] = ["bearer-4f9c2a71", "header-8d1e6b30", "query-5a7c9e12"];
 
 #[derive(Default)]
-struct Service {
-    url: String,
+pub(crate) struct Service {
+    pub(crate) url: String,
     requests: Mutex<Vec<String>>,
     /// Responses wait while a test holds the write lock.
-    gate: RwLock<()>,
+    pub(crate) gate: RwLock<()>,
 }
 
 impl Service {
-    async fn start() -> Arc<Self> {
+    pub(crate) async fn start() -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let service =
             Arc::new(Self { url: format!("http://{}", listener.local_addr().unwrap()), ..Self::default() });
@@ -60,7 +60,7 @@ impl Service {
         stream.write_all((head + &body).as_bytes()).await
     }
 
-    fn requests(&self) -> Vec<String> {
+    pub(crate) fn requests(&self) -> Vec<String> {
         self.requests.lock().unwrap().clone()
     }
 }
@@ -79,7 +79,7 @@ fn has_secret(text: &str) -> bool {
     SECRETS.iter().any(|secret| text.contains(secret))
 }
 
-fn assert_no_secret_in(path: &Path) {
+pub(crate) fn assert_no_secret_in(path: &Path) {
     if path.is_dir() {
         path.read_dir().unwrap().for_each(|entry| assert_no_secret_in(&entry.unwrap().path()));
     } else if path.is_file() {

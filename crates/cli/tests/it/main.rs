@@ -56,6 +56,9 @@ mod chain_triggers;
 mod client;
 mod clients;
 mod clock;
+mod cluster_agents;
+mod cluster_nodes;
+mod cluster_operations;
 mod commands;
 mod compatibility;
 mod console;
@@ -159,10 +162,12 @@ macro_rules! on_both {
 mod agents_page;
 mod agents_tools;
 mod external;
+mod cluster_faults;
 mod of_agents;
 mod of_backups;
 mod of_casper;
 mod of_chain;
+mod of_cluster;
 mod of_compatibility;
 
 on_both! {

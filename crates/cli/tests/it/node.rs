@@ -85,7 +85,9 @@ impl Spec {
 
     /// Started under another name, with that command line.
     pub(crate) fn called(mut self, program: PathBuf, arguments: &[&str]) -> Self {
-        std::os::unix::fs::symlink(BINARY, &program).unwrap();
+        if !program.is_symlink() {
+            std::os::unix::fs::symlink(BINARY, &program).unwrap();
+        }
         self.program = Some((program, arguments.iter().map(|word| (*word).to_owned()).collect()));
         self
     }

@@ -6,6 +6,7 @@
 
 mod anchoring;
 mod approving;
+mod clustering;
 mod contracts;
 mod hosting;
 mod page;
@@ -32,6 +33,7 @@ use page::{Block, Kind};
 
 pub(crate) use anchoring::every_block_of_the_anchors_page_runs;
 pub(crate) use approving::every_block_of_the_approvals_page_runs;
+pub(crate) use clustering::every_block_of_the_cluster_page_runs;
 pub(crate) use contracts::every_block_of_the_chain_page_runs;
 pub(crate) use hosting::every_block_of_the_agents_page_runs;
 pub(crate) use sidecar::every_block_of_the_casper_page_runs;

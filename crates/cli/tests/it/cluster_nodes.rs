@@ -1,0 +1,235 @@
+//! A cluster of `caxton server start` processes on private loopback ports.
+//!
+//! Nodes are numbered from 1 and named `node-N`. They share the runbook's settings file and the site's database, if it has one.
+//! Each has its own admin key, and keeps its ports across restarts.
+
+#[path = "../../src/demo/network.rs"]
+mod network;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bowline_conformance::free_port;
+use serde_json::{Value, json};
+
+use self::network::Network;
+use crate::agents_node::{Team, one_more};
+use crate::client::Api;
+use crate::node::{BINARY, Ended, Node, Spec, run_program};
+use crate::site::{TestSite, until};
+
+const NODES_MAX: u8 = 7;
+const CONFIG: &str = "\
+coordination:
+  cluster:
+    bind_addr: 0.0.0.0:7946
+    bootstrap_expect: 3
+security:
+  cluster:
+    mtls:
+      enabled: true
+      ca_cert: /etc/caxton/certs/ca.crt
+";
+
+pub(crate) struct Addresses {
+    bind: SocketAddr,
+    pub(crate) cluster: SocketAddr,
+    api_port: u16,
+    pub(crate) metrics_port: u16,
+}
+
+pub(crate) struct TestCluster {
+    pub(crate) nodes: BTreeMap<u8, Node>,
+    pub(crate) addresses: BTreeMap<u8, Addresses>,
+    /// `KEY=VALUE` settings for the nodes that start from now on.
+    pub(crate) overrides: Vec<String>,
+    network: Network,
+    site: Arc<TestSite>,
+}
+
+impl TestCluster {
+    /// The settings and the ports, without an authority or a process.
+    pub(crate) async fn new(site: &Arc<TestSite>) -> Self {
+        for folder in ["etc", "programs"] {
+            std::fs::create_dir(site.path(folder)).unwrap();
+        }
+        for program in ["programs/caxton", "programs/bowline"] {
+            std::os::unix::fs::symlink(BINARY, site.path(program)).unwrap();
+        }
+        site.write("etc/config.yaml", CONFIG.replace("/etc/caxton", site.path("etc").to_str().unwrap()));
+        let (mut network, mut addresses) = (Network::default(), BTreeMap::new());
+        for node in 1..=NODES_MAX {
+            let (bind, cluster) = network.attach(node, free_port()).await.unwrap();
+            addresses
+                .insert(node, Addresses { bind, cluster, api_port: free_port(), metrics_port: free_port() });
+        }
+        Self {
+            nodes: BTreeMap::new(),
+            addresses,
+            overrides: vec!["runtime.max_agents=50".to_owned()],
+            network,
+            site: site.clone(),
+        }
+    }
+
+    /// A healthy cluster of `size` nodes.
+    pub(crate) async fn of(site: &Arc<TestSite>, size: u8) -> Self {
+        let mut cluster = Self::new(site).await;
+        cluster.form(size).await;
+        cluster
+    }
+
+    pub(crate) async fn form(&mut self, size: u8) {
+        self.caxton(1, "security init-ca --output etc/certs").await.must(0);
+        self.start(1, "--bootstrap").await;
+        for node in 2..=size {
+            self.join(node, 1).await;
+        }
+        self.until_healthy().await;
+    }
+
+    pub(crate) fn spec(&self, node: u8, flags: &str) -> Spec {
+        let Addresses { bind, cluster, api_port, metrics_port } = &self.addresses[&node];
+        let line = format!(
+            "server start {flags} --node-id node-{node} --bind-addr {bind} --advertise-addr {cluster} \
+             --api-addr 127.0.0.1:{api_port} --override server.metrics_port={metrics_port}"
+        );
+        let words: Vec<_> = line
+            .split_whitespace()
+            .chain(self.overrides.iter().flat_map(|setting| ["--override", setting]))
+            .collect();
+        let spec = self
+            .site
+            .node(&format!("node-{node}"))
+            .without("BOOTSTRAP_ADMIN_API_KEY")
+            .called(self.site.path("programs/caxton"), &words);
+        self.environment(node).iter().fold(spec, |spec, (name, value)| spec.env(name, value))
+    }
+
+    /// Starts or restarts a node, and waits until its API listens.
+    pub(crate) async fn start(&mut self, node: u8, flags: &str) {
+        let started = self.spec(node, flags).start().await;
+        self.nodes.insert(node, started);
+    }
+
+    pub(crate) async fn join(&mut self, node: u8, seed: u8) {
+        self.start(node, &format!("--join {}", self.addresses[&seed].cluster)).await;
+    }
+
+    /// SIGKILL.
+    pub(crate) fn kill(&mut self, node: u8) {
+        self.nodes.remove(&node).unwrap().kill();
+    }
+
+    /// SIGTERM, and a clean exit.
+    pub(crate) async fn stop(&mut self, node: u8) {
+        let mut node = self.nodes.remove(&node).unwrap();
+        node.terminate();
+        assert!(node.ended().await.success());
+    }
+
+    /// Separates these nodes from the others; an empty list heals the network.
+    pub(crate) fn partition(&self, nodes: &[u8]) {
+        self.network.partition(nodes);
+    }
+
+    pub(crate) fn data(&self, node: u8) -> PathBuf {
+        self.site.path(&format!("node-{node}"))
+    }
+
+    /// A node's API with its admin key.
+    pub(crate) fn api(&self, node: u8) -> Api {
+        Api::new(&self.url(node))
+            .with_key(std::fs::read_to_string(self.data(node).join("admin.key")).unwrap().trim())
+    }
+
+    /// The cluster's default organization, through one node.
+    pub(crate) async fn team(&self, node: u8) -> Team {
+        Team {
+            api: self
+                .api(node)
+                .and("x-organization-id", self.status(node).await["default_organization"].as_str().unwrap()),
+        }
+    }
+
+    /// Null while the node does not respond.
+    pub(crate) async fn status(&self, node: u8) -> Value {
+        self.api(node)
+            .try_ask("GET", "/api/v1/cluster", "")
+            .await
+            .map_or(Value::Null, |response| response.body()["data"].take())
+    }
+
+    /// Waits until all running nodes see each other in the majority.
+    pub(crate) async fn until_healthy(&self) {
+        for node in self.nodes.keys() {
+            until(async || {
+                let status = self.status(*node).await;
+                let members = status["members"].as_array().into_iter().flatten();
+                let healthy = members.filter(|member| {
+                    member["status"] == "alive"
+                        && member["standing"] == "majority"
+                        && member["cannot_reach"] == json!([])
+                });
+                healthy.count() == self.nodes.len()
+            })
+            .await;
+        }
+    }
+
+    /// Runs `caxton` as on a node's machine.
+    pub(crate) async fn caxton(&self, node: u8, line: &str) -> Ended {
+        let environment = self.environment(node);
+        let environment: Vec<_> = environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let words: Vec<_> = line.split_whitespace().collect();
+        run_program(&self.site.path("programs/caxton"), &self.site.path(""), &environment, &words, "").await
+    }
+
+    /// The variables of a shell on a node's machine.
+    pub(crate) fn environment(&self, node: u8) -> Vec<(&'static str, String)> {
+        let [data, config] =
+            [self.data(node), self.site.path("etc/config.yaml")].map(|path| path.display().to_string());
+        let own = [
+            ("CAXTON_API", self.url(node)),
+            ("BOWLINE_URL", self.url(node)),
+            ("CAXTON_DATA_DIR", data.clone()),
+            ("BOWLINE_DATA", data),
+            ("CAXTON_CONFIG", config),
+        ];
+        own.into_iter().chain(self.site.database_url().map(|url| ("DATABASE_URL", url))).collect()
+    }
+
+    /// Writes a stand-in for a release: a script that runs the test's binary, and is much smaller.
+    pub(crate) fn write_release(&self, name: &str) {
+        self.site
+            .write(name, format!("#!/bin/sh\nexec {} \"$@\"\n", self.site.path("programs/caxton").display()));
+    }
+
+    fn url(&self, node: u8) -> String {
+        format!("http://127.0.0.1:{}", self.addresses[&node].api_port)
+    }
+}
+
+/// Retries one `exactly_once` message through these nodes in turn, and returns the acknowledgement.
+pub(crate) async fn deliver(teams: &[Team], agent: &str) -> Value {
+    let (message, mut teams, mut acknowledgement) =
+        (one_more(agent, "exactly_once").to_string(), teams.iter().cycle(), None);
+    until(async || {
+        let response = teams.next().unwrap().api.try_ask("POST", "/api/v1/messages", message.clone()).await;
+        acknowledgement = response.ok().filter(|response| response.status < 300);
+        acknowledgement.is_some()
+    })
+    .await;
+    acknowledgement.unwrap().body()
+}
+
+/// Waits until a counter has counted `expected` messages, and checks that it counts no more.
+pub(crate) async fn assert_total(team: &Team, agent: &str, expected: u64) {
+    let query = json!({ "performative": "query-ref" });
+    until(async || team.invoke(agent, &query).await.body()["content"]["total"].as_u64() >= Some(expected))
+        .await;
+    team.until_idle(agent).await;
+    assert_eq!(team.counted(agent).await[1], expected);
+}

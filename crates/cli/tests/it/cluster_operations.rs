@@ -1,0 +1,238 @@
+//! Cluster administration on real processes: API keys, upgrades, backups and the demo.
+//!
+//! `procedures::clustering` runs the remaining commands, from the runbook.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::agents_node::{Team, put_modules};
+use crate::author::Author;
+use crate::client::{Answer, Api};
+use crate::cluster_nodes::{TestCluster, assert_total, deliver};
+use crate::node::bowline;
+use crate::site::{TestSite, from_xtask, until};
+
+async fn create_key(api: &Api, tenant: &str) -> Answer {
+    api.post(
+        &format!("/api/v1/agents/{}/api-keys", Uuid::from_u128(1)),
+        json!({ "tenantId": tenant, "admin": true }).to_string(),
+    )
+    .await
+}
+
+async fn revoke(api: &Api, key: &Value) -> Answer {
+    let [prefix, tenant] = ["keyHashPrefix", "tenantId"].map(|member| key[member].as_str().unwrap());
+    api.ask("DELETE", &format!("/api/v1/api-keys/{prefix}?tenant_id={tenant}"), "").await
+}
+
+fn with_key(cluster: &TestCluster, node: u8, key: &Value) -> Api {
+    cluster.api(node).with_key(key["apiKey"].as_str().unwrap())
+}
+
+async fn assert_everywhere(cluster: &TestCluster, key: &Value, status: u16) {
+    for node in cluster.nodes.keys() {
+        assert_eq!(with_key(cluster, *node, key).get("/api/v1/api-keys").await.status, status, "node-{node}");
+    }
+}
+
+pub(crate) async fn keys_are_adopted_shared_and_revoked_on_every_node(site: Arc<TestSite>) {
+    let mut cluster = TestCluster::new(&site).await;
+    cluster.start(1, "--bootstrap").await;
+    assert!(cluster.nodes[&1].said().contains("unclustered"), "there is no authority yet");
+    put_modules(&site, &["counter"]);
+    cluster.caxton(1, "deploy counter.wasm").await.must(0);
+    cluster.caxton(1, "agent invoke counter").await.must(0);
+    let adopted = create_key(&cluster.api(1), &Uuid::new_v4().to_string()).await.json();
+    cluster.stop(1).await;
+    cluster.form(3).await;
+    assert_everywhere(&cluster, &adopted, 200).await;
+    assert!(cluster.caxton(3, "agent invoke counter").await.must(0).stdout.contains(r#""total":2"#));
+
+    let team = cluster.team(1).await;
+    let parent = create_key(&cluster.api(2), team.organization()).await.json();
+    let child = create_key(&with_key(&cluster, 3, &parent), team.organization()).await.json();
+    assert_everywhere(&cluster, &child, 200).await;
+    assert_eq!(revoke(&team.api, &parent).await.json()["made_revoked"], 1);
+    assert_everywhere(&cluster, &child, 401).await;
+
+    let stolen = create_key(&team.api, team.organization()).await.json();
+    cluster.partition(&[3]);
+    until(async || cluster.status(3).await["standing"] == "minority").await;
+    assert_eq!(create_key(&cluster.api(3), team.organization()).await.status, 503);
+    assert_eq!(revoke(&cluster.api(3), &adopted).await.status, 503);
+    for sender in [Team { api: with_key(&cluster, 3, &stolen) }, cluster.team(3).await] {
+        assert_eq!(deliver(&[sender], "counter").await["status"], "queued");
+    }
+    until(async || revoke(&team.api, &stolen).await.status == 200).await;
+    cluster.partition(&[]);
+    until(async || cluster.status(3).await["queued_writes"] == 0).await;
+    cluster.until_healthy().await;
+    assert_total(&team, "counter", 3).await;
+    assert_everywhere(&cluster, &stolen, 401).await;
+    assert_everywhere(&cluster, &adopted, 200).await;
+
+    let foreign_admin = cluster.api(1).with_key(cluster.api(3).key());
+    assert_eq!(foreign_admin.get("/api/v1/cluster").await.status, 200);
+    cluster.caxton(1, "cluster leave --node node-3").await.must(0);
+    assert_eq!(foreign_admin.get("/api/v1/cluster").await.status, 401);
+    until(async || cluster.api(3).get("/ready").await.status == 503).await;
+    assert_eq!(cluster.api(2).get("/ready").await.status, 200);
+    bowline(&site.path(""), &["api-keys", "list", "--data", "node-2", "--url", cluster.api(2).address()])
+        .await
+        .must(0);
+    assert!(cluster.api(1).get("/api/v1/audit-log").await.text.contains("cluster.node_removed"));
+}
+
+pub(crate) async fn five_nodes_upgrade_under_load_and_lose_nothing(site: Arc<TestSite>) {
+    let mut cluster = TestCluster::new(&site).await;
+    cluster.write_release("next");
+    let sign = "cluster upgrade sign next --into releases --output json";
+    cluster.caxton(1, &format!("{sign} --version v6.6.6 --key stranger.key")).await.must(0);
+    let signed = cluster.caxton(1, &format!("{sign} --version v9.0.0 --key release.key")).await.json(0);
+    for (setting, member) in [("source", "source"), ("keys", "public_key")] {
+        cluster.overrides.push(format!("cluster.upgrade.{setting}={}", signed[member].as_str().unwrap()));
+    }
+    cluster.form(5).await;
+    let rejected = cluster.caxton(2, "cluster upgrade start --version v6.6.6").await;
+    assert!(rejected.must(1).stdout.contains("no valid signature"), "{rejected:?}");
+
+    let teams = [cluster.team(1).await, cluster.team(4).await];
+    teams[0].deploy("counter", "counter", json!({})).await;
+    let (is_finished, mut acknowledged) = (Cell::new(false), 0);
+    let load = async {
+        while !is_finished.get() {
+            deliver(&teams, "counter").await;
+            acknowledged += 1;
+        }
+    };
+    let upgrade = async {
+        cluster.caxton(2, "cluster upgrade start --version v9.0.0 --canary-duration 1s").await.must(0);
+        for wanted in 1..=5 {
+            until(async || {
+                let status = cluster.status(3).await;
+                status["plan"]["steps"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|step| step["state"] == "done")
+                    .count()
+                    >= wanted
+            })
+            .await;
+        }
+        is_finished.set(true);
+    };
+    tokio::join!(load, upgrade);
+    assert_total(&teams[0], "counter", acknowledged).await;
+
+    // A supervisor starts the installed program.
+    cluster.kill(5);
+    cluster.start(5, "").await;
+    cluster.until_healthy().await;
+    let status = cluster.status(5).await;
+    assert_eq!(status["plan"]["phase"], "completed");
+    assert!(
+        status["members"].as_array().unwrap().iter().all(|member| member["version"] == "v9.0.0"),
+        "{status}"
+    );
+    cluster.caxton(5, "cluster verify").await.must(0);
+}
+
+pub(crate) async fn a_backup_restores_to_a_cluster_of_another_size(site: Arc<TestSite>) {
+    let mut cluster = TestCluster::of(&site, 3).await;
+    let teams = [cluster.team(1).await];
+    teams[0].deploy("counter", "counter", json!({})).await;
+    deliver(&teams, "counter").await;
+    let key = create_key(&teams[0].api, teams[0].organization()).await.json();
+    let author = Author::known_to(&cluster.api(2)).await;
+    author.grow(&cluster.api(2), 4).await;
+    let previous_id = cluster.status(1).await["cluster_id"].take();
+    cluster.stop(3).await;
+    let owner = teams[0].agent("counter").await["node"].take();
+    cluster.caxton(1, &format!("cluster leave --node {}", owner.as_str().unwrap())).await.must(1);
+    assert_eq!(teams[0].agent("counter").await["node"], owner, "a rejected removal moves nothing");
+    let created = cluster.caxton(1, "backup create --destination backups --output json").await;
+    assert!(created.must(0).stderr.contains("node-3 did not provide"), "{created:?}");
+    cluster.nodes.clear();
+
+    let restore =
+        format!("backup restore --destination backups --id {}", created.json(0)["id"].as_str().unwrap());
+    assert!(
+        cluster.caxton(4, &format!("{restore} --node node-3")).await.must(2).stderr.contains("no line of")
+    );
+    cluster.caxton(4, &format!("{restore} --node node-2")).await.must(0);
+    cluster.start(4, "--bootstrap").await;
+    cluster.join(5, 4).await;
+    cluster.until_healthy().await;
+    assert_ne!(cluster.status(5).await["cluster_id"], previous_id);
+    assert_total(&cluster.team(5).await, "counter", 1).await;
+    assert_everywhere(&cluster, &key, 200).await;
+    assert_eq!(author.read(&cluster.api(4), 10).await.len(), 4);
+
+    // With its majority lost, the survivor founds a cluster from its own replica.
+    cluster.kill(5);
+    until(async || cluster.status(4).await["standing"] == "minority").await;
+    assert_eq!(deliver(&[cluster.team(4).await], "counter").await["status"], "queued");
+    assert!(cluster.caxton(4, "cluster detect-partition").await.must(0).stdout.contains("may be down"));
+    assert!(
+        cluster
+            .caxton(4, "emergency stop --cluster")
+            .await
+            .must(1)
+            .stderr
+            .contains("no response from node-5")
+    );
+    let created = cluster.caxton(4, "backup create --destination backups").await;
+    let (_, id) = created.must(0).stderr.rsplit_once("its id is ").unwrap();
+    cluster.caxton(4, &format!("backup restore --id {id}")).await.must(0);
+    assert!(cluster.caxton(4, "cluster start").await.must(1).stderr.contains("--force"));
+    cluster.caxton(4, "cluster start --force --verify").await.must(0);
+    assert_total(&cluster.team(4).await, "counter", 2).await;
+}
+
+pub(crate) async fn a_release_from_a_bucket_is_installed_and_rolled_back(site: Arc<TestSite>) {
+    let (endpoint, bucket) = (from_xtask("BOWLINE_TEST_S3_URL"), format!("b{}", Uuid::new_v4().simple()));
+    let s3 = Api::new(&endpoint);
+    assert_eq!(s3.ask("PUT", &format!("/{bucket}"), "").await.status, 200);
+    let mut cluster = TestCluster::new(&site).await;
+    cluster.write_release("next");
+    let signed = cluster
+        .caxton(1, "cluster upgrade sign next --into releases --version v9.0.0 --key key -o json")
+        .await
+        .json(0);
+    let program = signed["file"].as_str().unwrap();
+    for file in [program, &format!("{program}.sig")] {
+        assert_eq!(
+            s3.ask("PUT", &format!("/{bucket}/{file}"), std::fs::read(site.path(file)).unwrap()).await.status,
+            200
+        );
+    }
+    cluster.overrides.extend([
+        format!("cluster.upgrade.source=s3://{bucket}/releases"),
+        format!("cluster.upgrade.endpoint={endpoint}"),
+        format!("cluster.upgrade.keys={}", signed["public_key"].as_str().unwrap()),
+    ]);
+    cluster.caxton(1, "security init-ca --output etc/certs").await.must(0);
+    let _node = cluster
+        .spec(1, "--bootstrap")
+        .env("AWS_ACCESS_KEY_ID", "test")
+        .env("AWS_SECRET_ACCESS_KEY", "test")
+        .start()
+        .await;
+    let version = async || cluster.status(1).await["members"][0]["version"].take();
+    let installed = version().await;
+    cluster.caxton(1, "cluster upgrade start --version v9.0.0 --canary-duration 0s --wait").await.must(0);
+    assert_eq!(version().await, "v9.0.0");
+    cluster.caxton(1, "cluster upgrade rollback").await.must(0);
+    assert_eq!(version().await, installed);
+}
+
+pub(crate) async fn the_cluster_demo_counts_every_message(site: Arc<TestSite>) {
+    let result =
+        bowline(&site.path(""), &["demo", "--cluster", "--data", "data", "--output", "json"]).await.json(0);
+    assert_eq!((&result["acknowledged"], &result["counted"]), (&json!(120), &json!(120)));
+    assert!(result["queued"].as_u64().unwrap() >= 30, "{result}");
+}

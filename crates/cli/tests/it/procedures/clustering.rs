@@ -1,0 +1,124 @@
+//! The page `docs/runbooks/cluster.md`, pasted into the shells of a live cluster.
+//!
+//! `ssh node-N` selects a node's environment, and `server start` gets private ports. Commands that only observe are repeated
+//! until they show what the page shows; all others must do so at once.
+
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
+
+use super::page::{self, Kind, Typed};
+use crate::agents_node::put_modules;
+use crate::cluster_nodes::{TestCluster, assert_total, deliver};
+use crate::site::{TestSite, from_xtask, until};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/runbooks/cluster.md");
+const OBSERVING: [&str; 6] = ["status", "members", "detect-partition", "stats", "curl", "doctor"];
+const RETRY_TIME_MAX: Duration = Duration::from_secs(45);
+const COMMAND_TIME_MAX: Duration = Duration::from_secs(120);
+
+pub(crate) async fn every_block_of_the_cluster_page_runs(site: Arc<TestSite>) {
+    let mut cluster = TestCluster::new(&site).await;
+    put_modules(&site, &["counter"]);
+    cluster.write_release("bowline");
+    let (blocks, mut heading) = (page::blocks(&std::fs::read_to_string(PAGE).unwrap()), "");
+    for block in &blocks {
+        assert_eq!(block.kind, Kind::Console, "line {}", block.line);
+        if heading != block.heading {
+            heading = &block.heading;
+            set_up(&mut cluster, heading).await;
+        }
+        let typed = block.typed();
+        for (index, one) in typed.iter().enumerate() {
+            paste(&site, &mut cluster, one, if index + 1 == typed.len() { block.exit } else { 0 }).await;
+        }
+    }
+    // One invocation and the messages of two partitions; the message after the backup is gone.
+    assert_total(&cluster.team(1).await, "counter", 7).await;
+}
+
+/// Causes the incident of a section.
+async fn set_up(cluster: &mut TestCluster, heading: &str) {
+    match heading {
+        "Node failure" => cluster.kill(2),
+        "Removing a node" => cluster.kill(5),
+        "Network partition" | "Holding the replay" => {
+            cluster.partition(&[3]);
+            until(async || cluster.status(3).await["standing"] == "minority").await;
+            for _ in 0..3 {
+                deliver(&[cluster.team(3).await], "counter").await;
+            }
+        }
+        "Healing" | "Releasing the replay" => {
+            cluster.partition(&[]);
+            cluster.until_healthy().await;
+        }
+        "Performance" => cluster.kill(4),
+        "Corruption" => {
+            cluster.stop(2).await;
+            std::fs::write(cluster.data(2).join("agents/agents.redb"), [0x55; 8_192]).unwrap();
+            cluster.start(2, "").await;
+            until(async || cluster.status(1).await["members"][1]["standing"] == "damaged").await;
+        }
+        "Restore" => drop(deliver(&[cluster.team(2).await], "counter").await),
+        _ => cluster.until_healthy().await,
+    }
+}
+
+async fn paste(site: &TestSite, cluster: &mut TestCluster, typed: &Typed, exit: i32) {
+    let command = localize(site, cluster, &typed.command);
+    let remote = command.strip_prefix("ssh node-").and_then(|rest| rest.split_once(' '));
+    let (node, command) =
+        remote.map_or((1, command.as_str()), |(node, rest)| (node.parse().unwrap(), rest.trim_matches('\'')));
+    if let Some(flags) = command.strip_prefix("caxton server start") {
+        return cluster.start(node, flags).await;
+    }
+    let shape: Vec<_> = typed.shape.iter().map(|line| localize(site, cluster, line)).collect();
+    let mut shell = Command::new(from_xtask("BOWLINE_TEST_BASH"));
+    shell.args(["-o", "pipefail", "-c", &format!("exec 2>&1; exec {command}")]).current_dir(site.path(""));
+    shell
+        .env_clear()
+        .envs(cluster.environment(node))
+        .env("PATH", format!("{}:{}", site.path("programs").display(), std::env::var("PATH").unwrap()));
+    shell.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+    let (started, is_endless) = (Instant::now(), command.ends_with("watch"));
+    loop {
+        let mut output = String::new();
+        let run = async {
+            let mut child = shell.spawn().unwrap();
+            let mut reader = BufReader::new(child.stdout.take().unwrap());
+            while reader.read_line(&mut output).await.unwrap() > 0 {
+                if is_endless && page::fits(&shape, &output) {
+                    return Some(exit);
+                }
+            }
+            child.wait().await.unwrap().code()
+        };
+        let code = tokio::time::timeout(COMMAND_TIME_MAX, run).await;
+        if code == Ok(Some(exit)) && page::fits(&shape, &output) {
+            return println!("$ {} ({:.1?})\n{output}", typed.command, started.elapsed());
+        }
+        let may_repeat =
+            OBSERVING.iter().any(|word| command.contains(word)) && started.elapsed() < RETRY_TIME_MAX;
+        assert!(may_repeat, "`{}` ended with {code:?}:\n{output}", typed.command);
+    }
+}
+
+fn localize(site: &TestSite, cluster: &TestCluster, text: &str) -> String {
+    let folders = [
+        ("/etc/caxton", "etc"),
+        ("/var/lib/caxton", "node-1"),
+        ("/srv/releases", "releases"),
+        ("/backup/", "backup/"),
+    ];
+    let text = folders
+        .iter()
+        .fold(text.to_owned(), |text, (shown, real)| text.replace(shown, site.path(real).to_str().unwrap()));
+    let text = text.replace("localhost:9090", &format!("127.0.0.1:{}", cluster.addresses[&1].metrics_port));
+    cluster.addresses.iter().fold(text, |text, (node, addresses)| {
+        text.replace(&format!("node-{node}:7946"), &addresses.cluster.to_string())
+    })
+}
