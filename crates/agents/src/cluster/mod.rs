@@ -91,7 +91,11 @@ impl ClusterMember {
             (config.clone(), Arc::clone(&line.clock), settings.queued_writes_max);
         let open_files = move || -> Result<_, OpenError> {
             let replica = Replica::open(&dir, replica, clock)?;
-            Ok((replica, MinorityQueue::open(&dir, writes_max)?, Sandbox::new(&engine_config, Some(&dir))?))
+            Ok((
+                replica,
+                MinorityQueue::open(&dir.with_file_name(queue::FOLDER), writes_max)?,
+                Sandbox::new(&engine_config, Some(&dir))?,
+            ))
         };
         let ((store, mut replica), queue, sandbox) = compute(open_files).await.map_err(failed)??;
         let host = Host::assemble(config, line, &secret, (sandbox, store, Found::default())).await?;

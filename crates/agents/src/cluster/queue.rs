@@ -1,9 +1,11 @@
 //! The durable messages that this node accepted while it had no majority, in the order of their arrival.
 //!
-//! They are on this node's disk only, in a file that a snapshot or a rebuild does not replace. Tenants share the limits as they
+//! They are on this node's disk only, in a folder that no snapshot, rebuild or restore replaces. Tenants share the limits as they
 //! share the mailboxes. All methods except `len` block.
 
+use std::fs::DirBuilder;
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,6 +19,8 @@ use crate::model::{Draft, FailureReason, Party, SendError};
 use crate::router::{Origin, Quota};
 use crate::store::{StoreFault, json_record, read_json_record};
 
+/// Next to the agents' folder.
+pub(super) const FOLDER: &str = "queued";
 const FILE: &str = "queued.redb";
 const WRITES: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("writes");
 const BYTES_MAX: u64 = 512 << 20;
@@ -58,6 +62,8 @@ impl MinorityQueue {
     pub(super) fn open(dir: &Path, writes_max: u64) -> Result<Self, StoreFault> {
         let path = dir.join(FILE);
         let load = || -> Result<Self, redb::Error> {
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            dir.parent().map_or(Ok(()), bowline_durable::sync_folder)?;
             let database = bowline_durable::open(&path, CACHE_BYTES, Integrity::Verify)?;
             let (slots, bytes, mut len) = (Quota::new(writes_max), Quota::new(BYTES_MAX), 0);
             let transaction = database.begin_write()?;
@@ -71,7 +77,12 @@ impl MinorityQueue {
             transaction.commit()?;
             Ok(Self { path: path.clone(), database, len: AtomicU64::new(len), slots, bytes })
         };
-        load().map_err(|error| StoreFault::File { path: path.clone(), problem: error.to_string() })
+        load().map_err(|error| {
+let problem = match bowline_durable::is_damage(&error) {
+true => format!("{error}; it holds the only copy of any messages queued in a minority: move it away to start without them"),
+false => error.to_string(),
+};
+StoreFault::File { path: path.clone(), problem } })
     }
 
     pub(super) fn len(&self) -> u64 {

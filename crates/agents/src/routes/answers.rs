@@ -3,7 +3,7 @@
 //! Sender and receiver are names, such as `echo` or `client:NAME`. Values come from the host's figures and from records
 //! in memory. This file refuses to read the disk.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bowline_types::{AgentId, TenantId, Timestamp};
 use serde::Serialize;
@@ -124,7 +124,15 @@ impl AgentAnswer {
             tenant_id: record.tenant_id,
             name: record.name.clone(),
             node: agent.placement().map_or(&host.config().node, |placement| &placement.node).clone(),
-            state: agent.state(),
+            // Without a lease, this node calls no agent, and the majority may have moved this one.
+            state: match agent.state() {
+                AgentState::Running
+                    if host.store().cluster().is_some_and(|cluster| !cluster.has_lease(Instant::now())) =>
+                {
+                    AgentState::Loaded
+                }
+                state => state,
+            },
             reason: record.reason.clone(),
             priority: manifest.priority,
             version: record.current,
