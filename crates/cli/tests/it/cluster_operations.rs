@@ -46,8 +46,29 @@ pub(crate) async fn keys_are_adopted_shared_and_revoked_on_every_node(site: Arc<
     cluster.caxton(1, "deploy counter.wasm").await.must(0);
     cluster.caxton(1, "agent invoke counter").await.must(0);
     let adopted = create_key(&cluster.api(1), &Uuid::new_v4().to_string()).await.json();
+    let members_of = async |cluster: &TestCluster| {
+        let mut members = std::collections::BTreeSet::new();
+        for command in [
+            "cluster status",
+            "cluster members",
+            "cluster ping",
+            "cluster compare-state",
+            "cluster detect-partition",
+            "resources",
+            "memory stats",
+        ] {
+            let printed: Value = serde_json::from_str(
+                &cluster.caxton(1, &format!("{command} --output json")).await.must(0).stdout,
+            )
+            .unwrap();
+            members.extend(printed.as_object().unwrap().keys().map(|member| format!("{command}: {member}")));
+        }
+        members
+    };
+    let unclustered = members_of(&cluster).await;
     cluster.stop(1).await;
     cluster.form(3).await;
+    assert_eq!(unclustered.difference(&members_of(&cluster).await).next(), None);
     assert_everywhere(&cluster, &adopted, 200).await;
     assert!(cluster.caxton(3, "agent invoke counter").await.must(0).stdout.contains(r#""total":2"#));
 

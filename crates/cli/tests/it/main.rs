@@ -161,8 +161,8 @@ macro_rules! on_both {
 
 mod agents_page;
 mod agents_tools;
-mod external;
 mod cluster_faults;
+mod external;
 mod of_agents;
 mod of_backups;
 mod of_casper;

@@ -58,7 +58,7 @@ pub enum BackupError {
         problem: String,
     },
     /// A node has the data folder, and does not hand over the files of its parts.
-    #[error("the node that has {data} does not hand over the files of its parts: {problem}")]
+    #[error("the node running in {data} could not provide its files: {problem}")]
     NotHandedOver {
         /// The data folder.
         data: PathBuf,

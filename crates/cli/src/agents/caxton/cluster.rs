@@ -118,11 +118,11 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
 async fn dispatch(site: &Site<'_>, command: Command) -> Outcome {
     match command {
         Command::Members => match site.api.cluster().await? {
-            Some(status) => status::members(site, &status),
+            Some(status) => status::members(site, &with_own_metrics(site, status).await?),
             None => single::members(site).await,
         },
         Command::Status => match site.api.cluster().await? {
-            Some(status) => status::show(site, &status).await,
+            Some(status) => status::show(site, &with_own_metrics(site, status).await?).await,
             None => single::status(site).await,
         },
         Command::Performance => load::performance(site).await,
@@ -169,6 +169,7 @@ impl Nodes {
         if !entries(&response["silent"]).is_empty() {
             site.api.warn(format!("no response from {}", listed(&response["silent"])));
         }
+        let response = if cluster.is_some() { with_own_metrics(site, response).await? } else { response };
         Ok(Self { cluster, response })
     }
 
@@ -179,6 +180,17 @@ impl Nodes {
             std::slice::from_ref(&self.response)
         }
     }
+}
+
+/// Adds the members that the JSON output has on an unclustered node, so that scripts work on both.
+async fn with_own_metrics(site: &Site<'_>, mut response: Value) -> Result<Value, Failure> {
+    if site.form == Form::Json
+        && let Some(members) = response.as_object_mut()
+        && let Value::Object(own) = node(site).await?
+    {
+        members.extend(own);
+    }
+    Ok(response)
 }
 
 /// The cluster's status, for a command that needs a cluster.

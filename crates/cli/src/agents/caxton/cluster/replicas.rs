@@ -50,7 +50,8 @@ pub(super) async fn verify(site: &Site<'_>, deep: bool, node: Option<String>) ->
 }
 
 pub(super) async fn compare(site: &Site<'_>, status: &Value) -> Outcome {
-    let result = operate(site, "compare-state", json!({})).await?;
+    let mut result = operate(site, "compare-state", json!({})).await?;
+    result["partitions"] = entries(&status["partitions"]).iter().map(|side| side["nodes"].clone()).collect();
     let replicas = entries(&result["replicas"]);
     let row = |member: &Value| {
         let node = text(&member["node"]);

@@ -142,7 +142,11 @@ pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option
 }
 
 pub(super) async fn ping(site: &Site<'_>, node: Option<String>) -> Outcome {
-    let response = site.api.ask(get(&["cluster", "ping"]).query("node", node.as_ref())).await?;
+    let mut response = site.api.ask(get(&["cluster", "ping"]).query("node", node.as_ref())).await?;
+    // As on an unclustered node, the top level describes one node.
+    for member in ["node", "rtt_ms"] {
+        response[member] = response["data"][0][member].clone();
+    }
     let pings = entries(&response["data"]);
     let lines = pings.iter().map(|ping| match ping["problem"].as_str() {
         Some(problem) => format!("{}: unreachable ({problem})", text(&ping["node"])),
