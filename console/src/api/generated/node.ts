@@ -5821,6 +5821,7 @@ export interface operations {
     parameters: {
       query?: {
         cursor?: string;
+        limit?: number;
       };
       path?: never;
     };

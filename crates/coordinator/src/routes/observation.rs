@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{JsonBody, NoMembers, Params, PathParams, Principal, Routes, routes};
+use bowline_http::{JsonBody, NoMembers, Params, PathParams, Principal, Routes, limit, routes};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
@@ -34,6 +34,8 @@ pub(super) fn add(all: Routes<ClusterRoutes>) -> Routes<ClusterRoutes> {
 struct EventQuery {
     /// `next` of the previous response. A cursor from before the node's restart returns all events.
     cursor: Option<String>,
+    /// The number of events, 1 to 100; all by default.
+    limit: Option<usize>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -89,11 +91,13 @@ async fn status(State(state): State<ClusterRoutes>, principal: Principal) -> Res
     responses((status = 200, description = "The result", body = EventList),
         (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered")))]
 async fn events(Admin { member, .. }: Admin, Params(query): Params<EventQuery>) -> Response<EventList> {
+    let limit = query.limit.map_or(Ok(usize::MAX), |given| limit(Some(given)))?;
     let process =
         format!("{:x}-", member.find(member.cluster.name())?.report.map_or(0, |report| report.start_id));
     let after = query.cursor.and_then(|cursor| cursor.strip_prefix(&process)?.parse().ok()).unwrap_or(0);
     drop(tokio::time::timeout(EVENT_WAIT_MAX, member.cluster.wait_events(after)).await);
-    let data = member.events(after);
+    let mut data = member.events(after);
+    data.truncate(limit);
     Ok(Json(EventList {
         next: format!("{process}{}", data.last().map_or(after, |event| event.sequence)),
         data,
