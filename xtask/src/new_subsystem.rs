@@ -50,7 +50,7 @@ const REGISTRATIONS: &[(&str, &str)] = &[
         "xtask/src/tidy/edges.rs",
         "    Row {\n        name: CENSUS,\n        layer: 3,\n        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],\n    },\n",
     ),
-    ("xtask/src/tidy/edges.rs", "CASPER, CENSUS,"),
+    ("xtask/src/tidy/edges.rs", "            CENSUS,\n"),
     (
         "docs/rights.md",
         "| `GET /api/v1/census` | 401 | 501 | 501 | 403 | 403 | 501 | 403 | 501 |\n\
@@ -132,10 +132,7 @@ fn generate(root: &Path, name: &str) -> Result<BTreeMap<PathBuf, String>> {
                 "{file} no longer has {sample:?}; register the sample there as REGISTRATIONS says, or correct that"
             );
         };
-        let copy = match *sample {
-            "CASPER, CENSUS," => format!(" {},", name.to_uppercase()),
-            sample => renamed(sample),
-        };
+        let copy = renamed(sample);
         let (before, after) = text.split_at(end);
         files.insert(path, format!("{before}{copy}{after}"));
     }

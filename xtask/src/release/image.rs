@@ -132,7 +132,7 @@ fn config(source: &Source<'_>, layers: &[Blob]) -> Result<Value> {
             "Env": ["PATH=/usr/local/bin", "BOWLINE_DATA=/var/lib/bowline"],
             "Entrypoint": ["bowline"],
             "Cmd": ["serve", "--config", "/etc/bowline/runbook.yaml"],
-            "ExposedPorts": { "8080/tcp": {}, "42069/tcp": {} },
+            "ExposedPorts": { "7946/tcp": {}, "8080/tcp": {}, "42069/tcp": {} },
             "WorkingDir": "/var/lib/bowline",
             "StopSignal": "SIGTERM",
             "Labels": {
@@ -270,7 +270,7 @@ mod tests {
             "/usr/local/bin/bowline".to_owned(),
             " accumen accucli accustress caxton; do ln -s bowline ".to_owned(),
             "BOWLINE_DATA=/var/lib/bowline".to_owned(),
-            "EXPOSE 8080 42069".to_owned(),
+            "EXPOSE 7946 8080 42069".to_owned(),
             "ENTRYPOINT [\"bowline\"]".to_owned(),
             "CMD [\"serve\", \"--config\", \"/etc/bowline/runbook.yaml\"]".to_owned(),
         ] {
