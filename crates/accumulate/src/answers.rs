@@ -83,7 +83,7 @@ pub enum Fate {
     Pending,
     /// The network does not know it, and would still execute it.
     Open,
-    /// The network does not know it and will never execute it: its timestamp or page version is outdated.
+    /// It needs a new signature: this one failed inside a block, or its timestamp or page version is outdated.
     Void,
 }
 
@@ -125,6 +125,8 @@ impl Answer {
 /// The outcome of one message of an envelope.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Submission {
+    /// The network omits `false`.
+    #[serde(default)]
     success: bool,
     #[serde(default)]
     message: String,
@@ -153,7 +155,7 @@ impl MessageStatus {
     /// The status, from its number or else its name; none if the endpoint sends neither.
     pub(crate) fn status(&self) -> Option<Status> {
         let by_name = || self.status.as_deref().and_then(Status::of_name);
-        self.number.map(Status::new).or_else(by_name)
+        self.number.filter(|number| *number != 0).map(Status::new).or_else(by_name)
     }
 
     fn refusal(&self) -> Option<Refusal> {
@@ -163,23 +165,35 @@ impl MessageStatus {
         let message = self.error.as_ref().map_or_else(String::new, |error| shortened(&error.message));
         status.or(by_error).map(|status| Refusal { status, message })
     }
+}
 
-    /// The outcome of the transaction that has this status.
-    pub(crate) fn fate(&self) -> Result<Fate, String> {
-        match (self.refusal(), self.status()) {
-            (Some(refusal), _) => Ok(Fate::Failed(refusal)),
-            (None, Some(Status::DELIVERED)) => Ok(Fate::Delivered),
-            (None, Some(_)) => Ok(Fate::Pending),
-            (None, None) => Err("the record has no status".to_owned()),
+/// The outcome of the transaction in a message record.
+///
+/// A block stores a transaction before it processes the signature, and only the principal's partition sets a status. A record
+/// without a status is therefore in transit if it lists an accepted signature; otherwise its signature failed.
+pub(crate) fn fate_of(record: &Value) -> Result<Fate, String> {
+    let found: MessageStatus = read(record, "")?;
+    match (found.refusal(), found.status()) {
+        (Some(refusal), _) => Ok(Fate::Failed(refusal)),
+        (None, Some(Status::DELIVERED)) => Ok(Fate::Delivered),
+        (None, Some(_)) => Ok(Fate::Pending),
+        (None, None) if found.status.is_some() || record.pointer("/message/transaction").is_none() => {
+            Err("the record has no known status".to_owned())
         }
+        (None, None) if record.pointer("/signatures/records/0").is_some() => Ok(Fate::Pending),
+        (None, None) => Ok(Fate::Void),
     }
 }
 
 impl Submission {
+    /// The error of this message itself. `success` describes the whole envelope.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.status.as_ref().and_then(MessageStatus::refusal)
+    }
+
     /// Whether the message was accepted.
     pub(crate) fn outcome(&self) -> Result<(), Refusal> {
-        let refusal = self.status.as_ref().and_then(MessageStatus::refusal);
-        match refusal {
+        match self.refusal() {
             Some(refusal) => Err(refusal),
             None if self.success => Ok(()),
             None => Err(Refusal { status: Status::UNKNOWN_ERROR, message: shortened(&self.message) }),
@@ -275,11 +289,18 @@ mod tests {
 
     #[test]
     fn the_fate_of_a_transaction_is_its_records_status() {
-        let fate = |value: Value| serde_json::from_value::<MessageStatus>(value).unwrap().fate();
+        let fate = |value: Value| fate_of(&value);
         assert_eq!(fate(json!({"status": "delivered", "statusNo": 201})), Ok(Fate::Delivered));
         assert_eq!(fate(json!({"status": "pending"})), Ok(Fate::Pending));
         let failed = fate(json!({"status": "unauthorized", "error": {"message": "no"}})).unwrap();
         assert!(matches!(failed, Fate::Failed(refusal) if refusal.status == Status::UNAUTHORIZED));
         assert!(fate(json!({})).is_err());
+        let stored =
+            |signatures: Value| fate(json!({"message": {"transaction": {}}, "signatures": signatures}));
+        assert_eq!(stored(json!({"total": 0})), Ok(Fate::Void));
+        assert_eq!(
+            stored(json!({"total": 1, "records": [{"recordType": "signatureSet"}]})),
+            Ok(Fate::Pending)
+        );
     }
 }

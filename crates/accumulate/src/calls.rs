@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::answers::{
-    Account, Fate, KeyPage, MessageStatus, NetworkStatus, Submission, TransactionRange, listed, read, scope,
+    Account, Fate, KeyPage, NetworkStatus, Submission, TransactionRange, fate_of, listed, read, scope,
     scope_of,
 };
 use crate::client::{Answers, Call, Client};
@@ -102,7 +102,7 @@ impl Client {
         let fate = self.ask(&calls, |answers| {
             let [page, record] = answers.as_slice() else { return Err("an answer is missing".to_owned()) };
             match (record, page) {
-                (Ok(record), _) => read::<MessageStatus>(record, "")?.fate().map(Ok),
+                (Ok(record), _) => fate_of(record).map(Ok),
                 (Err(refusal), Ok(page)) if refusal.status == Status::NOT_FOUND => {
                     let page: KeyPage = read(page, "/account")?;
                     let last_used = page.last_used(&key_hash).unwrap_or_default();
@@ -135,7 +135,7 @@ impl Client {
         .await
     }
 
-    async fn ask_one<T>(
+    pub(crate) async fn ask_one<T>(
         &self,
         method: &'static str,
         params: Value,
@@ -158,5 +158,9 @@ fn accepted(answer: &Value) -> Result<Result<(), Refusal>, String> {
     if submissions.is_empty() {
         return Err("the answer says nothing about the transaction".to_owned());
     }
-    Ok(submissions.iter().try_for_each(Submission::outcome))
+    let specific = submissions.iter().find_map(Submission::refusal);
+    match specific.map_or_else(|| submissions.iter().try_for_each(Submission::outcome), Err) {
+        Err(refusal) if refusal.status.is_of_server() => Err(refusal.to_string()),
+        outcome => Ok(outcome),
+    }
 }

@@ -18,7 +18,6 @@ pub const PURCHASE_UNITS_MIN: u64 = 100;
 const PAGE_BYTES: u64 = 256;
 
 /// Fees in units.
-const SIGNATURE: u64 = 1;
 const DATA: u64 = 10;
 const CREATE_ACCOUNT: u64 = 2_500;
 const TRANSFER: u64 = 300;
@@ -29,20 +28,20 @@ const UPDATE_AUTH_FURTHER: u64 = 100;
 /// The highest fee of a failed transaction.
 pub(crate) const FAILED_FEE_MAX: u64 = 100;
 
-/// The fee of a transaction with one signature, in units.
+/// The fee of a transaction in units. It includes the initiating signature.
 pub fn fee_units(transaction: &Transaction) -> u64 {
     let pages = (transaction.encoded_bytes() as u64).div_ceil(PAGE_BYTES);
     let further = |count: usize, fee: u64| (count as u64).saturating_sub(1) * fee;
     let base = match &transaction.body {
-        Body::WriteData { .. } => return SIGNATURE + DATA * pages,
-        Body::AddCredits { .. } => return SIGNATURE,
+        Body::WriteData { .. } => return DATA * pages,
+        Body::AddCredits { .. } => return 0,
         Body::CreateDataAccount { .. } => CREATE_ACCOUNT,
         Body::SendTokens { to } => TRANSFER + further(to.len(), TRANSFER_FURTHER),
         Body::UpdateAccountAuth { operations } => {
             UPDATE_AUTH + further(operations.len(), UPDATE_AUTH_FURTHER)
         }
     };
-    SIGNATURE + base + DATA * (pages - 1)
+    base + DATA * (pages - 1)
 }
 
 /// The credit units that `acme` base units buy at the price `oracle`, in 10⁻⁴ US dollars.
@@ -88,6 +87,6 @@ mod tests {
                 body: Body::WriteData { entry: DataEntry::DoubleHash { data } },
             })
         };
-        assert_eq!((write(1), write(300), write(1_000)), (11, 21, 51));
+        assert_eq!((write(1), write(300), write(1_000)), (10, 20, 50));
     }
 }

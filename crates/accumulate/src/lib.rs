@@ -16,6 +16,7 @@ mod encoding;
 mod error;
 mod events;
 mod signature;
+mod signature_chain;
 pub mod simulator;
 mod status;
 mod transaction;
@@ -28,6 +29,7 @@ pub use credits::{ACME_UNITS, CREDIT_UNITS, PURCHASE_UNITS_MIN, acme_for_units, 
 pub use error::{ClientError, Refusal};
 pub use events::Blocks;
 pub use signature::{Draft, Envelope, KeySignature, Signature, Signer, key_hash};
+pub use signature_chain::{AcceptedSignature, RecordedTransaction, SignatureEntry};
 pub use status::Status;
 pub use transaction::{
     AuthOperation, Body, DataEntry, Header, Recipient, TRANSACTION_BYTES_MAX, Transaction, TransactionError,

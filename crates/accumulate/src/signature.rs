@@ -156,11 +156,13 @@ impl KeySignature {
 
     /// Whether this signature initiates the transaction of that hash and header, and is the key's.
     pub fn initiates(&self, header: &Header, hash: &Hash) -> bool {
-        let metadata = self.metadata_hash();
-        let message = signed_hash(&metadata, hash);
-        header.initiator == metadata
-            && self.transaction_hash == *hash
-            && self.public_key.verify(message.as_bytes(), &self.signature)
+        header.initiator == self.metadata_hash() && self.signs(hash)
+    }
+
+    /// Whether this is the key's valid signature of that transaction.
+    pub(crate) fn signs(&self, hash: &Hash) -> bool {
+        let message = signed_hash(&self.metadata_hash(), hash);
+        self.transaction_hash == *hash && self.public_key.verify(message.as_bytes(), &self.signature)
     }
 }
 

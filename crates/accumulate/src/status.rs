@@ -43,7 +43,7 @@ impl Status {
     pub const NOT_READY: Self = Self(504);
 
     /// The names in the network's JSON.
-    const NAMES: [(u16, &'static str); 23] = [
+    const NAMES: [(u16, &'static str); 29] = [
         (200, "ok"),
         (201, "delivered"),
         (202, "pending"),
@@ -55,6 +55,8 @@ impl Status {
         (403, "unauthorized"),
         (404, "notFound"),
         (405, "notAllowed"),
+        (406, "rejected"),
+        (407, "expired"),
         (409, "conflict"),
         (411, "badSignerVersion"),
         (412, "badTimestamp"),
@@ -67,6 +69,10 @@ impl Status {
         (503, "fatalError"),
         (504, "notReady"),
         (505, "wrongType"),
+        (506, "noPeer"),
+        (507, "peerMisbehaved"),
+        (508, "invalidRecord"),
+        (509, "streamAborted"),
     ];
 
     /// The status of that number.
@@ -96,7 +102,7 @@ impl Status {
 
     /// Whether the server is at fault, so that another endpoint may succeed.
     pub const fn is_of_server(self) -> bool {
-        matches!(self.0, 301 | 500 | 501 | 503 | 504)
+        matches!(self.0, 301 | 500..)
     }
 
     /// Whether the same transaction may succeed later: credits, tokens, page versions and timestamps change,
@@ -125,7 +131,7 @@ mod tests {
 
     #[test]
     fn what_only_people_can_change_does_not_pass() {
-        for name in ["badRequest", "unauthenticated", "unauthorized", "notFound", "conflict", "wrongType"] {
+        for name in ["badRequest", "unauthenticated", "unauthorized", "notFound", "conflict", "rejected"] {
             assert!(!Status::of_name(name).unwrap().may_pass(), "{name}");
         }
         for name in ["insufficientCredits", "badTimestamp", "badSignerVersion", "notReady", "internalError"] {

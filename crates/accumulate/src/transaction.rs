@@ -79,8 +79,8 @@ pub enum Body {
 pub struct Recipient {
     /// Its token account.
     pub url: AccountUrl,
-    /// Tokens in their smallest unit.
-    #[serde(with = "crate::wire::amount")]
+    /// Tokens in their smallest unit. The network omits zero.
+    #[serde(default, with = "crate::wire::amount")]
     pub amount: u128,
 }
 

@@ -59,7 +59,11 @@ pub(crate) mod parts {
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Vec<u8>>, D::Error> {
-        let texts = Vec::<String>::deserialize(deserializer)?;
-        texts.iter().map(|text| hex::decode(text).map_err(D::Error::custom)).collect()
+        // The network may write an empty part as null.
+        let texts = Vec::<Option<String>>::deserialize(deserializer)?;
+        texts
+            .into_iter()
+            .map(|text| hex::decode(text.unwrap_or_default()).map_err(D::Error::custom))
+            .collect()
     }
 }

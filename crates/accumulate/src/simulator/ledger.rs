@@ -1,11 +1,9 @@
 //! The simulator's accounts, and the rules by which its blocks change them.
-//!
-//! The signing key must be on a key page under an authority of the principal. The signature needs the page's
-//! version and a timestamp above the key's last one, and the page must afford the fee. A transaction that
-//! fails these checks when its block is made is dropped, as on the network. One authority's signature is
-//! enough here, and pages have no thresholds.
+//! A submission is checked only for its signature: key, page version, timestamp and a nonzero credit balance. A block stores the
+//! transaction and then charges the fee; if the signature fails there, the record keeps no status. A transaction stays pending
+//! until every authority of its principal has signed. Pages have no thresholds here, and nothing expires.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use bowline_ves::{AgentPublicKey, Hash};
 
@@ -19,6 +17,12 @@ use crate::url::AccountUrl;
 /// Transactions that one simulator keeps in memory.
 const TRANSACTIONS_MAX: usize = 1_000_000;
 
+/// The network's default limit on the parts of a data entry.
+const ENTRY_PARTS_MAX: usize = 100;
+
+/// The fee of a signature that does not initiate its transaction, in units.
+const COSIGNATURE_FEE: u64 = 1;
+
 /// ACME per faucet request, in base units.
 const FAUCET_AMOUNT: u128 = 10 * ACME_UNITS;
 
@@ -28,6 +32,8 @@ pub(super) struct Ledger {
     pub(super) accounts: BTreeMap<AccountUrl, Account>,
     pub(super) transactions: HashMap<Hash, Executed>,
     pub(super) waiting: VecDeque<(Transaction, KeySignature)>,
+    /// Signatures that a block has processed, by metadata and transaction. A failed one is never processed again either.
+    processed: HashSet<(Hash, Hash)>,
     /// Blocks that were made.
     pub(super) height: u64,
     /// The price of ACME, in units of 10⁻⁴ US dollars.
@@ -59,12 +65,17 @@ pub(super) struct Page {
     pub(super) credits: u64,
     /// The timestamp of each key's last signature, by the hash of the key.
     pub(super) keys: BTreeMap<Hash, u64>,
+    /// The accepted signatures, in order.
+    pub(super) signatures: Vec<KeySignature>,
 }
 
 #[derive(Debug)]
 pub(super) struct Executed {
     pub(super) transaction: Transaction,
-    pub(super) outcome: Result<(), Refusal>,
+    /// None until the initiating signature is accepted.
+    pub(super) outcome: Option<Result<Status, Refusal>>,
+    /// The pages that have signed, the initiator first.
+    pub(super) signers: Vec<AccountUrl>,
 }
 
 fn refuse<T>(status: Status, message: impl Into<String>) -> Result<T, Refusal> {
@@ -77,6 +88,7 @@ impl Ledger {
             accounts: BTreeMap::new(),
             transactions: HashMap::new(),
             waiting: VecDeque::new(),
+            processed: HashSet::new(),
             height: 0,
             oracle,
         }
@@ -104,7 +116,7 @@ impl Ledger {
         for (url, kind, authorities) in [
             (url.clone(), Kind::Identity, vec![book.clone()]),
             (book, Kind::KeyBook, Vec::new()),
-            (page, Kind::KeyPage(Page { version: 1, credits, keys }), Vec::new()),
+            (page, Kind::KeyPage(Page { version: 1, credits, keys, signatures: Vec::new() }), Vec::new()),
             (tokens, Kind::TokenAccount { balance }, Vec::new()),
         ] {
             self.accounts.insert(url, Account { kind, authorities, history: Vec::new() });
@@ -122,18 +134,20 @@ impl Ledger {
         Ok(())
     }
 
-    /// The transactions of an envelope, each with the signature that initiates it.
+    /// The transactions of an envelope, once for each of their signatures.
     pub(super) fn check(&self, envelope: &Envelope) -> Result<Vec<(Transaction, KeySignature)>, Refusal> {
         let mut checked = Vec::new();
         for transaction in &envelope.transaction {
             let hash = transaction.hash();
-            let initiates = |signature: &&KeySignature| signature.initiates(&transaction.header, &hash);
-            let mut signatures = envelope.signatures.iter().map(|Signature::Ed25519(signature)| signature);
-            let Some(signature) = signatures.find(initiates) else {
-                return refuse(Status::UNAUTHENTICATED, format!("no signature initiates {hash}"));
-            };
-            self.check_signed(transaction, signature)?;
-            checked.push((transaction.clone(), signature.clone()));
+            let signatures = envelope.signatures.iter().map(|Signature::Ed25519(signature)| signature);
+            let before = checked.len();
+            for signature in signatures.filter(|signature| signature.signs(&hash)) {
+                self.check_signed(transaction, signature)?;
+                checked.push((transaction.clone(), signature.clone()));
+            }
+            if checked.len() == before {
+                return refuse(Status::UNAUTHENTICATED, format!("{hash} has no valid signature"));
+            }
         }
         if checked.is_empty() { refuse(Status::BAD_REQUEST, "the envelope is empty") } else { Ok(checked) }
     }
@@ -155,56 +169,98 @@ impl Ledger {
         if signature.timestamp <= *last_used {
             return refuse(Status::BAD_TIMESTAMP, format!("the key's last timestamp is {last_used}"));
         }
-        let Some(account) = self.accounts.get(principal) else {
-            return refuse(Status::NOT_FOUND, format!("account {principal} not found"));
-        };
-        let identity = self.accounts.get(&principal.identity()).map(|identity| &identity.authorities);
-        let own = Some(&account.authorities).filter(|own| !own.is_empty());
-        let is_authority = |book: AccountUrl| own.or(identity).is_some_and(|books| books.contains(&book));
-        if !signer.parent().is_some_and(is_authority) {
-            return refuse(Status::UNAUTHORIZED, format!("{signer} has no authority over {principal}"));
+        match &transaction.body {
+            Body::AddCredits { amount, .. } if signer.identity() == principal.identity() => match self
+                .balance(principal)
+            {
+                Some(balance) if balance >= *amount => Ok(()),
+                Some(_) => refuse(Status::INSUFFICIENT_BALANCE, format!("{principal} has too few tokens")),
+                None => refuse(Status::NOT_FOUND, format!("token account {principal} not found")),
+            },
+            _ if page.credits == 0 => {
+                refuse(Status::INSUFFICIENT_CREDITS, format!("{signer} has no credits"))
+            }
+            _ => Ok(()),
         }
-        let fee = fee_units(transaction);
-        if page.credits < fee {
-            return refuse(
-                Status::INSUFFICIENT_CREDITS,
-                format!("the fee is {fee}, {signer} has {}", page.credits),
-            );
-        }
-        Ok(())
     }
 
     /// Executes the waiting transactions; returns the new block's height.
     pub(super) fn make_block(&mut self) -> u64 {
         self.height += 1;
         while let Some((transaction, signature)) = self.waiting.pop_front() {
-            // The blocks and transactions before this one may have used the timestamp or the credits.
-            if self.check_signed(&transaction, &signature).is_err() {
-                continue;
-            }
-            let outcome = self.execute(&transaction);
-            let fee = fee_units(&transaction);
-            let fee = if outcome.is_ok() { fee } else { fee.min(FAILED_FEE_MAX) };
-            if let Some(Account { kind: Kind::KeyPage(page), .. }) = self.accounts.get_mut(&signature.signer)
-            {
-                page.credits = page.credits.saturating_sub(fee);
-                page.keys.insert(key_hash(&signature.public_key), signature.timestamp);
-            }
             let hash = transaction.hash();
-            if let Some(principal) = self.accounts.get_mut(&transaction.header.principal)
-                && outcome.is_ok()
-            {
-                principal.history.push(hash);
+            let is_initiator = transaction.header.initiator == signature.metadata_hash();
+            let fee = if is_initiator { fee_units(&transaction) } else { COSIGNATURE_FEE };
+            let is_accepted = self.processed.insert((signature.metadata_hash(), hash))
+                && self.check_signed(&transaction, &signature).is_ok()
+                && self.charge(&signature, fee);
+            let mut record = self.transactions.remove(&hash).unwrap_or(Executed {
+                transaction,
+                outcome: None,
+                signers: Vec::new(),
+            });
+            if is_accepted && (is_initiator || record.outcome == Some(Ok(Status::PENDING))) {
+                record.signers.push(signature.signer);
+                let outcome = self.deliver(&record);
+                if outcome.is_err()
+                    && let Some(payer) = record.signers.first().and_then(|url| self.page(url))
+                {
+                    payer.credits += fee_units(&record.transaction).saturating_sub(FAILED_FEE_MAX);
+                }
+                record.outcome = Some(outcome);
             }
-            self.transactions.insert(hash, Executed { transaction, outcome });
+            self.transactions.insert(hash, record);
         }
         self.height
+    }
+
+    pub(super) fn page(&mut self, url: &AccountUrl) -> Option<&mut Page> {
+        match &mut self.accounts.get_mut(url)?.kind {
+            Kind::KeyPage(page) => Some(page),
+            _ => None,
+        }
+    }
+
+    /// Charges and records a signature; false, with no change, if its page cannot afford the fee.
+    fn charge(&mut self, signature: &KeySignature, fee: u64) -> bool {
+        let Some(page) = self.page(&signature.signer).filter(|page| page.credits >= fee) else {
+            return false;
+        };
+        page.credits -= fee;
+        page.keys.insert(key_hash(&signature.public_key), signature.timestamp);
+        page.signatures.push(signature.clone());
+        true
+    }
+
+    /// Executes a transaction if all authorities have signed, including those that it adds.
+    fn deliver(&mut self, record: &Executed) -> Result<Status, Refusal> {
+        let principal = &record.transaction.header.principal;
+        let Some(account) = self.accounts.get(principal) else {
+            return refuse(Status::NOT_FOUND, format!("account {principal} not found"));
+        };
+        let identity = self.accounts.get(&principal.identity()).filter(|_| account.authorities.is_empty());
+        let mut required: Vec<&AccountUrl> = identity.unwrap_or(account).authorities.iter().collect();
+        if let Body::UpdateAccountAuth { operations } = &record.transaction.body {
+            required.extend(operations.iter().map(|AuthOperation::AddAuthority { authority }| authority));
+        }
+        let books: Vec<AccountUrl> = record.signers.iter().filter_map(AccountUrl::parent).collect();
+        if !required.into_iter().all(|book| books.contains(book)) {
+            return Ok(Status::PENDING);
+        }
+        self.execute(&record.transaction)?;
+        if let Some(account) = self.accounts.get_mut(principal) {
+            account.history.push(record.transaction.hash());
+        }
+        Ok(Status::DELIVERED)
     }
 
     /// Executes a transaction; a failure changes no account.
     fn execute(&mut self, transaction: &Transaction) -> Result<(), Refusal> {
         let principal = &transaction.header.principal;
         match &transaction.body {
+            Body::WriteData { entry } if entry.data().len() > ENTRY_PARTS_MAX => {
+                refuse(Status::BAD_REQUEST, "the entry has too many parts")
+            }
             Body::WriteData { .. } => match self.accounts.get(principal).map(|account| &account.kind) {
                 Some(Kind::DataAccount) => Ok(()),
                 _ => refuse(Status::BAD_REQUEST, format!("{principal} is no data account")),
@@ -222,19 +278,18 @@ impl Ledger {
                 Ok(())
             }
             Body::SendTokens { to } => {
-                if let Some(other) = to.iter().find(|recipient| self.balance(&recipient.url).is_none()) {
-                    return refuse(Status::NOT_FOUND, format!("{} is no token account", other.url));
-                }
                 let amounts = to.iter().map(|recipient| recipient.amount);
                 self.withdraw(principal, amounts.fold(0, u128::saturating_add))?;
                 for recipient in to {
-                    self.deposit(&recipient.url, recipient.amount)?;
+                    // A deposit is a transaction of its own, and a failed one is refunded.
+                    self.deposit(&recipient.url, recipient.amount)
+                        .or_else(|_| self.deposit(principal, recipient.amount))?;
                 }
                 Ok(())
             }
             Body::AddCredits { recipient, amount, oracle } => {
                 if *oracle != self.oracle {
-                    return refuse(Status::BAD_REQUEST, format!("the price is {}", self.oracle));
+                    return refuse(Status::UNKNOWN_ERROR, format!("the price is {}", self.oracle));
                 }
                 if !matches!(self.accounts.get(recipient), Some(Account { kind: Kind::KeyPage(_), .. })) {
                     return refuse(Status::NOT_FOUND, format!("{recipient} is no key page"));
@@ -292,7 +347,11 @@ impl Ledger {
                 Ok(())
             }
             Some(Kind::TokenAccount { balance }) => {
-                refuse(Status::INSUFFICIENT_BALANCE, format!("{url} has {balance}, less than {amount}"))
+                // The network gives this failure no code of its own.
+                refuse(
+                    Status::UNKNOWN_ERROR,
+                    format!("insufficient balance: {url} has {balance}, less than {amount}"),
+                )
             }
             _ => refuse(Status::BAD_REQUEST, format!("{url} is no token account")),
         }

@@ -154,6 +154,14 @@ impl Simulator {
         self.shared.faults.clear();
     }
 
+    /// Replaces the keys of a key page. Like every page update, this raises the version and resets the keys' timestamps.
+    pub fn set_keys(&self, page: &AccountUrl, keys: &[AgentPublicKey]) {
+        if let Some(page) = self.shared.ledger().page(page) {
+            page.version += 1;
+            page.keys = keys.iter().map(|key| (crate::key_hash(key), 0)).collect();
+        }
+    }
+
     /// The transactions that changed an account, in their order.
     pub fn history(&self, account: &AccountUrl) -> Vec<Transaction> {
         let ledger = self.shared.ledger();

@@ -5,12 +5,9 @@ use serde_json::{Value, json};
 
 use super::ledger::{Kind, Ledger};
 use crate::error::Refusal;
-use crate::status::Status;
-use crate::transaction::Transaction;
+use crate::signature::{KeySignature, Signature};
+use crate::signature_chain::RECORDS_MAX;
 use crate::url::AccountUrl;
-
-/// Records of one answer.
-const RECORDS_MAX: usize = 1_000;
 
 impl Ledger {
     /// The record of an account.
@@ -34,42 +31,66 @@ impl Ledger {
         Some(json!({"recordType": "account", "account": account}))
     }
 
-    /// The record of a transaction, also of one that waits for a block.
+    /// The record of a transaction that a block has stored.
     pub(super) fn transaction_record(&self, hash: &Hash) -> Option<Value> {
-        if let Some(executed) = self.transactions.get(hash) {
-            let error = executed.outcome.as_ref().err();
-            let status = error.map_or(Status::DELIVERED, |refusal| refusal.status);
-            return Some(message_record(&executed.transaction, hash, status, error));
-        }
-        let waiting = self.waiting.iter().find(|(transaction, _)| transaction.hash() == *hash);
-        waiting.map(|(transaction, _)| message_record(transaction, hash, Status::PENDING, None))
+        let stored = self.transactions.get(hash)?;
+        let set = |page: &AccountUrl| json!({"recordType": "signatureSet", "account": {"url": page}});
+        let mut record = json!({
+            "recordType": "message", "id": transaction_id(hash, &stored.transaction.header.principal),
+            "message": {"type": "transaction", "transaction": stored.transaction},
+            "signatures": range(&stored.signers, 0, u64::MAX, |_, page| set(page)),
+        });
+        let status = match &stored.outcome {
+            None => return Some(record),
+            Some(Ok(status)) => *status,
+            Some(Err(refusal)) => {
+                record["error"] = error_body(refusal);
+                refusal.status
+            }
+        };
+        record["status"] = status.name().into();
+        record["statusNo"] = status.number().into();
+        Some(record)
     }
 
     /// The transactions of an account in a range, oldest first.
     pub(super) fn range_record(&self, url: &AccountUrl, start: u64, count: u64) -> Option<Value> {
-        let history = &self.accounts.get(url)?.history;
-        let start_index = usize::try_from(start).unwrap_or(usize::MAX);
-        let count = usize::try_from(count).unwrap_or(usize::MAX).min(RECORDS_MAX);
-        let hashes = history.iter().enumerate().skip(start_index).take(count);
-        let entry = |(index, hash): (usize, &Hash)| {
-            let value = self.transaction_record(hash);
-            json!({"recordType": "chainEntry", "name": "main", "index": index, "entry": hash.to_string(), "value": value})
-        };
-        let records: Vec<Value> = hashes.map(entry).collect();
-        Some(json!({"recordType": "range", "records": records, "start": start, "total": history.len()}))
+        Some(range(&self.accounts.get(url)?.history, start, count, |index, hash| {
+            chain_entry("main", index, hash, &self.transaction_record(hash).unwrap_or_default())
+        }))
+    }
+
+    /// The accepted signatures of a key page in a range, oldest first.
+    pub(super) fn signatures_record(&self, url: &AccountUrl, start: u64, count: u64) -> Option<Value> {
+        let Kind::KeyPage(page) = &self.accounts.get(url)?.kind else { return None };
+        Some(range(&page.signatures, start, count, |index, signature: &KeySignature| {
+            let hash = &signature.transaction_hash;
+            let id = self
+                .transactions
+                .get(hash)
+                .map(|stored| transaction_id(hash, &stored.transaction.header.principal));
+            let message =
+                json!({"type": "signature", "signature": Signature::Ed25519(signature.clone()), "txID": id});
+            let record = json!({"recordType": "message", "message": message, "status": "delivered"});
+            chain_entry("signature", index, &signature.metadata_hash(), &record)
+        }))
     }
 }
 
-fn message_record(transaction: &Transaction, hash: &Hash, status: Status, error: Option<&Refusal>) -> Value {
-    let id = transaction_id(hash, &transaction.header.principal);
-    let mut record = json!({
-        "recordType": "message", "id": id, "status": status.name(), "statusNo": status.number(),
-        "message": {"type": "transaction", "transaction": transaction},
-    });
-    if let Some(refusal) = error {
-        record["error"] = error_body(refusal);
+/// A page of records. The network omits an empty list.
+fn range<T>(items: &[T], start: u64, count: u64, record: impl Fn(usize, &T) -> Value) -> Value {
+    let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+    let page = items.iter().enumerate().skip(size(start)).take(size(count).min(RECORDS_MAX));
+    let records: Vec<Value> = page.map(|(index, item)| record(index, item)).collect();
+    let mut range = json!({"recordType": "range", "start": start, "total": items.len()});
+    if !records.is_empty() {
+        range["records"] = records.into();
     }
-    record
+    range
+}
+
+fn chain_entry(chain: &str, index: usize, hash: &Hash, value: &Value) -> Value {
+    json!({"recordType": "chainEntry", "name": chain, "index": index, "entry": hash.to_string(), "value": value})
 }
 
 /// The network's id of a transaction.

@@ -140,25 +140,30 @@ fn query(ledger: &Ledger, params: QueryParams) -> Result<Value, Refusal> {
         (Some("chain"), Some("main")) => {
             ledger.range_record(&account, query.range.start, query.range.count.unwrap_or(RECORDS_DEFAULT))
         }
+        (Some("chain"), Some("signature")) => ledger.signatures_record(
+            &account,
+            query.range.start,
+            query.range.count.unwrap_or(RECORDS_DEFAULT),
+        ),
         (Some(other), _) => return Err(faulty(format!("the simulator has no queries of type {other:?}"))),
     };
     found.ok_or_else(not_found)
 }
 
-/// The submission result of each transaction of an envelope.
+/// The results of an envelope: each transaction, then its signature, which carries the error. `success` is omitted if false.
 fn submissions(envelope: &Envelope, outcome: Result<(), Refusal>) -> Value {
-    let submission = |transaction: &crate::Transaction| {
+    let results = |transaction: &crate::Transaction| {
         let id = transaction_id(&transaction.hash(), &transaction.header.principal);
+        let valid = json!({"txID": id, "code": "ok", "codeNum": 200});
         match &outcome {
-            Ok(()) => json!({"success": true, "status": {"txID": id, "code": "pending", "codeNum": 202}}),
-            Err(refusal) => json!({
-                "success": false, "message": refusal.message,
-                "status": {
-                    "txID": id, "code": refusal.status.name(), "codeNum": refusal.status.number(),
-                    "error": error_body(refusal),
-                },
-            }),
+            Ok(()) => [&valid, &valid].map(|status| json!({"success": true, "status": status})),
+            Err(refusal) => {
+                let (code, number) = (refusal.status.name(), refusal.status.number());
+                let failed =
+                    json!({"txID": id, "code": code, "codeNum": number, "error": error_body(refusal)});
+                [valid, failed].map(|status| json!({"message": refusal.message, "status": status}))
+            }
         }
     };
-    envelope.transaction.iter().map(submission).collect()
+    envelope.transaction.iter().flat_map(results).collect()
 }

@@ -65,3 +65,15 @@ async fn an_answer_of_a_million_values_takes_no_memory() {
         matches!(&asked, Err(ClientError::Unavailable { causes, .. }) if causes.contains("too many values"));
     assert!(is_refused, "{asked:?}");
 }
+
+#[tokio::test]
+async fn every_server_error_fails_over() {
+    let (faulty, sound) = (Rig::start(0, 1).await, Rig::start(0, 2).await);
+    for number in 500..=510 {
+        let both = client(&[faulty.simulator.endpoint(), sound.simulator.endpoint()]);
+        faulty
+            .simulator
+            .fail(Fault { status: Some(Status::new(number)), ..Fault::of(FaultKind::Reject, "query", 1) });
+        assert_eq!(both.key_page(&url("/book/1")).await.map(|page| page.credit_balance), Ok(200), "{number}");
+    }
+}

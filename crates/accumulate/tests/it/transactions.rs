@@ -4,9 +4,7 @@
 
 use std::time::Duration;
 
-use bowline_accumulate::{
-    AuthOperation, Body, ClientError, Draft, Fate, Recipient, Status, acme_for_units, fee_units,
-};
+use bowline_accumulate::{AuthOperation, Body, ClientError, Draft, Fate, Recipient, Status, acme_for_units};
 
 use crate::rig::{Rig, url};
 
@@ -21,7 +19,10 @@ fn status_of(refused: Result<(), ClientError>) -> Status {
 async fn a_write_needs_its_account_and_is_executed_once() {
     let rig = Rig::start(0, 100).await;
     let write = rig.write("one", 2);
-    assert_eq!(status_of(rig.client.submit(&write.envelope).await), Status::NOT_FOUND);
+    let empty = Rig::start(0, 100).await;
+    empty.client.submit(&write.envelope).await.unwrap();
+    let fate = empty.client.fate(&write.signature).await;
+    assert!(matches!(fate, Ok(Fate::Failed(refusal)) if refusal.status == Status::NOT_FOUND));
     assert_eq!(rig.client.account(&url("/data")).await, Ok(None));
     rig.create_data_account().await;
     assert_eq!(rig.client.account(&url("/data")).await.unwrap().unwrap().kind, "dataAccount");
@@ -54,7 +55,7 @@ async fn what_a_key_signed_before_something_executed_is_void() {
 
 #[tokio::test]
 async fn credits_are_bought_and_used() {
-    let rig = Rig::start(10, 1).await;
+    let rig = Rig::start(10, 0).await;
     let page = url("/book/1");
     let account = rig.sign("", Body::CreateDataAccount { url: url("/data") }, 1);
     assert_eq!(status_of(rig.client.submit(&account.envelope).await), Status::INSUFFICIENT_CREDITS);
@@ -62,8 +63,8 @@ async fn credits_are_bought_and_used() {
     let amount = acme_for_units(5_000, oracle).unwrap();
     let purchase = rig.sign("/tokens", Body::AddCredits { recipient: page.clone(), amount, oracle }, 2);
     rig.client.submit(&purchase.envelope).await.unwrap();
-    // The page had one credit, and paid for the purchase.
-    let bought = 100 + 5_000 - fee_units(&purchase.envelope.transaction[0]);
+    // A purchase is free, so an empty page can make one.
+    let bought = 5_000;
     assert_eq!(rig.client.key_page(&page).await.unwrap().credit_balance, bought);
     assert_eq!(rig.simulator.credit_units(&page), Some(bought));
     let before = rig.client.account(&url("/tokens")).await.unwrap().unwrap().balance;
@@ -78,7 +79,7 @@ async fn a_transaction_that_fails_is_told_from_one_that_waits() {
     let transfer = rig.sign("/tokens", Body::SendTokens { to }, 1);
     rig.client.submit(&transfer.envelope).await.unwrap();
     let fate = rig.client.fate(&transfer.signature).await.unwrap();
-    assert!(matches!(fate, Fate::Failed(refusal) if refusal.status == Status::INSUFFICIENT_BALANCE));
+    assert!(matches!(fate, Fate::Failed(refusal) if refusal.status == Status::UNKNOWN_ERROR));
 }
 
 #[tokio::test]
@@ -89,7 +90,8 @@ async fn only_an_authority_changes_an_account() {
     let operations = vec![AuthOperation::AddAuthority { authority: other }];
     let update = rig.sign("/data", Body::UpdateAccountAuth { operations }, 2);
     rig.client.submit(&update.envelope).await.unwrap();
-    // The identity's book stays an authority beside the new one.
+    // The new authority must sign too, and does not count until it has.
+    assert_eq!(rig.client.fate(&update.signature).await, Ok(Fate::Pending));
     rig.client.submit(&rig.write("still", 3).envelope).await.unwrap();
     let mut forged = rig.write("forged", 4).envelope;
     forged.transaction[0].header.memo = "other".to_owned();
@@ -121,4 +123,15 @@ async fn a_block_is_told_over_the_stream() {
     };
     let index = tokio::time::timeout(Duration::from_secs(30), told).await.unwrap();
     assert!(index.is_some_and(|index| index > 0));
+}
+
+#[tokio::test]
+async fn a_signature_that_fails_inside_a_block_is_void() {
+    let rig = Rig::start(0, 26).await;
+    rig.create_data_account().await;
+    let costly = rig.write(&"x".repeat(5_000), 2);
+    rig.client.submit(&costly.envelope).await.unwrap();
+    assert_eq!(rig.client.fate(&costly.signature).await, Ok(Fate::Void));
+    assert_eq!(rig.simulator.credit_units(&url("/book/1")), Some(100));
+    assert_eq!(rig.client.signatures(&url("/book/1"), 0).await.unwrap().len(), 1);
 }

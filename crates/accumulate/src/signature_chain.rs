@@ -1,0 +1,127 @@
+//! A key page's signature chain: every signature of its keys that the network accepted, in order.
+//!
+//! Unlike an account's main chain, it also covers transactions that are pending or in transit between partitions, and only the
+//! page's keys can add signatures to it. An endpoint that has pruned an entry counts as failed, because a gap could hide a payment.
+
+use bowline_ves::{AgentPublicKey, Hash};
+use serde_json::{Value, json};
+
+use crate::answers::{Fate, fate_of, read, scope, scope_of};
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::signature::{Draft, key_hash};
+use crate::url::AccountUrl;
+
+/// The network's largest page of records.
+pub(crate) const RECORDS_MAX: usize = 100;
+
+/// An entry of a signature chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SignatureEntry {
+    /// The hash of the message.
+    pub hash: Hash,
+    /// None for other messages, such as signature requests and signatures of other algorithms.
+    pub signature: Option<AcceptedSignature>,
+}
+
+/// An Ed25519 signature that the network accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AcceptedSignature {
+    /// The hash of the signing key.
+    pub key_hash: Hash,
+    /// The signed transaction.
+    pub transaction: Hash,
+    /// Its principal; none if this crate cannot represent the URL.
+    pub principal: Option<AccountUrl>,
+}
+
+/// A transaction that the network has stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordedTransaction {
+    /// Its memo, which may be empty.
+    pub memo: String,
+    /// Its content; none for a kind that this crate does not write.
+    pub draft: Option<Draft>,
+    /// Its outcome so far.
+    pub fate: Fate,
+}
+
+impl Client {
+    /// Up to 100 entries of a key page's signature chain from index `start` on; empty after the last entry.
+    ///
+    /// # Errors
+    /// No endpoint returns complete entries, or the network rejects the query.
+    pub async fn signatures(
+        &self,
+        page: &AccountUrl,
+        start: u64,
+    ) -> Result<Vec<SignatureEntry>, ClientError> {
+        let range = json!({"start": start, "count": RECORDS_MAX, "expand": true});
+        let query = json!({"queryType": "chain", "name": "signature", "range": range});
+        self.ask_one("query", json!({"scope": scope(page), "query": query}), |response| {
+            read::<u64>(response, "/total")?;
+            let records = response["records"].as_array().into_iter().flatten();
+            records
+                .zip(start..=u64::MAX)
+                .map(|(record, index)| {
+                    entry(record, index).map_err(|problem| format!("signature {index} of {page}: {problem}"))
+                })
+                .collect()
+        })
+        .await
+    }
+
+    /// A stored transaction.
+    ///
+    /// # Errors
+    /// No endpoint responds, or the network does not have the transaction.
+    pub async fn transaction(&self, hash: &Hash) -> Result<RecordedTransaction, ClientError> {
+        self.ask_one("query", json!({"scope": scope_of(hash)}), |record| {
+            let header: Value = read(record, "/message/transaction/header")?;
+            let memo = header["memo"].as_str().unwrap_or_default().to_owned();
+            let content =
+                read(&header, "/principal").ok().zip(read(record, "/message/transaction/body").ok());
+            let draft = content.map(|(principal, body)| Draft { principal, memo: memo.clone(), body });
+            Ok(RecordedTransaction { memo, draft, fate: fate_of(record)? })
+        })
+        .await
+    }
+}
+
+fn entry(record: &Value, index: u64) -> Result<SignatureEntry, String> {
+    let text = |pointer: &str| read::<String>(record, pointer);
+    let parse = |hex: &str| Hash::parse_hex(hex).map_err(|problem| problem.to_string());
+    if record["index"].as_u64().unwrap_or_default() != index {
+        return Err("the response skips this entry".to_owned());
+    }
+    let hash = parse(&text("/entry")?)?;
+    if text("/value/message/type")? != "signature" || text("/value/message/signature/type")? != "ed25519" {
+        return Ok(SignatureEntry { hash, signature: None });
+    }
+    let key = AgentPublicKey::parse_hex(&text("/value/message/signature/publicKey")?)
+        .map_err(|problem| problem.to_string())?;
+    let id = text("/value/message/txID")?;
+    let (transaction, account) =
+        id.trim_start_matches("acc://").split_once('@').ok_or("the transaction id is malformed")?;
+    let principal = format!("acc://{account}").parse().ok();
+    let signature =
+        AcceptedSignature { key_hash: key_hash(&key), transaction: parse(transaction)?, principal };
+    Ok(SignatureEntry { hash, signature: Some(signature) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pruned_or_skipped_entry_is_an_error() {
+        let record = |value: Value| json!({"index": 3, "entry": "07".repeat(32), "value": value});
+        let request = record(json!({"message": {"type": "signatureRequest"}}));
+        assert_eq!(entry(&request, 3).unwrap().signature, None);
+        assert!(entry(&request, 2).is_err());
+        assert!(entry(&record(json!({"recordType": "error", "value": {"code": "notFound"}})), 3).is_err());
+    }
+}
