@@ -5,8 +5,8 @@
 
 use bowline_wasm::backend::{Counters, DEPTH, GAS, MEMORY, START, Session, counter, used};
 use bowline_wasm::{
-    CallOutcome, EngineSettings, Host, HostFunction, ModuleError, Outcome, Trap, Value, ValueType, audit,
-    meter,
+    CallOutcome, EngineSettings, Host, HostFunction, ModuleError, Outcome, Trap, Value, ValueType,
+    audit_under, meter,
 };
 use wasmi::{
     Caller, Config, Extern, Func, FuncType, Global, Instance, Linker, Memory, Store, TrapCode, Val, ValType,
@@ -51,7 +51,7 @@ pub fn call<H: Host>(
     arguments: &[Value],
     gas: u64,
 ) -> Result<Outcome<H>, ModuleError> {
-    let audited = audit(module, settings.abi, &settings.limits)?;
+    let audited = audit_under(module, settings.abi, &settings.limits, settings.schedule)?;
     let metered = meter(module, settings.abi, &settings.limits, settings.schedule)?;
     let Some(function) = audited.exports.into_iter().find(|function| function.name == export) else {
         let result = Err(Trap::NoSuchExport(export.to_owned()));
@@ -202,7 +202,7 @@ fn trap_of(error: &wasmi::Error) -> Trap {
         Some(TrapCode::UnreachableCodeReached) => Trap::Unreachable,
         Some(TrapCode::MemoryOutOfBounds | TrapCode::TableOutOfBounds) => Trap::OutOfBounds,
         Some(TrapCode::IntegerDivisionByZero) => Trap::DivisionByZero,
-        Some(TrapCode::IntegerOverflow) => Trap::IntegerOverflow,
+        Some(TrapCode::IntegerOverflow | TrapCode::BadConversionToInteger) => Trap::IntegerOverflow,
         Some(TrapCode::BadSignature | TrapCode::IndirectCallToNull) => Trap::BadSignature,
         _ => Trap::Host(error.to_string()),
     }

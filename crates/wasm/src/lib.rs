@@ -5,8 +5,8 @@
 //! executes the same bytes on a second engine, and the tests compare both. A host hands its functions in as an [`Abi`] and
 //! answers calls of guests as a [`Host`].
 //!
-//! This crate knows no contract, no agent and no state. It refuses floating point, threads, vectors, and every import that
-//! is not the host's.
+//! This crate knows no contract, no agent and no state. It refuses threads, vectors, and every import that is not the
+//! host's. Floating point depends on the version of the [`Rules`].
 
 mod abi;
 mod audit;
@@ -14,19 +14,23 @@ mod engine;
 mod guest;
 mod limits;
 mod meter;
+mod rules;
 mod schedule;
 mod session;
+mod symbols;
 mod trap;
 
 pub use abi::{Abi, HostFunction, Value, ValueType};
-pub use audit::{AuditCode, AuditError, Audited, ExportedFunction, audit};
+pub use audit::{AuditCode, AuditError, Audited, ExportedFunction, admit, audit, audit_under};
 pub use engine::{
     CacheFigures, CallOutcome, Engine, EngineError, EngineSettings, Instance, Module, ModuleError, Outcome,
 };
 pub use guest::{Guest, Host};
 pub use limits::Limits;
 pub use meter::meter;
+pub use rules::{Rules, SignatureRule};
 pub use schedule::Schedule;
+pub use symbols::Symbols;
 pub use trap::Trap;
 
 /// What another engine needs to execute metered modules exactly as [`Engine`] does.

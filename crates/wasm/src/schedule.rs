@@ -4,6 +4,8 @@
 //! [`Schedule::storage_byte`], and one that is kept several times costs it as often. A schedule never changes after a
 //! release, since old blocks are executed again with the prices of their time. New prices are a new version.
 
+use crate::rules::Rules;
+
 /// One schedule of prices.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schedule {
@@ -83,9 +85,20 @@ impl Schedule {
         transaction: 20_000,
     };
 
+    /// The second rules version. It keeps the prices of the first.
+    pub const V2: Self = Self { version: 2, ..Self::V1 };
+
+    /// The newest version that this build knows.
+    pub const LATEST: &'static Self = Rules::ALL[Rules::ALL.len() - 1].schedule;
+
     /// The schedule with this version, if there is one.
     pub fn of_version(version: u32) -> Option<&'static Self> {
-        const ALL: [&Schedule; 1] = [&Schedule::V1];
-        ALL.into_iter().find(|schedule| schedule.version == version)
+        Rules::of_version(version).map(|rules| rules.schedule)
+    }
+
+    /// The rules of this version. A host's custom schedule with an unlisted version has the first rules.
+    pub const fn rules(&self) -> &'static Rules {
+        let index = self.version.wrapping_sub(1) as usize;
+        &Rules::ALL[if index < Rules::ALL.len() { index } else { 0 }]
     }
 }

@@ -28,8 +28,8 @@ pub enum Trap {
     /// A division by zero.
     #[error("a division by zero")]
     DivisionByZero,
-    /// The result of a division has no place in its type.
-    #[error("the result of a division is too large")]
+    /// The result of a division, or of a conversion from floating point, does not fit its integer type.
+    #[error("the result of a division or conversion does not fit its integer type")]
     IntegerOverflow,
     /// An indirect call of no function, or of one with another type.
     #[error("an indirect call of a function that has another type or does not exist")]

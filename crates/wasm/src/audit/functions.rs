@@ -10,7 +10,7 @@ use wasmparser::{
 
 use super::names::name_of;
 use super::sections::within;
-use super::{AuditError, FunctionShape};
+use super::{AuditError, FunctionShape, cost};
 use crate::limits::{
     FUNCTION_BYTES_MAX, FUNCTION_JOINS_MAX, FUNCTION_NESTING_MAX, LOOP_PATHS, Limits, MODULE_JOINS_MAX,
     MODULE_NESTING_MAX, OPERANDS_MAX, PARAMETERS_MAX, SEGMENT_OPERATORS_MAX,
@@ -58,6 +58,7 @@ impl<'a> Functions<'a> {
         let mut operands_max = 0;
         let mut joins = u64::from(locals);
         let mut nesting = 0_u64;
+        let mut estimate = cost::Estimate::default();
         let mut operators = OperatorsReader::new(reader);
         while !operators.eof() {
             let (operator, offset) = operators.read_with_offset()?;
@@ -70,6 +71,7 @@ impl<'a> Functions<'a> {
                 operator,
                 Operator::MemoryInit { .. } | Operator::TableInit { .. } | Operator::TableCopy { .. }
             ));
+            estimate.add(&operator, paths_of(&operator), &validator);
             validator.op(offset, &operator).map_err(|error| AuditError {
                 operator: Some(name_of(&operator)),
                 ..AuditError::from(error)
@@ -82,7 +84,8 @@ impl<'a> Functions<'a> {
             return Err(error.at(range.start));
         }
         self.count(joins, nesting).map_err(|error| error.at(range.start))?;
-        self.shapes.push(FunctionShape { locals, parameters, operands_max });
+        let cost = estimate.total(locals);
+        self.shapes.push(FunctionShape { locals, parameters, operands_max, cost, offset: range.start });
         Ok(validator.into_allocations())
     }
 

@@ -2,21 +2,27 @@
 //!
 //! Every operator is read and validated as WebAssembly; bytes are never searched for patterns. Allowed are the first version
 //! of WebAssembly without floating point, and sign extension, mutable globals, several results, and operators for whole
-//! pieces of memory. A table's index may be spelled longer than needed, as current compilers do.
+//! pieces of memory. A table's index may be spelled longer than needed, as current compilers do. Rules version 2
+//! adds floating point, including the saturating conversions.
 //!
 //! The audit refuses every module whose compilation or whose instances could cost more than [`Limits`] and the constants
 //! beside it say.
 
+mod cost;
 mod functions;
+mod locate;
 mod names;
 mod sections;
 
 use wasmparser::{FuncValidatorAllocations, Parser, ValidPayload, Validator, WasmFeatures};
 
 use self::functions::Functions;
+use self::locate::locate;
 use self::sections::Sections;
 use crate::abi::{Abi, ValueType};
 use crate::limits::Limits;
+use crate::rules::Rules;
+use crate::schedule::Schedule;
 
 /// The allowed features beyond the first version of WebAssembly. Floating point is a feature too, and is
 /// excluded.
@@ -66,7 +72,7 @@ impl AuditCode {
 pub struct AuditError {
     /// The rule.
     pub code: AuditCode,
-    /// The fault in one sentence, without its location.
+    /// The fault in one sentence, with the function that contains it.
     pub message: String,
     /// The operator as the text format spells it, if one is at fault.
     pub operator: Option<String>,
@@ -141,6 +147,10 @@ pub(crate) struct FunctionShape {
     pub(crate) parameters: u32,
     /// Values that are on the operand stack at once.
     pub(crate) operands_max: u32,
+    /// The estimated cost of compiling it.
+    cost: u64,
+    /// The position of its body in the module.
+    offset: usize,
 }
 
 /// An accepted module, with the facts that metering needs.
@@ -155,27 +165,59 @@ pub(crate) struct Inspected {
     pub(crate) start: Option<u32>,
 }
 
-/// Checks a module. The error names the rule and, where there is one, the operator and its place.
+/// Checks a module under rules version 1. The error names the rule and, where possible, the operator and its function.
 pub fn audit(module: &[u8], abi: &Abi, limits: &Limits) -> Result<Audited, AuditError> {
-    inspect(module, abi, limits).map(|inspected| inspected.audited)
+    audit_under(module, abi, limits, &Schedule::V1)
+}
+
+/// Like [`audit`], under the rules version of `schedule`.
+pub fn audit_under(
+    module: &[u8],
+    abi: &Abi,
+    limits: &Limits,
+    schedule: &Schedule,
+) -> Result<Audited, AuditError> {
+    inspect(module, abi, limits, schedule.rules()).map(|inspected| inspected.audited)
+}
+
+/// Like [`audit_under`], and also limits the estimated compilation time. Use it for new modules only: one that
+/// is already deployed may exceed the limit.
+pub fn admit(module: &[u8], abi: &Abi, limits: &Limits, schedule: &Schedule) -> Result<Audited, AuditError> {
+    let inspected = inspect(module, abi, limits, schedule.rules())?;
+    cost::check(&inspected.functions).map_err(|error| locate(error, module, schedule.rules()))?;
+    Ok(inspected.audited)
+}
+
+fn features(rules: &Rules) -> WasmFeatures {
+    let floats = WasmFeatures::FLOATS | WasmFeatures::SATURATING_FLOAT_TO_INT;
+    if rules.floats { FEATURES | floats } else { FEATURES }
 }
 
 /// A parser that reads only what the audit allows.
-pub(crate) fn parser() -> Parser {
+pub(crate) fn parser(rules: &Rules) -> Parser {
     let mut parser = Parser::new(0);
-    parser.set_features(FEATURES);
+    parser.set_features(features(rules));
     parser
 }
 
-pub(crate) fn inspect(module: &[u8], abi: &Abi, limits: &Limits) -> Result<Inspected, AuditError> {
+pub(crate) fn inspect(
+    module: &[u8],
+    abi: &Abi,
+    limits: &Limits,
+    rules: &Rules,
+) -> Result<Inspected, AuditError> {
     if module.len() > limits.module_bytes_max {
         return Err(AuditError::beyond("bytes", module.len() as u64, limits.module_bytes_max as u64));
     }
-    let mut validator = Validator::new_with_features(FEATURES);
+    validate(module, abi, limits, rules).map_err(|error| locate(error, module, rules))
+}
+
+fn validate(module: &[u8], abi: &Abi, limits: &Limits, rules: &Rules) -> Result<Inspected, AuditError> {
+    let mut validator = Validator::new_with_features(features(rules));
     let mut sections = Sections::new(abi, limits);
     let mut functions = Functions::new(limits);
     let mut allocations = FuncValidatorAllocations::default();
-    for payload in parser().parse_all(module) {
+    for payload in parser(rules).parse_all(module) {
         let payload = payload?;
         match validator.payload(&payload)? {
             ValidPayload::Func(function, body) => {

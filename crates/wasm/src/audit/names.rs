@@ -22,12 +22,21 @@ pub(super) fn name_of(operator: &Operator<'_>) -> String {
     }
 }
 
-fn method_of(operator: &Operator<'_>) -> &'static str {
+pub(super) fn method_of(operator: &Operator<'_>) -> &'static str {
+    proposal_and_method(operator).1
+}
+
+/// The WebAssembly proposal that introduced an operator, such as `simd`.
+pub(super) fn proposal_of(operator: &Operator<'_>) -> &'static str {
+    proposal_and_method(operator).0
+}
+
+fn proposal_and_method(operator: &Operator<'_>) -> (&'static str, &'static str) {
     macro_rules! methods {
         ($( @$proposal:ident $name:ident $({ $($argument:ident: $type:ty),* })? => $method:ident ($($note:tt)*))*) => {
             match operator {
-                $( Operator::$name { .. } => stringify!($method), )*
-                _ => "an unknown operator",
+                $( Operator::$name { .. } => (stringify!($proposal), stringify!($method)), )*
+                _ => ("unknown", "an unknown operator"),
             }
         };
     }

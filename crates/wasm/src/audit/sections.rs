@@ -159,8 +159,9 @@ impl<'a> Sections<'a> {
         let Some(offered) = offered.filter(|_| self.abi.modules.contains(&import.module)) else {
             return refuse("is not offered by the host");
         };
-        let (parameters, results) = self.signature(type_index);
-        if parameters != offered.parameters || results != offered.result.as_slice() {
+        if self.signature(type_index)
+            != Some((offered.parameters.to_vec(), offered.result.as_slice().to_vec()))
+        {
             return refuse("has another type at the host");
         }
         self.functions.push(type_index);
@@ -182,7 +183,9 @@ impl<'a> Sections<'a> {
             return refuse("is one of the host's functions");
         }
         let type_index = self.functions.get(export.index as usize).copied().unwrap_or(u32::MAX);
-        let (parameters, results) = self.signature(type_index);
+        let Some((parameters, results)) = self.signature(type_index) else {
+            return refuse("has a floating-point parameter or result");
+        };
         if results.len() > 1 {
             return refuse("has more than one result");
         }
@@ -190,12 +193,10 @@ impl<'a> Sections<'a> {
         Ok(())
     }
 
-    /// Parameters and results. Without floats and references every type is one that crosses the border.
-    fn signature(&self, type_index: u32) -> (Vec<ValueType>, Vec<ValueType>) {
-        let function = self.types.get(type_index as usize);
-        function.map_or_else(Default::default, |function| {
-            (value_types(function.params()), value_types(function.results()))
-        })
+    /// Parameters and results, if all of them are integers.
+    fn signature(&self, type_index: u32) -> Option<(Vec<ValueType>, Vec<ValueType>)> {
+        let function = self.types.get(type_index as usize)?;
+        Some((value_types(function.params())?, value_types(function.results())?))
     }
 
     fn add_elements(&mut self, element: Element<'_>) -> Result<(), AuditError> {
@@ -230,13 +231,13 @@ impl<'a> Sections<'a> {
     }
 }
 
-fn value_types(found: &[ValType]) -> Vec<ValueType> {
+fn value_types(found: &[ValType]) -> Option<Vec<ValueType>> {
     let convert = |found: &ValType| match found {
         ValType::I32 => Some(ValueType::I32),
         ValType::I64 => Some(ValueType::I64),
         ValType::F32 | ValType::F64 | ValType::V128 | ValType::Ref(_) => None,
     };
-    found.iter().filter_map(convert).collect()
+    found.iter().map(convert).collect()
 }
 
 /// Where a segment begins. Since no global variable is imported, the place is always a constant.

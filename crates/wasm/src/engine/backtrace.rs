@@ -24,6 +24,12 @@ pub fn backtrace_lines(error: &wasmtime::Error) -> Vec<String> {
         .collect()
 }
 
+/// The indexes of the functions on the stack, innermost first.
+pub(super) fn function_indexes(error: &wasmtime::Error) -> Vec<u32> {
+    let frames = error.downcast_ref::<WasmBacktrace>().map(WasmBacktrace::frames).unwrap_or_default();
+    frames.iter().map(wasmtime::FrameInfo::func_index).collect()
+}
+
 /// Appends the `name` section of `code`, which metering drops. Metering preserves function indexes.
 pub(super) fn copy_names(code: &[u8], metered: &mut Vec<u8>) {
     for payload in Parser::new(0).parse_all(code) {

@@ -26,8 +26,8 @@ pub(super) struct State {
     /// Nothing until there is an instance.
     handles: Option<Handles>,
     growth: Growth,
-    /// The backtrace of the last trap.
-    backtrace: Vec<String>,
+    /// The engine's error for the last trap, which has the backtrace.
+    error: Option<wasmtime::Error>,
 }
 
 /// The parts of an instance that the host reads and writes.
@@ -80,8 +80,9 @@ impl ResourceLimiter for Growth {
 }
 
 /// An exported function. The engine checks the types of an untyped one at each call, under a lock that all threads share, so the
-/// two signatures that each message of an agent needs are typed.
+/// signatures that every agent message and contract call needs are typed.
 enum Export {
+    Nullary(TypedFunc<(), ()>),
     Unary(TypedFunc<i32, i32>),
     Binary(TypedFunc<(i32, i32), i32>),
     Untyped(Func, Option<ValueType>),
@@ -90,6 +91,7 @@ enum Export {
 impl Export {
     fn new(store: &Store<State>, function: Func, arguments: &[Value], result: Option<ValueType>) -> Self {
         let typed = match (arguments, result) {
+            ([], None) => function.typed(store).map(Self::Nullary).ok(),
             ([Value::I32(_)], Some(ValueType::I32)) => function.typed(store).map(Self::Unary).ok(),
             ([Value::I32(_), Value::I32(_)], Some(ValueType::I32)) => {
                 function.typed(store).map(Self::Binary).ok()
@@ -101,6 +103,7 @@ impl Export {
 
     fn call(&self, store: &mut Store<State>, arguments: &[Value]) -> wasmtime::Result<Option<Value>> {
         match (self, arguments) {
+            (Self::Nullary(function), []) => function.call(store, ()).map(|()| None),
             (Self::Unary(function), &[Value::I32(a)]) => Ok(Some(Value::I32(function.call(store, a)?))),
             (Self::Binary(function), &[Value::I32(a), Value::I32(b)]) => {
                 Ok(Some(Value::I32(function.call(store, (a, b))?)))
@@ -129,7 +132,7 @@ impl Live {
     pub(super) fn new<H: Host>(module: &Module, host: H, memory_bytes_max: usize) -> Self {
         let session = Session::new(host, module.schedule());
         let growth = Growth { bytes_max: memory_bytes_max, has_refused: false };
-        let state = State { session, handles: None, growth, backtrace: Vec::new() };
+        let state = State { session, handles: None, growth, error: None };
         let mut store = Store::new(module.engine(), state);
         store.limiter(|state| &mut state.growth);
         // Memory is filled while the instance is made, before any call sets its own deadline.
@@ -149,7 +152,8 @@ impl Live {
         };
         self.store.data_mut().session.set_starting(true);
         let limits = CallLimits { gas, depth: self.module.depth_max(), deadline_ticks };
-        let outcome = run(&mut self.store, &Export::Untyped(start, None), &[], limits);
+        let start = Export::new(&self.store, start, &[], None);
+        let outcome = run(&mut self.store, &start, &[], limits);
         self.store.data_mut().session.set_starting(false);
         outcome
     }
@@ -189,7 +193,11 @@ impl Live {
     }
 
     pub(super) fn take_backtrace(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.store.data_mut().backtrace)
+        self.store.data_mut().error.take().as_ref().map(super::backtrace_lines).unwrap_or_default()
+    }
+
+    pub(super) fn trapped_functions(&self) -> Vec<u32> {
+        self.store.data().error.as_ref().map(super::backtrace::function_indexes).unwrap_or_default()
     }
 
     pub(super) fn into_host<H: Host>(self) -> H {
@@ -248,18 +256,18 @@ fn run(store: &mut Store<State>, function: &Export, arguments: &[Value], limits:
     let left = handles.counters(store, called.is_err());
     let result = called.map_err(|error| {
         let state = store.data_mut();
-        state.backtrace = super::backtrace_lines(&error);
         let trap = match trap_of(&error) {
             // Most languages end a call like this when they get no memory.
             Trap::Unreachable if state.growth.has_refused => Trap::Memory,
             other => other,
         };
+        state.error = Some(error);
         state.session.trap(left, trap)
     });
     CallOutcome { gas_used: used(gas, left, result.as_ref().err()), result }
 }
 
-/// Adds the host's function of that position to a module name. The two most frequent signatures are typed, as for an [`Export`].
+/// Adds the host's function of that position to a module name. The most frequent signatures are typed, as for an [`Export`].
 pub(super) fn define(
     linker: &mut Linker<State>,
     module: &str,
@@ -282,6 +290,18 @@ pub(super) fn define(
             function.name,
             move |caller: Caller<'_, State>, a: i32, b: i32, c: i32, d: i32| {
                 answer(caller, index, function, &[a, b, c, d].map(Value::I32)).and_then(number)
+            },
+        ),
+        ([I32, I32], None) => {
+            linker.func_wrap(module, function.name, move |caller: Caller<'_, State>, a: i32, b: i32| {
+                answer(caller, index, function, &[a, b].map(Value::I32)).map(drop)
+            })
+        }
+        ([I32, I32, I32, I32], None) => linker.func_wrap(
+            module,
+            function.name,
+            move |caller: Caller<'_, State>, a: i32, b: i32, c: i32, d: i32| {
+                answer(caller, index, function, &[a, b, c, d].map(Value::I32)).map(drop)
             },
         ),
         (parameters, result) => {
@@ -352,7 +372,9 @@ pub fn trap_of(error: &wasmtime::Error) -> Trap {
         Some(wasmtime::Trap::UnreachableCodeReached) => Trap::Unreachable,
         Some(wasmtime::Trap::MemoryOutOfBounds | wasmtime::Trap::TableOutOfBounds) => Trap::OutOfBounds,
         Some(wasmtime::Trap::IntegerDivisionByZero) => Trap::DivisionByZero,
-        Some(wasmtime::Trap::IntegerOverflow) => Trap::IntegerOverflow,
+        Some(wasmtime::Trap::IntegerOverflow | wasmtime::Trap::BadConversionToInteger) => {
+            Trap::IntegerOverflow
+        }
         Some(wasmtime::Trap::BadSignature | wasmtime::Trap::IndirectCallToNull) => Trap::BadSignature,
         Some(wasmtime::Trap::Interrupt) => Trap::Deadline,
         // Among them an exhausted native stack, which the depth limit comes before.

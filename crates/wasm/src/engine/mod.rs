@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bowline_ves::Hash;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use sha2::{Digest, Sha256};
+use sha2::{Digest, Sha256, Sha512_256};
 use tracing::warn;
 use wasmtime::{Config, Linker, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails};
 
@@ -161,10 +161,20 @@ pub struct Engine {
 
 struct Inner {
     settings: EngineSettings,
+    linker: Linker<State>,
+    /// Identifies the ABI and the rules version in cache keys. `None` for those that the engine was built with.
+    variant: Option<Hash>,
+    shared: Arc<Shared>,
+}
+
+/// The key of a compiled module: its code's hash and [`Inner::variant`].
+type CacheKey = (Hash, Option<Hash>);
+
+/// The instance pool and the caches, which all rules versions share.
+struct Shared {
     has_backtraces: bool,
     engine: wasmtime::Engine,
-    linker: Linker<State>,
-    modules: Cache<Hash, Module, ByBytes>,
+    modules: Cache<CacheKey, Module, ByBytes>,
     disk: Option<Disk>,
     memory_hits: AtomicU64,
     disk_hits: AtomicU64,
@@ -174,8 +184,8 @@ struct Inner {
 #[derive(Clone)]
 struct ByBytes;
 
-impl Weighter<Hash, Module> for ByBytes {
-    fn weight(&self, _: &Hash, module: &Module) -> u64 {
+impl Weighter<CacheKey, Module> for ByBytes {
+    fn weight(&self, _: &CacheKey, module: &Module) -> u64 {
         module.bytes()
     }
 }
@@ -199,7 +209,7 @@ impl Engine {
             return Err(EngineError::Settings("pages_max is from 1 to 65,536"));
         }
         let refuse = |error: wasmtime::Error| EngineError::Engine(format!("{error:#}"));
-        let engine = wasmtime::Engine::new(&config(&settings, has_backtraces)).map_err(|error| {
+        let engine = wasmtime::Engine::new(&config(&settings)).map_err(|error| {
             let instances = settings.instances_max;
             EngineError::Engine(format!(
                 "{error:#}; it reserves 4 GiB of addresses for each of {instances} instances, so limit the process's memory with a \
@@ -221,18 +231,37 @@ impl Engine {
             .map_err(|error| EngineError::Engine(error.to_string()))?;
         let modules =
             Cache::with_options(options, ByBytes, DefaultHashBuilder::default(), DefaultLifecycle::default());
-        let inner = Inner {
+        let shared = Shared {
             disk: disk.transpose()?,
-            settings,
             has_backtraces,
             engine,
-            linker,
             modules,
             memory_hits: AtomicU64::new(0),
             disk_hits: AtomicU64::new(0),
             compiled: AtomicU64::new(0),
         };
+        Ok(Self { inner: Arc::new(Inner { settings, linker, variant: None, shared: Arc::new(shared) }) })
+    }
+
+    /// An engine for another rules version and ABI. It shares this engine's instance pool, clock and cache
+    /// capacity, but never sees a module that was audited under different rules.
+    pub fn under(&self, schedule: &'static Schedule, abi: &'static Abi) -> Result<Self, EngineError> {
+        let Inner { settings, shared, .. } = &*self.inner;
+        if settings.schedule == schedule && std::ptr::eq(settings.abi, abi) {
+            return Ok(self.clone());
+        }
+        let inner = Inner {
+            settings: EngineSettings { abi, schedule, ..settings.clone() },
+            linker: linker(&shared.engine, abi).map_err(|error| EngineError::Engine(format!("{error:#}")))?,
+            variant: Some(Hash::new(Sha256::digest(format!("{abi:?} {schedule:?}")).into())),
+            shared: Arc::clone(shared),
+        };
         Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// The ABI, limits and rules version of this engine.
+    pub fn settings(&self) -> &EngineSettings {
+        &self.inner.settings
     }
 
     /// The compiled module: from memory, from disk, or audited, metered and compiled now. Concurrent calls
@@ -240,12 +269,13 @@ impl Engine {
     pub fn module(&self, code: &[u8]) -> Result<Module, ModuleError> {
         let code_hash = Hash::new(Sha256::digest(code).into());
         let mut is_new = false;
-        let module = self.inner.modules.get_or_insert_with(&code_hash, || {
-            is_new = true;
-            self.inner.load(&code_hash).map_or_else(|| self.inner.compile(code, code_hash), Ok)
-        })?;
+        let module =
+            self.inner.shared.modules.get_or_insert_with(&(code_hash, self.inner.variant), || {
+                is_new = true;
+                self.inner.load(&code_hash).map_or_else(|| self.inner.compile(code, code_hash), Ok)
+            })?;
         if !is_new {
-            self.inner.memory_hits.fetch_add(1, Ordering::Relaxed);
+            self.inner.shared.memory_hits.fetch_add(1, Ordering::Relaxed);
         }
         Ok(module)
     }
@@ -253,24 +283,29 @@ impl Engine {
     /// The compiled module of the code with this SHA-256 value, if it is in memory or on disk: the code itself is then not
     /// needed.
     pub fn cached(&self, code_hash: &Hash) -> Option<Module> {
-        if let Some(module) = self.inner.modules.get(code_hash) {
-            self.inner.memory_hits.fetch_add(1, Ordering::Relaxed);
+        if let Some(module) = self.inner.shared.modules.get(&(*code_hash, self.inner.variant)) {
+            self.inner.shared.memory_hits.fetch_add(1, Ordering::Relaxed);
             return Some(module);
         }
         let module = self.inner.load(code_hash)?;
-        self.inner.modules.insert(*code_hash, module.clone());
+        self.inner.shared.modules.insert((*code_hash, self.inner.variant), module.clone());
         Some(module)
     }
 
     /// Whether the module is in memory or on disk. Does not load it.
     pub fn is_cached(&self, code_hash: &Hash) -> bool {
-        self.inner.modules.contains_key(code_hash)
-            || self.inner.disk.as_ref().is_some_and(|disk| disk.contains(code_hash))
+        self.inner.shared.modules.contains_key(&(*code_hash, self.inner.variant))
+            || self
+                .inner
+                .shared
+                .disk
+                .as_ref()
+                .is_some_and(|disk| disk.contains(&self.inner.disk_key(code_hash)))
     }
 
     /// The caches' sizes, and their hits since the start.
     pub fn cache_figures(&self) -> CacheFigures {
-        let inner = &self.inner;
+        let inner = &self.inner.shared;
         let (files, disk_bytes) = inner.disk.as_ref().map_or((0, 0), Disk::figures);
         CacheFigures {
             modules: inner.modules.len() as u64,
@@ -285,7 +320,7 @@ impl Engine {
 
     /// Raises the clock that deadlines are counted in. Without ticks no deadline is ever reached.
     pub fn tick(&self) {
-        self.inner.engine.increment_epoch();
+        self.inner.shared.engine.increment_epoch();
     }
 }
 
@@ -296,19 +331,28 @@ impl fmt::Debug for Engine {
 }
 
 impl Inner {
+    /// A variant's key uses another hash function. With SHA-256, the 64 hashed bytes could be submitted as a module
+    /// and would be found in the cache.
+    fn disk_key(&self, code_hash: &Hash) -> Hash {
+        self.variant.map_or(*code_hash, |variant| {
+            let digest = Sha512_256::new_with_prefix(variant.as_bytes()).chain_update(code_hash.as_bytes());
+            Hash::new(digest.finalize().into())
+        })
+    }
+
     /// The module from disk.
     fn load(&self, code_hash: &Hash) -> Option<Module> {
-        let disk = self.disk.as_ref()?;
-        let artifact = disk.load(code_hash)?;
-        let loaded = artifact.load(&self.engine).map_err(failed);
+        let disk = self.shared.disk.as_ref()?;
+        let artifact = disk.load(&self.disk_key(code_hash))?;
+        let loaded = artifact.load(&self.shared.engine).map_err(failed);
         match loaded.and_then(|compiled| Module::new(&self.linker, &compiled, *code_hash, &self.settings)) {
             Ok(module) => {
-                self.disk_hits.fetch_add(1, Ordering::Relaxed);
+                self.shared.disk_hits.fetch_add(1, Ordering::Relaxed);
                 Some(module)
             }
             Err(error) => {
                 warn!(%code_hash, %error, "a compiled module on disk does not fit this engine and is removed");
-                disk.forget(code_hash);
+                disk.forget(&self.disk_key(code_hash));
                 None
             }
         }
@@ -316,13 +360,13 @@ impl Inner {
 
     fn compile(&self, code: &[u8], code_hash: Hash) -> Result<Module, ModuleError> {
         let mut metered = meter(code, self.settings.abi, &self.settings.limits, self.settings.schedule)?;
-        if self.has_backtraces {
+        if self.shared.has_backtraces {
             backtrace::copy_names(code, &mut metered);
         }
-        let compiled = wasmtime::Module::from_binary(&self.engine, &metered).map_err(failed)?;
-        self.compiled.fetch_add(1, Ordering::Relaxed);
-        if let Some(disk) = &self.disk {
-            disk.keep(&code_hash, &compiled.serialize().map_err(failed)?);
+        let compiled = wasmtime::Module::from_binary(&self.shared.engine, &metered).map_err(failed)?;
+        self.shared.compiled.fetch_add(1, Ordering::Relaxed);
+        if let Some(disk) = &self.shared.disk {
+            disk.keep(&self.disk_key(&code_hash), &compiled.serialize().map_err(failed)?);
         }
         Module::new(&self.linker, &compiled, code_hash, &self.settings)
     }
@@ -332,7 +376,7 @@ fn failed(error: wasmtime::Error) -> ModuleError {
     ModuleError::Engine(format!("{error:#}"))
 }
 
-fn config(settings: &EngineSettings, has_backtraces: bool) -> Config {
+fn config(settings: &EngineSettings) -> Config {
     let memory_bytes_max = u64::from(settings.limits.pages_max) * PAGE_BYTES;
     // Whole pages of the guest; none where instances are many, since those live long.
     let resident_pages = RESIDENT_BYTES_MAX / u64::from(settings.instances_max) / PAGE_BYTES;
@@ -361,7 +405,7 @@ fn config(settings: &EngineSettings, has_backtraces: bool) -> Config {
         .memory_init_cow(true)
         .memory_guaranteed_dense_image_size(memory_bytes_max)
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
-        .wasm_backtrace_max_frames(BACKTRACE_FRAMES_MAX.filter(|_| has_backtraces))
+        .wasm_backtrace_max_frames(BACKTRACE_FRAMES_MAX)
         .generate_address_map(false)
         .native_unwind_info(false);
     config

@@ -95,8 +95,21 @@ impl Module {
         gas: u64,
         deadline_ticks: Option<u64>,
     ) -> Outcome<H> {
+        self.call_with_backtrace(host, export, arguments, gas, deadline_ticks).0
+    }
+
+    /// Like [`Self::call`]. After a trap it also returns the indexes of the innermost 32 functions on the stack,
+    /// which [`Symbols`](crate::Symbols) resolves to names.
+    pub fn call_with_backtrace<H: Host>(
+        &self,
+        host: H,
+        export: &str,
+        arguments: &[Value],
+        gas: u64,
+        deadline_ticks: Option<u64>,
+    ) -> (Outcome<H>, Vec<u32>) {
         if let Err(trap) = self.function(export, arguments) {
-            return Outcome { host, result: Err(trap), gas_used: 0, memory_bytes: 0 };
+            return (Outcome { host, result: Err(trap), gas_used: 0, memory_bytes: 0 }, Vec::new());
         }
         let mut live = Live::new(self, host, usize::MAX);
         let mut called = live.start(gas, deadline_ticks);
@@ -107,7 +120,8 @@ impl Module {
         }
         let CallOutcome { result, gas_used } = called;
         let memory_bytes = live.memory().len();
-        Outcome { host: live.into_host(), result, gas_used, memory_bytes }
+        let backtrace = live.trapped_functions();
+        (Outcome { host: live.into_host(), result, gas_used, memory_bytes }, backtrace)
     }
 
     /// A live instance with a memory of its own. Its beginning, the module's start function among it, has this much gas.

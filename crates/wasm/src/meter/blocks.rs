@@ -6,6 +6,7 @@
 
 use wasmparser::{FunctionBody, Operator};
 
+use super::floats::float_price;
 use crate::schedule::Schedule;
 
 /// A division takes as long as this many other instructions.
@@ -151,6 +152,6 @@ fn price(operator: &Operator<'_>, schedule: &Schedule) -> u64 {
         | Operator::I64DivU
         | Operator::I64RemS
         | Operator::I64RemU => instruction.saturating_mul(DIVISION),
-        _ => instruction,
+        _ => instruction.saturating_mul(float_price(operator).unwrap_or(1)),
     }
 }

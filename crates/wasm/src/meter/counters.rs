@@ -3,7 +3,9 @@
 //! Nothing here decides a price or where a charge belongs. All sums fit their types: prices are capped, lengths have 32 bits,
 //! and a counter is never read again once it is negative.
 
-use wasm_encoder::{BlockType, Function, InstructionSink, ValType};
+use wasm_encoder::{BlockType, Function, Ieee32, Ieee64, InstructionSink, ValType};
+
+use super::floats::Float;
 
 /// A higher price would let the product with a length of 32 bits wrap.
 const PRICE_MAX: u64 = 1 << 30;
@@ -156,8 +158,17 @@ pub(super) struct MeteredFunction {
 
 impl MeteredFunction {
     /// `declared` are the function's own variables without parameters, `locals` counts both.
-    pub(super) fn new(counters: Counters, mut declared: Vec<(u32, ValType)>, locals: u32) -> Self {
+    pub(super) fn new(
+        counters: Counters,
+        mut declared: Vec<(u32, ValType)>,
+        locals: u32,
+        floats: bool,
+    ) -> Self {
         declared.extend([(1, ValType::I64), (1, ValType::I32)]);
+        if floats {
+            // Scratch variables for `canonicalize`.
+            declared.extend([(1, ValType::F32), (1, ValType::F64)]);
+        }
         let function = Function::new(declared);
         let mut metered = Self { counters, function, gas: locals, depth: locals + 1, blocks: 0, charges: 0 };
         metered.function.instructions().block(BlockType::Empty);
@@ -190,6 +201,23 @@ impl MeteredFunction {
     /// An operator as it is.
     pub(super) fn copy(&mut self, operator: &[u8]) {
         self.function.raw(operator.iter().copied());
+    }
+
+    /// Replaces a NaN on top of the stack with the positive canonical NaN.
+    pub(super) fn canonicalize(&mut self, float: Float) {
+        let mut code = self.function.instructions();
+        match float {
+            Float::F32 => {
+                let scratch = self.depth + 1;
+                code.local_tee(scratch).f32_const(Ieee32::new(0x7fc0_0000));
+                code.local_get(scratch).local_get(scratch).f32_eq().select();
+            }
+            Float::F64 => {
+                let scratch = self.depth + 2;
+                code.local_tee(scratch).f64_const(Ieee64::new(0x7ff8_0000_0000_0000));
+                code.local_get(scratch).local_get(scratch).f64_eq().select();
+            }
+        }
     }
 
     /// `block`, `loop` or `if`.

@@ -9,6 +9,7 @@
 
 mod blocks;
 mod counters;
+mod floats;
 
 use std::ops::Range;
 
@@ -20,6 +21,7 @@ use wasm_encoder::{
 use wasmparser::{FunctionBody, Operator, Payload};
 
 use self::counters::{Counters, MeteredFunction};
+pub(crate) use self::floats::float_price;
 use crate::abi::Abi;
 use crate::audit::{AuditCode, AuditError, FunctionShape, Inspected, inspect, parser};
 use crate::limits::{FRAME_VALUES, Limits};
@@ -40,9 +42,9 @@ pub const START: &str = "bowline:start";
 
 /// The audited module with gas and a depth limit in it.
 pub fn meter(module: &[u8], abi: &Abi, limits: &Limits, schedule: &Schedule) -> Result<Vec<u8>, AuditError> {
-    let inspected = inspect(module, abi, limits)?;
+    let inspected = inspect(module, abi, limits, schedule.rules())?;
     let mut metered = Metered::new(module, &inspected, limits, schedule);
-    for payload in parser().parse_all(module) {
+    for payload in parser(schedule.rules()).parse_all(module) {
         metered.take(payload?)?;
     }
     Ok(metered.finish())
@@ -129,7 +131,12 @@ impl<'a> Metered<'a> {
     fn function(&self, body: &FunctionBody<'_>, shape: FunctionShape) -> Result<Function, AuditError> {
         let entry = u64::from(shape.locals - shape.parameters).saturating_mul(self.schedule.local);
         let mut charges = blocks::charges(body, entry, self.schedule)?.into_iter().peekable();
-        let mut function = MeteredFunction::new(self.counters, declared_locals(body)?, shape.locals);
+        let mut function = MeteredFunction::new(
+            self.counters,
+            declared_locals(body)?,
+            shape.locals,
+            self.schedule.rules().floats,
+        );
         let mut operators = body.get_operators_reader()?;
         if let Some(first) = charges.next_if(|charge| charge.at == operators.original_position()) {
             function.charge(first.cost);
@@ -161,7 +168,12 @@ impl<'a> Metered<'a> {
                 Operator::BrTable { targets } => {
                     function.branch_by_table(targets.targets().collect::<Result<_, _>>()?, targets.default());
                 }
-                _ => function.copy(bytes),
+                _ => {
+                    function.copy(bytes);
+                    if let Some(float) = floats::computed_nan(&operator) {
+                        function.canonicalize(float);
+                    }
+                }
             }
         }
         Ok(function.finish())
@@ -230,12 +242,12 @@ const ELEMENT: u8 = 9;
 const DATA: u8 = 11;
 const DATA_COUNT: u8 = 12;
 
-/// The function's own declarations; without floats and references there are two types.
+/// The function's own declarations.
 fn declared_locals(body: &FunctionBody<'_>) -> Result<Vec<(u32, ValType)>, AuditError> {
     let mut declared = Vec::new();
     for locals in body.get_locals_reader()? {
         let (count, found) = locals?;
-        declared.push((count, if found == wasmparser::ValType::I64 { ValType::I64 } else { ValType::I32 }));
+        declared.push((count, RoundtripReencoder.val_type(found)?));
     }
     Ok(declared)
 }

@@ -4,7 +4,9 @@
 
 use std::sync::OnceLock;
 
-use bowline_wasm::{Engine, EngineSettings, Limits, Outcome, Schedule, Trap, Value, ValueType, audit};
+use bowline_wasm::{
+    Engine, EngineSettings, Limits, Outcome, Schedule, Trap, Value, ValueType, audit, audit_under,
+};
 
 use crate::generate;
 use crate::host::{ABI, Recorder};
@@ -35,10 +37,27 @@ pub(crate) fn engine() -> &'static Engine {
 
 /// Calls a function on both engines and compares the result, the gas, the memory and all calls of the host.
 pub(crate) fn agreed(module: &[u8], export: &str, arguments: &[Value], gas: u64) -> Outcome<Recorder> {
-    let compiled = engine().module(module).unwrap();
+    agreed_on(engine(), module, export, arguments, gas)
+}
+
+/// The shared engine under the latest rules.
+pub(crate) fn latest() -> Engine {
+    engine().under(Schedule::LATEST, &ABI).unwrap()
+}
+
+/// Like [`agreed`], under the rules of `engine`.
+pub(crate) fn agreed_on(
+    engine: &Engine,
+    module: &[u8],
+    export: &str,
+    arguments: &[Value],
+    gas: u64,
+) -> Outcome<Recorder> {
+    let compiled = engine.module(module).unwrap();
     let outcome = compiled.call(Recorder::default(), export, arguments, gas, None);
     let judged =
-        bowline_wasm_oracle::call(module, &settings(), Recorder::default(), export, arguments, gas).unwrap();
+        bowline_wasm_oracle::call(module, engine.settings(), Recorder::default(), export, arguments, gas)
+            .unwrap();
     assert_eq!(outcome, judged, "{export} with {arguments:?}");
     assert!(outcome.gas_used <= gas, "{} of {gas} gas used", outcome.gas_used);
     assert!(!matches!(outcome.result, Err(Trap::Host(_) | Trap::Deadline)), "{:?}", outcome.result);
@@ -52,13 +71,20 @@ pub(crate) fn metering(bytes: &[u8]) {
         agreed(&module, "run", &[], GAS);
         return;
     }
-    let Ok(audited) = audit(bytes, &ABI, &Limits::default()) else { return };
+    let passes_v1 = audit(bytes, &ABI, &Limits::default()).is_ok();
+    let Ok(audited) = audit_under(bytes, &ABI, &Limits::default(), Schedule::LATEST) else {
+        assert!(!passes_v1, "the latest rules must run every deployed module");
+        return;
+    };
     for function in audited.exports {
         let zero = |value_type: &ValueType| match value_type {
             ValueType::I32 => Value::I32(0),
             ValueType::I64 => Value::I64(0),
         };
         let arguments: Vec<Value> = function.parameters.iter().map(zero).collect();
-        agreed(bytes, &function.name, &arguments, GAS);
+        let outcome = agreed_on(&latest(), bytes, &function.name, &arguments, GAS);
+        if passes_v1 {
+            assert_eq!(agreed(bytes, &function.name, &arguments, GAS), outcome);
+        }
     }
 }

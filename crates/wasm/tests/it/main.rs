@@ -8,9 +8,11 @@
 mod audited;
 mod cached;
 mod engines;
+mod floats;
 mod generate;
 mod host;
 mod instances;
 mod laws;
 mod metered;
 mod reported;
+mod versions;

@@ -1,0 +1,125 @@
+//! Floating point under rules version 2: every operator on both engines, and the bits of NaNs.
+//!
+//! Operands are boundary values and seeded random bits. Values cross the host boundary as their bits.
+
+use bowline_wasm::{Trap, Value};
+use proptest::prelude::*;
+use proptest::strategy::ValueTree as _;
+use proptest::test_runner::TestRunner;
+
+use crate::laws::{GAS, agreed_on, latest};
+
+/// An operator with its operand type, operand count and result type.
+struct Operator(String, &'static str, usize, &'static str);
+
+impl Operator {
+    fn module(&self) -> Vec<u8> {
+        let Self(name, operand, count, result) = self;
+        let casts = |kind| match kind {
+            "f32" => ("i32.wrap_i64 f32.reinterpret_i32", "i32.reinterpret_f32 i64.extend_i32_u"),
+            "f64" => ("f64.reinterpret_i64", "i64.reinterpret_f64"),
+            "i32" => ("i32.wrap_i64", "i64.extend_i32_u"),
+            _ => ("", ""),
+        };
+        let operands: String =
+            (0..*count).map(|at| format!("local.get {at} {} ", casts(*operand).0)).collect();
+        let body = format!("(local {result}) {operands} {name} local.tee 2 {}", casts(*result).1);
+        wat::parse_str(format!(r#"(module (func (export "f") (param i64 i64) (result i64) {body}))"#))
+            .unwrap()
+    }
+}
+
+fn operators() -> Vec<Operator> {
+    let mut all = vec![
+        Operator("f32.demote_f64".into(), "f64", 1, "f32"),
+        Operator("f64.promote_f32".into(), "f32", 1, "f64"),
+    ];
+    for float in ["f32", "f64"] {
+        for (names, count, result) in [
+            ("abs neg sqrt ceil floor trunc nearest", 1, float),
+            ("add sub mul div min max copysign", 2, float),
+            ("eq ne lt le gt ge", 2, "i32"),
+        ] {
+            all.extend(
+                names.split(' ').map(|name| Operator(format!("{float}.{name}"), float, count, result)),
+            );
+        }
+        for (integer, sign) in [("i32", "s"), ("i32", "u"), ("i64", "s"), ("i64", "u")] {
+            all.push(Operator(format!("{float}.convert_{integer}_{sign}"), integer, 1, float));
+            all.push(Operator(format!("{integer}.trunc_{float}_{sign}"), float, 1, integer));
+            all.push(Operator(format!("{integer}.trunc_sat_{float}_{sign}"), float, 1, integer));
+        }
+    }
+    all
+}
+
+fn boundaries(kind: &str) -> Vec<u64> {
+    let values = [0.0, -0.0, -1.0, 2.5, 2_f64.powi(31), 2_f64.powi(63), f64::INFINITY, f64::NEG_INFINITY];
+    // Then the smallest subnormal, a signaling NaN, and a negative NaN with a payload.
+    match kind {
+        "f32" => {
+            [&values.map(|value| u64::from((value as f32).to_bits()))[..], &[1, 0x7f80_0001, 0xffff_ffff]]
+                .concat()
+        }
+        _ => [&values.map(f64::to_bits)[..], &[1, 0x7ff0_0000_0000_0001, u64::MAX]].concat(),
+    }
+}
+
+#[test]
+fn both_engines_agree_on_every_operator_and_computed_nans_are_canonical() {
+    let (engine, mut runner, mut nans) = (latest(), TestRunner::deterministic(), 0);
+    for operator in operators() {
+        let (module, Operator(name, operand, _, result)) = (operator.module(), operator);
+        let edges = boundaries(operand);
+        let value = prop_oneof![any::<u64>(), prop::sample::select(edges.clone())];
+        let random = (0..20).map(|_| [&value, &value].new_tree(&mut runner).unwrap().current());
+        let moves_bits = ["abs", "neg", "copysign"].contains(&&name[4..]);
+        for pair in edges.iter().map(|edge| [*edge; 2]).chain(random) {
+            let arguments = pair.map(|bits| Value::I64(bits.cast_signed()));
+            let bits = match agreed_on(&engine, &module, "f", &arguments, GAS).result {
+                Ok(Some(Value::I64(bits))) => bits.cast_unsigned(),
+                Err(Trap::IntegerOverflow) if name.contains("trunc_f") => continue,
+                other => panic!("{name} {pair:x?}: {other:?}"),
+            };
+            let (canonical, magnitude) = match result {
+                "f32" if f32::from_bits(bits as u32).is_nan() => (0x7fc0_0000, 0x7fff_ffff),
+                "f64" if f64::from_bits(bits).is_nan() => (0x7ff8 << 48, u64::MAX >> 1),
+                _ => continue,
+            };
+            nans += 1;
+            if moves_bits {
+                assert_eq!(bits & magnitude, pair[0] & magnitude, "{name} {pair:x?}");
+            } else {
+                assert_eq!(bits, canonical, "{name} {pair:x?}");
+            }
+        }
+    }
+    assert!(nans > 60, "{nans}");
+}
+
+/// A spilled float takes twice the native stack of an integer.
+#[test]
+fn recursion_with_live_floats_reaches_the_depth_limit_before_the_native_one() {
+    for count in [60, 990] {
+        let each = |text: &str| (0..count).map(|at| text.replace('#', &at.to_string())).collect::<String>();
+        let (load, store) = (
+            each("(local.set # (f64.sqrt (f64.load (i32.const #))))"),
+            each("(f64.store (i32.const #) (local.get #))"),
+        );
+        let text = format!(
+            r#"(module (memory 1) (func $f (export "f") (local {}) {load} call $f {store}))"#,
+            each("f64 ")
+        );
+        let outcome = agreed_on(&latest(), &wat::parse_str(text).unwrap(), "f", &[], 100 * GAS);
+        assert_eq!(outcome.result, Err(Trap::Depth));
+    }
+}
+
+#[test]
+fn float_operators_have_their_documented_prices() {
+    let gas = |name: &str| {
+        let module = Operator(format!("f64.{name}"), "f64", 2, "f64").module();
+        agreed_on(&latest(), &module, "f", &[Value::I64(1); 2], GAS).gas_used
+    };
+    assert_eq!([gas("copysign"), gas("add"), gas("div")], [7 + 1, 7 + 4, 7 + 16]);
+}
