@@ -17,7 +17,7 @@
 //! [`REENTRANT`] allows re-entry. A call of an unknown name goes to [`MAIN`], and `entry` returns that name.
 //! No function can differ between nodes: no network, no randomness, no clock but the block's.
 
-use bowline_wasm::{Abi, HostFunction, ValueType};
+use bowline_wasm::{Abi, HostFunction, Schedule, ValueType};
 
 /// The export of a contract that takes tokens with a call.
 pub const PAYABLE: &str = "accumen_payable";
@@ -117,10 +117,21 @@ functions! {
     VerifyEd25519 = "ed25519_verify" (I32, I32, I32, I32) -> I32;
     /// Contract, entry, input, gas, buffer: calls another contract.
     CallContract = "call_contract" (I32, I32, I32, I32, I32, I32, I64, I32, I32) -> I32;
+    /// AssemblyScript's message, file, line and column: ends the call as a failure. Since rules version 2.
+    EnvAbort = "abort" (I32, I32, I32, I32);
 }
 
-/// The functions for an engine's settings.
-pub static ABI: Abi = Abi { modules: &["accumen", "accuwasm_host", "env"], functions: FUNCTIONS };
+const MODULES: &[&str] = &["accumen", "accuwasm_host", "env"];
+
+/// The functions of rules version 1, for an engine's settings.
+pub static ABI: Abi = Abi { modules: MODULES, functions: FUNCTIONS.split_at(Function::EnvAbort as usize).0 };
+
+static ABI_WITH_ENV_ABORT: Abi = Abi { modules: MODULES, functions: FUNCTIONS };
+
+/// The host functions of a rules version.
+pub fn abi_of(schedule: &Schedule) -> &'static Abi {
+    if schedule.rules().env_abort { &ABI_WITH_ENV_ABORT } else { &ABI }
+}
 
 /// The function at a position of the table.
 pub(super) fn function(position: usize) -> Option<Function> {
@@ -135,12 +146,12 @@ mod tests {
 
     #[test]
     fn a_position_leads_to_its_own_function() {
-        let names: HashSet<&str> = ABI.functions.iter().map(|function| function.name).collect();
-        assert_eq!((names.len(), ALL.len()), (ABI.functions.len(), ABI.functions.len()));
-        let position = |name| ABI.functions.iter().position(|function| function.name == name).unwrap();
+        let names: HashSet<&str> = FUNCTIONS.iter().map(|function| function.name).collect();
+        assert_eq!((names.len(), ALL.len()), (FUNCTIONS.len(), FUNCTIONS.len()));
+        let position = |name| FUNCTIONS.iter().position(|function| function.name == name).unwrap();
         assert_eq!(function(position("accuwasm_get")), Some(Function::Get));
         assert_eq!(function(position("call_contract")), Some(Function::CallContract));
         assert_eq!(function(ALL.len()), None);
-        assert!(ABI.functions.len() <= 32, "a module may import all of them");
+        assert!(FUNCTIONS.len() <= 32, "a module may import all of them");
     }
 }

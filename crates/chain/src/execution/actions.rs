@@ -6,20 +6,21 @@
 use std::sync::Arc;
 
 use bowline_ves::Hash;
-use bowline_wasm::{AuditCode, AuditError, Module, ModuleError};
+use bowline_wasm::{AuditError, Module, ModuleError, Schedule};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
 use super::ExecutionFault;
-use super::call::{CallKind, Ended, Frame, call, execute};
+use super::admission::{check_module, check_size, rejection};
+use super::call::{CallKind, Ended, Frame, call};
 use super::records::{ContractRecord, VERSIONS_MAX, Version, contract_account, refused_namespace};
 use super::session::{Run, Session, Stop};
 use crate::model::limits::CODE_BYTES_MAX;
 use crate::model::{Account, Action, Address, Binding, ChainCode, Scope};
 use crate::state::{Key, keys};
 
-/// The smallest accepted module; a shorter one is truncated or is not a contract.
-pub const CODE_BYTES_MIN: usize = 1024;
+/// The size of the smallest module that rules version 1 accepts.
+pub const CODE_BYTES_MIN: usize = Schedule::V1.rules().module_bytes_min;
 
 /// Performs the transaction's action with at most this much gas.
 pub(super) fn perform(run: &Arc<Run>, action: &Action, gas: u64) -> Ended {
@@ -146,13 +147,22 @@ impl Deed<'_> {
 
     /// Audits, compiles and keeps a module.
     fn accept(&mut self, code: &Arc<[u8]>) -> Result<(Module, Version), Stop> {
-        if !(CODE_BYTES_MIN..=CODE_BYTES_MAX).contains(&code.len()) {
-            let message =
-                format!("a module of {} bytes; it has {CODE_BYTES_MIN} to {CODE_BYTES_MAX}", code.len());
+        let Run { engine, schedule, .. } = &**self.run;
+        let limits = &engine.settings().limits;
+        let reject = |error: AuditError| Stop::Failed(rejection(&error, code, limits, schedule));
+        check_size(code, schedule).map_err(reject)?;
+        if code.len() > CODE_BYTES_MAX {
+            let message = format!("the module has {} bytes, and the limit is {CODE_BYTES_MAX}", code.len());
             return Err(Stop::failed(ChainCode::Validation, message));
         }
         self.spend(self.run.schedule.deploy_byte.saturating_mul(code.len() as u64))?;
-        let module = self.run.engine.module(code).map_err(refusal)?;
+        if schedule.rules().limits_compilation {
+            check_module(code, limits, schedule).map_err(reject)?;
+        }
+        let module = engine.module(code).map_err(|error| match error {
+            ModuleError::Audit(error) => reject(error),
+            ModuleError::Engine(problem) => Stop::Fault(ExecutionFault::Engine(problem)),
+        })?;
         let code_hash = Hash::new(Sha256::digest(code).into());
         self.session.journal.set(keys::code(&code_hash), Some(Arc::clone(code)));
         let bytes = u32::try_from(code.len()).unwrap_or(u32::MAX);
@@ -186,10 +196,7 @@ impl Deed<'_> {
     /// Calls a contract's active version, or this module in its name.
     fn call(&mut self, frame: Frame, module: Option<&Module>) -> Result<Vec<u8>, Stop> {
         let session = std::mem::take(&mut self.session);
-        let ended = match module {
-            None => call(self.run, session, frame, self.gas_left),
-            Some(module) => execute(self.run, session, module, frame, self.gas_left),
-        };
+        let ended = call(self.run, session, frame, module, self.gas_left);
         self.session = ended.session;
         self.gas_left = self.gas_left.saturating_sub(ended.gas_used);
         ended.result
@@ -225,24 +232,6 @@ impl Deed<'_> {
 /// The hash by which a binding names an account's key.
 fn key_hash(account: &Account) -> Hash {
     Hash::new(Sha256::digest(account.0).into())
-}
-
-/// Why a module is refused.
-fn refusal(error: ModuleError) -> Stop {
-    match error {
-        ModuleError::Audit(error) => Stop::failed(audit_code(&error), error.to_string()),
-        ModuleError::Engine(problem) => Stop::Fault(ExecutionFault::Engine(problem)),
-    }
-}
-
-/// The code for a module that the audit refuses.
-pub(super) fn audit_code(error: &AuditError) -> ChainCode {
-    match error.code {
-        AuditCode::Forbidden | AuditCode::Import => ChainCode::Determinism,
-        AuditCode::Invalid | AuditCode::Export | AuditCode::Segment | AuditCode::Limit => {
-            ChainCode::Validation
-        }
-    }
 }
 
 /// The input that a contract reads for arguments in the original's form: their JSON, in one spelling.

@@ -144,7 +144,7 @@ impl<'a> BlockRun<'a> {
         let began = Instant::now();
         let (executor, transaction) = (self.executor, signed.transaction());
         let run = Arc::new(Run {
-            engine: executor.engine.clone(),
+            engine: executor.engine_under(self.context.schedule).clone(),
             base: self.base.clone(),
             schedule: self.context.schedule,
             height: self.context.height,
@@ -154,6 +154,7 @@ impl<'a> BlockRun<'a> {
             payment: (!signed.is_unsigned())
                 .then_some(Payment { nonce_after: transaction.nonce.saturating_add(1), held }),
             is_query: false,
+            is_traced: false,
             // A block that is replayed was executed by its sequencer, so its transactions end.
             deadline: match self.mode {
                 Mode::Produce => began.checked_add(executor.settings.timeout),

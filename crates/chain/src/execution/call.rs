@@ -13,7 +13,7 @@ use super::records::ContractRecord;
 use super::session::{Run, Session, Stop};
 use super::ticker::ticks_until;
 use crate::model::{Address, ChainCode};
-use crate::state::Key;
+use crate::state::{Key, keys};
 
 /// Contracts that may be under way at once in one transaction: each one needs a part of the thread's stack.
 pub const CALL_DEPTH_MAX: usize = 8;
@@ -82,8 +82,28 @@ impl Ended {
     }
 }
 
-/// Calls the active version of a contract with at most this much gas.
-pub(super) fn call(run: &Arc<Run>, mut session: Session, frame: Frame, gas: u64) -> Ended {
+/// Calls a contract with at most this much gas: its active version, or `module` in its name.
+pub(super) fn call(
+    run: &Arc<Run>,
+    mut session: Session,
+    frame: Frame,
+    module: Option<&Module>,
+    gas: u64,
+) -> Ended {
+    if run.is_traced {
+        session.tracer.enter(&frame);
+    }
+    let mut ended = match module {
+        Some(module) => execute(run, session, module, frame, gas),
+        None => call_active(run, session, frame, gas),
+    };
+    if run.is_traced {
+        ended.session.tracer.exit(&ended.result, ended.gas_used);
+    }
+    ended
+}
+
+fn call_active(run: &Arc<Run>, mut session: Session, frame: Frame, gas: u64) -> Ended {
     let record = match find(run, &mut session, &frame.contract) {
         Ok(record) => record,
         Err(stop) => return Ended::at_once(session, stop),
@@ -102,13 +122,7 @@ pub(super) fn call(run: &Arc<Run>, mut session: Session, frame: Frame, gas: u64)
 }
 
 /// Calls a function of this code in the name of a contract.
-pub(super) fn execute(
-    run: &Arc<Run>,
-    mut session: Session,
-    module: &Module,
-    frame: Frame,
-    gas: u64,
-) -> Ended {
+fn execute(run: &Arc<Run>, mut session: Session, module: &Module, frame: Frame, gas: u64) -> Ended {
     if frame.entry.starts_with(RESERVED_PREFIX) {
         let message = format!("{} is no function for calls", frame.entry);
         return Ended::at_once(session, Stop::failed(ChainCode::Validation, message));
@@ -122,13 +136,19 @@ pub(super) fn execute(
     let has_own = module.exports(&frame.entry) || !module.exports(MAIN);
     let export = if has_own { frame.entry.clone() } else { MAIN.to_owned() };
     let ticks = run.deadline.map(ticks_until);
-    let outcome = module.call(Call { run: Arc::clone(run), session, frame }, &export, &[], gas, ticks);
+    let (outcome, backtrace) =
+        module.call_with_backtrace(Call { run: Arc::clone(run), session, frame }, &export, &[], gas, ticks);
     let Call { mut session, frame, .. } = outcome.host;
     session.stack.pop();
     session.memory_bytes = session.memory_bytes.max(outcome.memory_bytes);
     let result = match outcome.result {
         Ok(value) => Ok(frame.returned.unwrap_or_else(|| decimal(value))),
         Err(trap) => {
+            if run.is_traced
+                && let Ok(Some(code)) = session.journal.get(&run.base, &keys::code(&module.code_hash()))
+            {
+                session.tracer.set_backtrace(&code, &backtrace);
+            }
             session.roll_back(mark);
             Err(session.stop(trap))
         }

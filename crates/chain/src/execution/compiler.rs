@@ -17,13 +17,13 @@ use super::ExecutionFault;
 /// Modules that wait for the thread. A further one is asked for again by the next block.
 const WAITING_MAX: usize = 64;
 
-/// The outcome of a compilation, with the hash of the code.
-type Compiled = (Hash, Result<Module, ExecutionFault>);
+/// The outcome of a compilation, with the hash of the code and the rules version.
+type Compiled = ((Hash, u32), Result<Module, ExecutionFault>);
 
 /// A handle to the compiler thread; cheap to clone. The thread ends with the last handle.
 #[derive(Debug, Clone)]
 pub(super) struct Compiler {
-    wanted: SyncSender<(Hash, Arc<[u8]>)>,
+    wanted: SyncSender<(Engine, Hash, Arc<[u8]>)>,
     /// The last outcome: a module may be too large for the caches.
     last: Arc<Mutex<Option<Compiled>>>,
 }
@@ -33,14 +33,15 @@ impl Compiler {
     ///
     /// # Errors
     /// The system gives no thread.
-    pub(super) fn start(engine: Engine) -> io::Result<Self> {
-        let (wanted, asked) = sync_channel::<(Hash, Arc<[u8]>)>(WAITING_MAX);
+    pub(super) fn start() -> io::Result<Self> {
+        let (wanted, asked) = sync_channel::<(Engine, Hash, Arc<[u8]>)>(WAITING_MAX);
         let last: Arc<Mutex<Option<Compiled>>> = Arc::default();
         let told = Arc::clone(&last);
         let work = move || {
-            for (code_hash, code) in asked {
+            for (engine, code_hash, code) in asked {
                 let compiled = compile(&engine, &code_hash, &code);
-                *told.lock().unwrap_or_else(PoisonError::into_inner) = Some((code_hash, compiled));
+                let key = (code_hash, engine.settings().schedule.version);
+                *told.lock().unwrap_or_else(PoisonError::into_inner) = Some((key, compiled));
             }
         };
         thread::Builder::new().name("chain-compiler".to_owned()).spawn(work)?;
@@ -51,13 +52,18 @@ impl Compiler {
     ///
     /// # Errors
     /// [`ExecutionFault::Compiling`] until it is there, or the compiler failed.
-    pub(super) fn module(&self, code_hash: Hash, code: Arc<[u8]>) -> Result<Module, ExecutionFault> {
+    pub(super) fn module(
+        &self,
+        engine: &Engine,
+        code_hash: Hash,
+        code: Arc<[u8]>,
+    ) -> Result<Module, ExecutionFault> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match last {
-            Some((known, compiled)) if known == code_hash => compiled,
+            Some((known, compiled)) if known == (code_hash, engine.settings().schedule.version) => compiled,
             _ => {
                 // With a full queue, or without the thread, the transaction waits longer.
-                drop(self.wanted.try_send((code_hash, code)));
+                drop(self.wanted.try_send((engine.clone(), code_hash, code)));
                 Err(ExecutionFault::Compiling)
             }
         }

@@ -7,6 +7,7 @@
 
 mod abi;
 mod actions;
+mod admission;
 mod block;
 mod call;
 mod compiler;
@@ -19,6 +20,7 @@ mod questions;
 mod records;
 mod session;
 mod ticker;
+mod trace;
 mod turns;
 
 use std::sync::Arc;
@@ -28,9 +30,10 @@ use bowline_ves::Hash;
 use bowline_wasm::{Engine, ModuleError, Schedule};
 use rayon::{ThreadPool, ThreadPoolBuilder};
 
-pub use self::abi::{ABI, MAIN, PAYABLE, REENTRANT};
+pub use self::abi::{ABI, MAIN, PAYABLE, REENTRANT, abi_of};
 pub use self::actions::CODE_BYTES_MIN;
 pub(crate) use self::actions::input_of;
+pub use self::admission::check_module;
 pub use self::call::CALL_DEPTH_MAX;
 pub use self::envelope::{base_gas, cost_max};
 pub use self::figures::ExecutionFigures;
@@ -41,7 +44,9 @@ pub use self::records::{
     AccountState, ContractRecord, VERSIONS_MAX, Version, account, binding, contract, contract_account,
     contracts, genesis, scope, storage,
 };
+pub use self::session::LogLine;
 pub use self::ticker::TICK_MS;
+pub use self::trace::{CallTrace, Trace};
 pub(crate) use self::turns::Asker;
 
 use self::block::BlockRun;
@@ -92,7 +97,7 @@ pub struct BlockContext {
     pub time_ns: i64,
     /// The account that gets the fees.
     pub sequencer: Account,
-    /// The prices.
+    /// The rules version, with its prices.
     pub schedule: &'static Schedule,
     /// Whether transactions in the original's form are taken.
     pub unsigned: bool,
@@ -154,6 +159,8 @@ pub enum ExecutionFault {
 /// Executes blocks, queries and simulations. Its calls block their thread until they are done.
 pub struct Executor {
     engine: Engine,
+    /// The same engine under each rules version.
+    versions: Vec<Engine>,
     settings: ExecutionSettings,
     blocks: ThreadPool,
     queries: ThreadPool,
@@ -175,9 +182,13 @@ impl Executor {
         let settings = ExecutionSettings { workers: settings.workers.max(1), ..settings };
         let ticker =
             Ticker::start(engine.clone()).map_err(|error| ExecutionFault::Threads(error.to_string()))?;
-        let compiler =
-            Compiler::start(engine.clone()).map_err(|error| ExecutionFault::Threads(error.to_string()))?;
+        let compiler = Compiler::start().map_err(|error| ExecutionFault::Threads(error.to_string()))?;
+        let versions: Result<_, _> = bowline_wasm::Rules::ALL
+            .iter()
+            .map(|rules| engine.under(rules.schedule, abi_of(rules.schedule)))
+            .collect();
         Ok(Self {
+            versions: versions.map_err(|error| ExecutionFault::Engine(error.to_string()))?,
             blocks: threads("chain-execution", settings.workers)?,
             queries: threads("chain-query", settings.workers)?,
             turns: Turns::new(settings.workers, settings.queue_size),
@@ -230,13 +241,28 @@ impl Executor {
     /// # Errors
     /// The module is refused, with the operator and its place.
     pub fn prepare(&self, code: &[u8]) -> Result<Hash, Failure> {
-        match self.engine.module(code) {
+        self.prepare_under(code, &Schedule::V1)
+    }
+
+    /// Like [`Self::prepare`], which uses rules version 1, under any version. It limits the compilation cost
+    /// under every version, so it must not decide whether an existing block is valid.
+    ///
+    /// # Errors
+    /// The module is rejected. The message names the operator and its function.
+    pub fn prepare_under(&self, code: &[u8], schedule: &'static Schedule) -> Result<Hash, Failure> {
+        let engine = self.engine_under(schedule);
+        let limits = &engine.settings().limits;
+        let admitted = bowline_wasm::admit(code, abi_of(schedule), limits, schedule);
+        match admitted.map_err(ModuleError::from).and_then(|_| engine.module(code)) {
             Ok(module) => Ok(module.code_hash()),
-            Err(ModuleError::Audit(error)) => {
-                Err(Failure::new(actions::audit_code(&error), error.to_string()))
-            }
+            Err(ModuleError::Audit(error)) => Err(admission::rejection(&error, code, limits, schedule)),
             Err(ModuleError::Engine(problem)) => Err(Failure::new(ChainCode::Internal, problem)),
         }
+    }
+
+    /// The engine for a rules version. A custom schedule uses the engine that the executor was given.
+    fn engine_under(&self, schedule: &Schedule) -> &Engine {
+        self.versions.iter().find(|engine| engine.settings().schedule == schedule).unwrap_or(&self.engine)
     }
 
     /// Executes the transactions of a block on the state before it. Receipts and writes are the same for any number of

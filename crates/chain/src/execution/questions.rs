@@ -16,7 +16,7 @@ use super::envelope::base_gas;
 use super::figures::add;
 use super::journal::Base;
 use super::session::{Run, Session, Stop};
-use super::{BlockContext, ExecutionFault, Executor};
+use super::{BlockContext, ExecutionFault, Executor, Trace};
 use crate::model::{
     Account, Address, ChainCode, ContractEvent, Failure, Receipt, SignedTransaction, Transaction, TxId,
 };
@@ -56,12 +56,11 @@ impl Executor {
         gas: u64,
     ) -> Result<QueryResult, Failure> {
         let header = view.header().map(|signed| signed.header);
-        let schedule = header.as_ref().and_then(|header| Schedule::of_version(header.schedule));
+        let schedule = schedule_of(view)?;
         let run = Arc::new(Run {
-            schedule: schedule.unwrap_or(&Schedule::V1),
             time_ns: header.map_or(0, |header| header.time_ns),
             is_query: true,
-            ..self.run_beside(view)
+            ..self.run_beside(view, schedule)
         });
         let frame = Frame::new(
             contract.clone(),
@@ -72,7 +71,7 @@ impl Executor {
         );
         let gas = gas.min(self.settings.gas_limit);
         let ended = self
-            .answer(|| call(&run, Session::default(), frame, gas))
+            .answer(|| call(&run, Session::default(), frame, None, gas))
             .map_err(|busy| Failure::new(ChainCode::Unavailable, busy.to_string()))?;
         match ended.result {
             Ok(value) => Ok(QueryResult { value, events: ended.session.events, gas_used: ended.gas_used }),
@@ -97,12 +96,25 @@ impl Executor {
         context: &BlockContext,
         transaction: &Transaction,
     ) -> Result<Receipt, ExecutionFault> {
+        self.trace(view, context, transaction).map(|(receipt, _)| receipt)
+    }
+
+    /// Like [`Self::simulate`], and also returns the call tree, backtraces and log lines.
+    ///
+    /// # Errors
+    /// The node has a fault or is overloaded.
+    pub fn trace(
+        &self,
+        view: &View,
+        context: &BlockContext,
+        transaction: &Transaction,
+    ) -> Result<(Receipt, Trace), ExecutionFault> {
         let run = Arc::new(Run {
-            schedule: context.schedule,
+            is_traced: true,
             height: context.height,
             time_ns: context.time_ns,
             sender: transaction.sender,
-            ..self.run_beside(view)
+            ..self.run_beside(view, context.schedule)
         });
         // Its encoding has the length that it has with a signature.
         let base = base_gas(context.schedule, &SignedTransaction::unsigned(transaction.clone()));
@@ -117,7 +129,7 @@ impl Executor {
             Err(Stop::Fault(fault)) => return Err(fault),
         };
         let gas_used = base.saturating_add(ended.gas_used);
-        Ok(Receipt {
+        let receipt = Receipt {
             id: TxId(Hash::ZERO),
             index: 0,
             gas_used,
@@ -125,21 +137,23 @@ impl Executor {
             outcome,
             events: ended.session.events,
             operations: ended.session.operations,
-        })
+        };
+        Ok((receipt, ended.session.tracer.finish(ended.session.logs)))
     }
 
     /// A run on a state that no block will have.
-    fn run_beside(&self, view: &View) -> Run {
+    fn run_beside(&self, view: &View, schedule: &'static Schedule) -> Run {
         Run {
-            engine: self.engine.clone(),
+            engine: self.engine_under(schedule).clone(),
             base: Base::new(view),
-            schedule: &Schedule::V1,
+            schedule,
             height: view.height(),
             time_ns: 0,
             id: TxId(Hash::ZERO),
             sender: Account::DEVELOPMENT,
             payment: None,
             is_query: false,
+            is_traced: false,
             deadline: Instant::now().checked_add(self.settings.timeout),
             compiler: None,
         }
@@ -157,4 +171,13 @@ impl Executor {
         drop(place);
         Ok(ended)
     }
+}
+
+/// The rules version of a view's last block.
+fn schedule_of(view: &View) -> Result<&'static Schedule, Failure> {
+    let version = view.header().map_or(Schedule::V1.version, |signed| signed.header.schedule);
+    Schedule::of_version(version).ok_or_else(|| {
+        let message = format!("this build does not know rules version {version}; upgrade the node");
+        Failure::new(ChainCode::Unavailable, message)
+    })
 }

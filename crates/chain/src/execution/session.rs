@@ -12,6 +12,7 @@ use super::ExecutionFault;
 use super::compiler::{Compiler, compile};
 use super::journal::{Base, Journal};
 use super::records::{AccountState, ContractRecord};
+use super::trace::Tracer;
 use crate::model::{
     Account, Address, BridgeOperation, ChainCode, ContractEvent, DecodeError, Failure, Height, TxId,
 };
@@ -34,6 +35,7 @@ pub(super) struct Run {
     /// None for an unsigned transaction, a query and a simulation, which pay nothing.
     pub(super) payment: Option<Payment>,
     pub(super) is_query: bool,
+    pub(super) is_traced: bool,
     pub(super) deadline: Option<Instant>,
     /// None if a module that is not compiled is to be compiled at once.
     pub(super) compiler: Option<Compiler>,
@@ -79,10 +81,14 @@ impl From<DecodeError> for Stop {
 
 /// A line that a contract wrote, for the node's log.
 #[derive(Debug)]
-pub(super) struct LogLine {
-    pub(super) contract: Address,
-    pub(super) level: i32,
-    pub(super) text: String,
+#[non_exhaustive]
+pub struct LogLine {
+    /// The contract that wrote it.
+    pub contract: Address,
+    /// From 1 for debug to 4 for error.
+    pub level: i32,
+    /// The message.
+    pub text: String,
 }
 
 /// A transaction's effects so far.
@@ -94,6 +100,7 @@ pub(super) struct Session {
     pub(super) operations: Vec<BridgeOperation>,
     pub(super) logs: Vec<LogLine>,
     pub(super) log_bytes: usize,
+    pub(super) tracer: Tracer,
     /// The contracts whose calls are under way, the first one first.
     pub(super) stack: Vec<Address>,
     /// The most memory that one of its contracts had, in bytes.
@@ -175,7 +182,7 @@ impl Session {
         }
         let code = self.journal.get(&run.base, &keys::code(&code_hash))?.ok_or_else(missing)?;
         match &run.compiler {
-            Some(compiler) => compiler.module(code_hash, code),
+            Some(compiler) => compiler.module(&run.engine, code_hash, code),
             None => compile(&run.engine, &code_hash, &code),
         }
     }
@@ -186,6 +193,8 @@ impl Session {
         if self.logs.len() < LOG_LINES_MAX && bytes <= LOG_BYTES_MAX {
             self.log_bytes = bytes;
             self.logs.push(line);
+        } else {
+            self.tracer.is_truncated = true;
         }
     }
 

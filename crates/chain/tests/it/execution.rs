@@ -7,6 +7,10 @@ mod engines;
 mod examples;
 mod host;
 mod ledger;
+mod recorded;
+mod reference;
+mod rules;
+mod traces;
 mod versions;
 mod workers;
 

@@ -85,7 +85,7 @@ impl Call {
         let kind = if self.run.is_query { CallKind::Query } else { CallKind::Plain };
         let frame = Frame::new(contract, self.frame.contract.to_string(), entry, input, kind);
         let mark = self.session.mark();
-        let ended = call::call(&self.run, mem::take(&mut self.session), frame, gas);
+        let ended = call::call(&self.run, mem::take(&mut self.session), frame, None, gas);
         self.session = ended.session;
         guest.charge(ended.gas_used)?;
         let answer = match ended.result {

@@ -37,6 +37,7 @@ impl Host for Call {
             Function::SendTokens => self.send_tokens(arguments, guest),
             Function::UpdateAuth => self.update_auth(arguments, guest),
             Function::Abort => self.abort(arguments, guest),
+            Function::EnvAbort => self.env_abort(arguments, guest),
             Function::ReturnData => self.return_data(arguments, guest),
             Function::TransactionId => {
                 self.fill(guest, self.run.id.to_string().as_bytes(), arguments.span(0)?)

@@ -8,6 +8,7 @@ use bowline_wasm::{Guest, Trap};
 
 use super::Answer;
 use super::border::{Arguments, Part, Span, read, read_address, read_text};
+use super::storage::read_length;
 use crate::execution::call::Call;
 use crate::execution::journal::volatile_key;
 use crate::execution::session::LogLine;
@@ -67,6 +68,29 @@ impl Call {
         let part = self.part("a message", FAILURE_MESSAGE_BYTES_MAX);
         let message = read(guest, Span { pointer, length }, part)?;
         Err(Trap::Abort(String::from_utf8_lossy(&message).into_owned()))
+    }
+
+    /// AssemblyScript's handler for `throw` and failed assertions.
+    pub(super) fn env_abort(&self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let message = self.read_utf16(arguments.pointer(0)?, guest)?;
+        let mut message = message.unwrap_or_else(|| "the contract aborted".to_owned());
+        if let Some(file) = self.read_utf16(arguments.pointer(1)?, guest)? {
+            message += &format!(" ({file}:{}:{})", arguments.i32(2)?, arguments.i32(3)?);
+        }
+        Err(Trap::Abort(message))
+    }
+
+    /// Reads and truncates an AssemblyScript string, whose byte length precedes it. Returns `None` for null.
+    fn read_utf16(&self, pointer: u32, guest: &mut Guest<'_>) -> Result<Option<String>, Trap> {
+        if pointer == 0 {
+            return Ok(None);
+        }
+        let length = read_length(guest, pointer.checked_sub(4).ok_or(Trap::BadPointer)?)?;
+        let span = Span { pointer, length: length.min(FAILURE_MESSAGE_BYTES_MAX as u32) };
+        let bytes = read(guest, span, self.part("a message", FAILURE_MESSAGE_BYTES_MAX))?;
+        let units: Vec<u16> =
+            bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]])).collect();
+        Ok(Some(String::from_utf16_lossy(&units)))
     }
 
     pub(super) fn write_data(&mut self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {

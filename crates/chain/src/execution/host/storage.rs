@@ -118,7 +118,7 @@ impl Call {
     }
 }
 
-fn read_length(guest: &Guest<'_>, pointer: u32) -> Result<u32, Trap> {
+pub(super) fn read_length(guest: &Guest<'_>, pointer: u32) -> Result<u32, Trap> {
     let bytes = guest.read(pointer, 4)?;
     bytes.try_into().map(u32::from_le_bytes).map_err(|_| Trap::BadPointer)
 }

@@ -107,6 +107,7 @@ pub(super) struct Ledger {
     pub(super) state: State,
     pub(super) executor: Executor,
     pub(super) unsigned: bool,
+    pub(super) schedule: &'static Schedule,
     // After the state, which has a file in it.
     _dir: TempDir,
 }
@@ -124,7 +125,7 @@ impl Ledger {
     pub(super) fn empty(executor: Executor) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let state = State::open(&dir.path().join("state"), StateSettings::default()).unwrap();
-        let ledger = Self { state, executor, unsigned: false, _dir: dir };
+        let ledger = Self { state, executor, unsigned: false, schedule: &Schedule::V1, _dir: dir };
         let balances: Vec<(Account, u64)> = (1..=9).map(|seed| (of(seed), TOKENS)).collect();
         let namespaces = [("accumen".parse().unwrap(), of(1))];
         ledger.commit(Vec::new(), &[], &genesis(&balances, &namespaces).unwrap());
@@ -138,7 +139,7 @@ impl Ledger {
             height: last.height + 1,
             time_ns: last.time_ns + 1_000,
             sequencer: of(SEQUENCER),
-            schedule: &Schedule::V1,
+            schedule: self.schedule,
             unsigned: self.unsigned,
         }
     }
@@ -197,7 +198,7 @@ impl Ledger {
             transactions_root: transactions_root(&transactions),
             receipts_root: receipts_root(receipts),
             state_root: pending.root(),
-            schedule: 1,
+            schedule: self.schedule.version,
             time_ns: last.map_or(0, |last| last.time_ns + 1_000),
             epoch: 1,
             sequencer: of(SEQUENCER),
