@@ -14,6 +14,9 @@ pub fn arguments<const N: usize>(names: [&str; N]) -> [Option<Json>; N] {
 }
 
 fn read_arguments(names: &[&str], values: &mut [Option<Json>]) {
+    // The standard library has its own panic handler, which would drop the message.
+    #[cfg(all(feature = "std", target_arch = "wasm32"))]
+    std::panic::set_hook(Box::new(|info| abort!("{}", info)));
     let input = host::input();
     // What a call without arguments may be sent as.
     if matches!(input, b"" | b"null") {
@@ -42,14 +45,30 @@ fn refuse(error: JsonError) -> ! {
 #[macro_export]
 macro_rules! export {
     ($($(#[$attribute:meta])* fn $name:ident($($argument:ident: $kind:ty),* $(,)?) $(-> $answer:ty)? $body:block)+) => {$(
-        $(#[$attribute])*
-        #[no_mangle]
-        pub extern "C" fn $name() {
+        $crate::entry_point! { $(#[$attribute])* fn $name() {
             fn answer($($argument: $kind),*) $(-> $answer)? $body
             let [$($argument),*] = $crate::arguments([$(::core::stringify!($argument)),*]);
             $crate::answer(&answer($($crate::argument(::core::stringify!($argument), $argument)),*));
-        }
+        } }
     )+};
+}
+
+/// Declares an export. In native tests it is a plain function, so that it can unwind, and so that a name such as
+/// `open` does not replace the C library's symbol.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! entry_point {
+    ($(#[$attribute:meta])* fn $name:ident() $body:block) => {
+        $(#[$attribute])*
+        #[cfg(target_arch = "wasm32")]
+        #[no_mangle]
+        pub extern "C" fn $name() $body
+
+        $(#[$attribute])*
+        #[cfg(not(target_arch = "wasm32"))]
+        #[allow(non_snake_case)]
+        pub fn $name() $body
+    };
 }
 
 /// Lets calls bring tokens along. A contract without it refuses them.

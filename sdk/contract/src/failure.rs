@@ -3,7 +3,7 @@
 //! Either way the chain takes back what the call did, and the message is in its receipt.
 
 use core::fmt;
-#[cfg(target_arch = "wasm32")]
+#[cfg(all(target_arch = "wasm32", not(feature = "std")))]
 use core::panic::PanicInfo;
 
 use crate::host;
@@ -32,7 +32,7 @@ macro_rules! ensure {
 }
 
 /// A bug of the contract, such as a number that exceeds its type: the message names the line.
-#[cfg(target_arch = "wasm32")]
+#[cfg(all(target_arch = "wasm32", not(feature = "std")))]
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
     abort(format_args!("{}", info))

@@ -3,7 +3,7 @@
 //! This is the only file that calls the host. It knows how places, lengths and negative answers cross the border, and refuses to know
 //! what the bytes mean. The chain checks every place against the contract's memory.
 
-use crate::memory;
+use crate::heap;
 
 /// Bytes of the first buffer for an answer of unknown length. What the answer leaves of it is given back.
 const FIRST_BUFFER_BYTES: usize = 512;
@@ -80,11 +80,11 @@ mod raw {
 fn filled(fill: &dyn Fn(*mut u8, usize) -> i32) -> Option<&'static [u8]> {
     let mut size = FIRST_BUFFER_BYTES;
     loop {
-        let buffer = memory::take(size);
+        let buffer = heap::take(size);
         let answer = fill(buffer.as_mut_ptr(), buffer.len());
         match usize::try_from(answer) {
-            Ok(length) => return Some(memory::keep(buffer, length)),
-            Err(_) => memory::keep(buffer, 0),
+            Ok(length) => return Some(heap::keep(buffer, length)),
+            Err(_) => heap::keep(buffer, 0),
         };
         if answer == ABSENT {
             return None;
@@ -117,7 +117,7 @@ pub(crate) fn next_entry(iterator: i32) -> Option<(&'static [u8], &'static [u8])
     let mut sizes = [FIRST_BUFFER_BYTES as u32; 2];
     loop {
         let key_size = sizes[0] as usize;
-        let piece = memory::take(key_size + sizes[1] as usize);
+        let piece = heap::take(key_size + sizes[1] as usize);
         let (key, value) = piece.split_at_mut(key_size);
         let (key, value) = (key.as_mut_ptr(), value.as_mut_ptr());
         let [key_length, value_length] = &mut sizes;
@@ -126,10 +126,10 @@ pub(crate) fn next_entry(iterator: i32) -> Option<(&'static [u8], &'static [u8])
         match answer {
             0 => return None,
             // The sizes are the needed ones now.
-            ABSENT => memory::keep(piece, 0),
+            ABSENT => heap::keep(piece, 0),
             _ => {
                 piece.copy_within(key_size..key_size + value_length, key_length);
-                return Some(memory::keep(piece, key_length + value_length).split_at(key_length));
+                return Some(heap::keep(piece, key_length + value_length).split_at(key_length));
             }
         };
     }

@@ -1,10 +1,14 @@
 //! JSON, the form of everything that leaves or enters a contract: inputs, answers, events, and values in the storage.
 //!
-//! There are no floats: a number is a whole number. A `u128` is written as a text, since many readers of JSON lose digits of large
+//! Numbers are integers unless `std` is enabled. A `u128` is written as a text, since many readers of JSON lose digits of large
 //! numbers, and every number may be given as a text. Reading is strict: an unknown, missing or repeated field is an error, and so is a
 //! value of another type.
 
+#[cfg(feature = "alloc")]
+mod owned;
 mod reader;
+#[cfg(feature = "std")]
+mod serde_support;
 mod writer;
 
 use core::fmt;
@@ -14,6 +18,8 @@ use crate::memory::Buffer;
 use reader::Reader;
 
 pub(crate) use reader::fields as read_fields;
+#[cfg(feature = "std")]
+pub use serde_support::Serde;
 pub use writer::{List, Object};
 
 /// A value. Texts are without their quotes and escapes; a list and an object are still JSON.
@@ -23,7 +29,7 @@ pub enum Json {
     Null,
     /// `true` or `false`
     Bool(bool),
-    /// The digits of a whole number, perhaps with a minus before them.
+    /// The digits of a whole number, perhaps with a minus before them. With `std`, any JSON number.
     Number(&'static str),
     /// A text.
     Text(&'static str),

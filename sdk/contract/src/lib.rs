@@ -5,8 +5,10 @@
 //! block, [`event`] reports, [`call`] reaches other contracts, [`bridge`] the outside ledger.
 //!
 //! A contract has an instance of its own for each call, so memory is never freed and texts live as long as the call: they are
-//! `&'static str`. A failure takes back everything that the call did: [`abort!`], [`ensure!`] and panics end in one. There are no
-//! floats, no clock but the block's and no randomness, because every node must come to the same result.
+//! `&'static str`. A failure takes back everything that the call did: [`abort!`], [`ensure!`] and panics end in one. There is no
+//! clock but the block's and no randomness, because every node must come to the same result.
+//!
+//! The `alloc` feature adds `String` and `Vec`. The `std` feature also adds floats, serde types and the mock host in `testing`.
 //!
 //! ```text
 //! #![no_std]
@@ -23,11 +25,16 @@
 //!     }
 //! }
 //! ```
-#![no_std]
+#![cfg_attr(not(feature = "std"), no_std)]
 #![warn(missing_docs)]
 
-#[cfg(not(target_arch = "wasm32"))]
-compile_error!("a contract runs as WebAssembly only: compile it with `--target wasm32v1-none`");
+#[cfg(not(any(target_arch = "wasm32", feature = "std")))]
+compile_error!(
+    "a contract runs as WebAssembly only: compile it with `--target wasm32v1-none`, or enable `std`"
+);
+
+#[cfg(feature = "alloc")]
+extern crate alloc;
 
 pub mod bridge;
 pub mod call;
@@ -36,6 +43,9 @@ pub mod crypto;
 mod exports;
 mod failure;
 pub mod gas;
+#[cfg(target_arch = "wasm32")]
+mod heap;
+#[cfg(target_arch = "wasm32")]
 mod host;
 pub mod json;
 pub mod log;
@@ -43,12 +53,18 @@ mod memory;
 mod party;
 mod report;
 pub mod storage;
+#[cfg(all(feature = "std", not(target_arch = "wasm32")))]
+pub mod testing;
 pub mod tokens;
 
 pub use call::call;
 #[doc(hidden)]
 pub use exports::{answer, argument, arguments};
 pub use failure::abort;
+#[cfg(feature = "std")]
+pub use json::Serde;
 pub use memory::Buffer;
 pub use party::{Pair, Party};
 pub use report::event;
+#[cfg(all(feature = "std", not(target_arch = "wasm32")))]
+use testing::{host, host as heap};

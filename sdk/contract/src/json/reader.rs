@@ -1,7 +1,7 @@
 //! Reads JSON texts: one value after the other, in the order of the text.
 //!
-//! A list or an object is checked as a whole and stays a text until somebody reads its parts. This file refuses fractions, exponents,
-//! halves of surrogate pairs, and values within more than sixteen others.
+//! A list or an object is checked as a whole and stays a text until somebody reads its parts. This file refuses fractions and exponents
+//! (unless `std` is enabled), halves of surrogate pairs, and values within more than sixteen others.
 
 use super::{Json, JsonError};
 use crate::memory::Buffer;
@@ -184,6 +184,8 @@ impl Reader {
             "true" => Json::Bool(true),
             "false" => Json::Bool(false),
             word if is_number(word) => Json::Number(word),
+            #[cfg(feature = "std")]
+            word if word.parse::<serde_json::Number>().is_ok() => Json::Number(word),
             _ => return Err(JsonError::Syntax("neither a value nor a whole number", start)),
         })
     }
