@@ -43,6 +43,7 @@ pub(crate) fn check(workspace: &Workspace, binary: Option<&Path>) -> Result<()> 
         None => Build::of_tree(workspace)?.node,
     };
     let projects = Projects::create(workspace, &binary)?;
+    check_contract(workspace, &projects)?;
     run(&mut projects.command("rust", "cargo", "test --quiet"))?;
     run(&mut projects.command("rust", "cargo", "add rust_decimal"))?;
     for (language, source) in TEMPLATES {
@@ -65,6 +66,16 @@ pub(crate) fn check(workspace: &Workspace, binary: Option<&Path>) -> Result<()> 
         run(projects.command("relay", &projects.bowline, "agent test --module").arg(module))?;
     }
     Ok(())
+}
+
+/// Tests and builds the project of `bowline chain new`, with the contract SDK's own tests added.
+fn check_contract(workspace: &Workspace, projects: &Projects) -> Result<()> {
+    projects.bowline(".", "chain new contract")?;
+    let tests = projects.folder.path().join("contract/accumen-contract/tests");
+    fs::create_dir(&tests)?;
+    fs::copy(workspace.root().join("sdk/contract/tests/mock_host.rs"), tests.join("mock_host.rs"))?;
+    run(&mut projects.command("contract", "cargo", "test --quiet --workspace"))?;
+    run(&mut projects.command("contract", "cargo", "build --release --target wasm32-unknown-unknown"))
 }
 
 impl Projects {

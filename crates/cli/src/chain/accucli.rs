@@ -118,6 +118,9 @@ enum Command {
         /// The module
         #[arg(long, value_name = "FILE")]
         wasm: PathBuf,
+        /// The version of the execution rules [default: the latest]
+        #[arg(long, value_name = "VERSION")]
+        rules: Option<u32>,
     },
     /// Copies of the chain's state
     #[command(subcommand)]
@@ -178,7 +181,7 @@ pub(crate) fn run() -> Outcome {
     match command {
         Command::Keys(what) => keystore::run_keys(what),
         Command::Keystore(what) => keystore::run(what),
-        Command::AuditWasm { wasm } => contracts::audit(&wasm),
+        Command::AuditWasm { wasm, rules } => contracts::audit(&wasm, rules),
         Command::Snapshot(what) => snapshot(what),
         Command::Tx(what) => block_on(ledger::run(what)),
         online => {

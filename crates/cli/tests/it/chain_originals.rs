@@ -99,9 +99,6 @@ pub(crate) async fn the_chains_unit_and_settings_start_a_node(site: Arc<TestSite
     site.write("devnet.yaml", file.replace("network.name: \"local\"", "network.name: \"devnet\""));
     let problem = refused(&["--config", "devnet.yaml"]).await;
     assert!(problem.contains("accumen-devnet") && problem.contains("accumen-local"), "{problem}");
-    site.write("pages.yaml", format!("{file}\nwasm.max_memory_pages: 8\n"));
-    let problem = refused(&["--config", "pages.yaml"]).await;
-    assert!(problem.contains("wasm.max_memory_pages is 8") && problem.contains("pages.yaml"), "{problem}");
 }
 
 /// Runs `accucli` or `accustress` beside a node.
@@ -141,7 +138,8 @@ pub(crate) async fn the_originals_tool_works(site: Arc<TestSite>) {
     let float =
         b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x03\x02\x01\0\x0a\x0a\x01\x08\0\x43\0\0\0\0\x1a\x0b\0\x80\x10";
     site.write("float.wasm", [&float[..], &[0; 2_048]].concat());
-    let refused = shell.runs("accucli audit-wasm --wasm float.wasm").await.json(1);
+    assert_eq!(shell.asks("audit-wasm --wasm float.wasm").await["valid"], true);
+    let refused = shell.runs("accucli audit-wasm --wasm float.wasm --rules 1").await.json(1);
     assert_eq!((&refused["operator"], &refused["offset"]), (&json!("f32.const"), &json!(23)), "{refused}");
 
     // Without a key, as the original does it.

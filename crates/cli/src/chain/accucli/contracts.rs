@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_chain::execution::{ABI, CODE_BYTES_MIN};
+use bowline_chain::execution::check_module;
 use bowline_chain::{Account, Action, Address, Config, TxId};
 use bowline_client::ApiError;
 use bowline_types::json_value;
 use bowline_ves::SecretKey;
-use bowline_wasm::{Limits, audit as audit_module};
+use bowline_wasm::{Limits, Schedule};
 use clap::{Args, Subcommand};
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
@@ -276,27 +276,25 @@ async fn shown_scope(rpc: &Rpc, contract: &Address, versions: &Value) -> Result<
 }
 
 /// `accucli audit-wasm`.
-pub(super) fn audit(file: &Path) -> Outcome {
+pub(super) fn audit(file: &Path, rules: Option<u32>) -> Outcome {
     let code = read_code(file)?;
     let limits = Limits { pages_max: Config::default().wasm.pages_max, ..Limits::default() };
-    if code.len() < CODE_BYTES_MIN {
-        let message = format!("{} bytes, and a contract has {CODE_BYTES_MIN} at least", code.len());
-        print(&json!({ "valid": false, "code": "limit", "message": message }))?;
-        return Ok(Exit::No);
-    }
-    match audit_module(&code, &ABI, &limits) {
+    let latest = Schedule::LATEST.version;
+    let schedule = Schedule::of_version(rules.unwrap_or(latest))
+        .ok_or_else(|| Failure::usage(format!("this build knows rules versions 1 to {latest}")))?;
+    match check_module(&code, &limits, schedule) {
         Ok(found) => {
             let functions: Vec<&str> = found.exports.iter().map(|export| export.name.as_str()).collect();
             print(&json!({
                 "valid": true, "size": code.len(), "functions": functions, "imports": found.imports,
-                "memory_pages": found.pages_min,
+                "memory_pages": found.pages_min, "rules": schedule.version,
             }))?;
             Ok(Exit::Done)
         }
         Err(error) => {
             print(&json!({
                 "valid": false, "code": error.code.as_str(), "message": error.message, "operator": error.operator,
-                "offset": error.offset,
+                "offset": error.offset, "rules": schedule.version,
             }))?;
             Ok(Exit::No)
         }
