@@ -7,6 +7,8 @@ use bowline_types::Secret;
 use bowline_ves::SecretKey;
 use serde::{Deserialize, Serialize};
 
+use super::budget::BUDGET_CREDITS_MIN;
+
 /// The bridge to an Accumulate network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -37,6 +39,9 @@ pub struct Config {
     pub outbox_max: usize,
     /// Finished writes of which the network's transaction ids are kept.
     pub history_max: u64,
+    /// The first index of the key page's signature chain that reconciliation reads. Raise it, equally on all nodes, only if the
+    /// network has pruned older entries: earlier payments are not recognized.
+    pub reconcile_from: u64,
     /// Batching of writes into the outbox.
     pub stager: StagerConfig,
     /// Submission and retries.
@@ -87,6 +92,9 @@ pub struct CreditsConfig {
     pub funding_account: Option<AccountUrl>,
     /// Seconds between two looks at the credits.
     pub check_secs: u64,
+    /// Credits that this node may spend per UTC day; 0 is unlimited. Metadata waits for the next day once 50% are spent,
+    /// contract operations at 80% and anchors at 100%.
+    pub daily_budget: u64,
 }
 
 impl Default for Config {
@@ -104,6 +112,7 @@ impl Default for Config {
             breaker_open_secs: 30,
             outbox_max: 10_000,
             history_max: 1_000_000,
+            reconcile_from: 0,
             stager: StagerConfig::default(),
             submitter: SubmitterConfig::default(),
             credits: CreditsConfig::default(),
@@ -132,7 +141,7 @@ impl Default for SubmitterConfig {
 
 impl Default for CreditsConfig {
     fn default() -> Self {
-        Self { min_buffer: 1_000, target: 5_000, funding_account: None, check_secs: 60 }
+        Self { min_buffer: 1_000, target: 5_000, funding_account: None, check_secs: 60, daily_budget: 0 }
     }
 }
 
@@ -165,6 +174,11 @@ impl Config {
         problems.extend(self.accounts().err());
         if self.credits.target < self.credits.min_buffer {
             problems.push("chain.bridge.credits.target is below min_buffer".to_owned());
+        }
+        if (1..BUDGET_CREDITS_MIN).contains(&self.credits.daily_budget) {
+            problems.push(format!(
+                "chain.bridge.credits.daily_budget must be at least {BUDGET_CREDITS_MIN}, or 0 for no limit"
+            ));
         }
         if self.submitter.backoff_max_ms < self.submitter.backoff_min_ms {
             problems.push("chain.bridge.submitter.backoff_max_ms is below backoff_min_ms".to_owned());

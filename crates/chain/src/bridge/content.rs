@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use bowline_accumulate::{
-    AccountUrl, AuthOperation, Body, CREDIT_UNITS, DataEntry, Draft, Header, ParseUrlError, Recipient,
-    Transaction, fee_units,
+    AccountUrl, AuthOperation, Body, CREDIT_UNITS, DataEntry, Draft, Header, ListedTransaction,
+    ParseUrlError, Recipient, Transaction, fee_units,
 };
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
@@ -53,10 +53,12 @@ pub(super) struct RowsOfBlock {
 /// The fields of an anchored header that a takeover reads.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct AnchorSays {
+pub(super) struct AnchorSays {
     cross_link: CrossLink,
+    pub(super) block_height: Height,
+    pub(super) header_hash: String,
     /// All rows of the blocks up to this one were done when the header was anchored.
-    bridged_through: Height,
+    pub(super) bridged_through: Height,
 }
 
 #[derive(Debug, Deserialize)]
@@ -65,10 +67,10 @@ struct CrossLink {
     chain: ChainId,
 }
 
-/// The `bridgedThrough` height of a data entry; none if the entry is not a header of this chain.
-pub(super) fn bridged_through(entry: &[u8], chain: &ChainId) -> Option<Height> {
-    let says: AnchorSays = serde_json::from_slice(entry).ok()?;
-    (says.cross_link.chain == *chain).then_some(says.bridged_through)
+/// The anchor in a transaction; none unless a bridge wrote it for this chain.
+pub(super) fn anchor_in(transaction: &ListedTransaction, chain: &ChainId) -> Option<AnchorSays> {
+    let says: AnchorSays = serde_json::from_slice(transaction.data.first()?).ok()?;
+    (transaction.memo.contains(".a@") && says.cross_link.chain == *chain).then_some(says)
 }
 
 impl Content {
@@ -88,6 +90,7 @@ impl Content {
         let height = committed.block.height();
         let mut found = RowsOfBlock::default();
         for receipt in &committed.receipts {
+            let first = found.rows.len();
             for (operation, wanted) in (0..).zip(&receipt.operations) {
                 let id = RowId { height, item: Item::Operation { transaction: receipt.index, operation } };
                 if !is_allowed(wanted) {
@@ -100,6 +103,7 @@ impl Content {
                     Err(problem) => found.impossible.push((id, problem.to_string())),
                 }
             }
+            count_copies(&mut found.rows[first..]);
         }
         let header = &committed.block.header;
         let name = short(&header.header.hash());
@@ -110,11 +114,18 @@ impl Content {
             }
         }
         if self.anchor_every_blocks > 0 && height.is_multiple_of(self.anchor_every_blocks) {
-            let anchor = self.anchor_of(header, bridged_through).to_string().into_bytes();
-            let row = entry(&self.anchors, format!("L1:{name}.a@{height}"), vec![anchor]);
-            found.rows.push((RowId { height, item: Item::Anchor }, row));
+            found.rows.push(self.anchor_row(header, bridged_through));
         }
         found
+    }
+
+    pub(super) fn anchor_row(&self, signed: &SignedHeader, bridged_through: Height) -> (RowId, Row) {
+        let (height, name) = (signed.header.height, short(&signed.header.hash()));
+        let anchor = self.anchor_of(signed, bridged_through).to_string().into_bytes();
+        (
+            RowId { height, item: Item::Anchor },
+            entry(&self.anchors, format!("L1:{name}.a@{height}"), vec![anchor]),
+        )
     }
 
     /// The metadata of successful transactions, packed into entries; each with the position of its first transaction.
@@ -210,6 +221,26 @@ impl Content {
 /// The part of a memo that names a row on any node and any branch of the chain.
 pub(super) fn row_name(memo: &str) -> &str {
     memo.split_once('@').map_or(memo, |(name, _)| name)
+}
+
+/// The part of an operation's memo that names its transaction; none for any other memo.
+pub(super) fn transaction_in(memo: &str) -> Option<&str> {
+    let (transaction, output) = row_name(memo).strip_prefix("L1:")?.split_once('.')?;
+    output.parse::<u32>().is_ok().then_some(transaction)
+}
+
+/// A hash of what a draft does, without its memo.
+pub(super) fn digest(draft: &Draft) -> Hash {
+    let header = Header { principal: draft.principal.clone(), initiator: Hash::ZERO, memo: String::new() };
+    Transaction { header, body: draft.body.clone() }.hash()
+}
+
+/// Sets `copies` in the operations of one transaction.
+fn count_copies(rows: &mut [(RowId, Row)]) {
+    let digests: Vec<Hash> = rows.iter().map(|(_, row)| digest(&row.draft)).collect();
+    for ((_, row), own) in rows.iter_mut().zip(&digests) {
+        row.copies = Some(digests.iter().filter(|other| *other == own).count());
+    }
 }
 
 /// The block that a memo of the bridge names.

@@ -2,6 +2,7 @@
 //!
 //! They have the names of the original's runbook and dashboards, and names of our own.
 
+use bowline_accumulate::CREDIT_UNITS;
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 
 /// Failed attempts: no endpoint answered, or the network refused.
@@ -11,6 +12,9 @@ const ANCHORS: &str = "accumen_anchors_written_total";
 const ROWS: &str = "bowline_chain_bridge_rows";
 const LETTERS: &str = "bowline_chain_bridge_letters";
 const CREDITS: &str = "bowline_chain_bridge_credits";
+const SPENT: &str = "bowline_chain_bridge_credits_spent_today";
+const EXHAUSTED: &str = "bowline_chain_bridge_budget_exhausted";
+const HELD: &str = "bowline_chain_bridge_operations_held";
 
 /// Describes and zeroes the metrics.
 pub(crate) fn declare() {
@@ -22,10 +26,17 @@ pub(crate) fn declare() {
     describe_gauge!(ROWS, Unit::Count, "Writes that wait for the outside ledger");
     describe_gauge!(LETTERS, Unit::Count, "Writes that were given up and wait for an operator");
     describe_gauge!(CREDITS, Unit::Count, "Credits of the bridge's key page");
+    describe_gauge!(SPENT, Unit::Count, "Credits counted against the budget of this UTC day");
+    describe_gauge!(EXHAUSTED, Unit::Count, "1 while writes wait for the next day's credit budget");
+    describe_gauge!(
+        HELD,
+        Unit::Count,
+        "1 while contract operations wait because another key is the paying key"
+    );
     for name in ERRORS.into_iter().chain([SUBMITTED, ANCHORS]) {
         counter!(name).absolute(0);
     }
-    for name in [ROWS, LETTERS, CREDITS] {
+    for name in [ROWS, LETTERS, CREDITS, SPENT, EXHAUSTED, HELD] {
         gauge!(name).set(0.0);
     }
 }
@@ -53,4 +64,13 @@ pub(super) fn show_letters(letters: u64) {
 
 pub(super) fn show_credits(credits: u64) {
     gauge!(CREDITS).set(credits as f64);
+}
+
+pub(super) fn show_spending(units: u64, is_exhausted: bool) {
+    gauge!(SPENT).set(units as f64 / CREDIT_UNITS as f64);
+    gauge!(EXHAUSTED).set(f64::from(is_exhausted));
+}
+
+pub(super) fn show_hold(is_held: bool) {
+    gauge!(HELD).set(f64::from(is_held));
 }

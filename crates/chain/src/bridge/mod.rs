@@ -5,8 +5,11 @@
 //! the bridge, so a network outage costs disk space but delays no block. Without `enable_bridge` no file is
 //! opened and no connection is made.
 
+mod budget;
 mod config;
 mod content;
+mod effects;
+mod history;
 pub(crate) mod metrics;
 mod outbox;
 mod pause;
@@ -18,25 +21,28 @@ mod stats;
 mod store;
 mod submitter;
 mod takeover;
+mod term;
 mod upkeep;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use bowline_accumulate::{Client, Signer, TimeLimits, key_hash};
+use bowline_accumulate::{CREDIT_UNITS, Client, Signer, TimeLimits, key_hash};
 use bowline_runtime::{Clock, Shutdown};
 use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::sync::{Mutex, Notify, watch};
 
+use self::budget::Spending;
 use self::config::Accounts;
 use self::content::Content;
+use self::history::Known;
 use self::outbox::Outbox;
 use self::stager::Stager;
 use self::stats::Counts;
-use self::submitter::{KeyState, Submitter};
-use self::takeover::Known;
+use self::submitter::Submitter;
 use self::upkeep::Upkeep;
 use crate::model::{ChainId, Height};
 
@@ -155,7 +161,12 @@ impl Bridge {
             clock,
             source,
             counts,
-            key: Mutex::new(KeyState::default()),
+            term: Mutex::default(),
+            term_ended: Notify::new(),
+            metadata: accounts.metadata.clone(),
+            credits: config.credits.clone(),
+            reconcile_from: config.reconcile_from,
+            known_operations: Known::new(config.outbox_max),
             asks_through: AtomicU64::new(0),
             known: Known::new(config.outbox_max),
             blocks: watch::Sender::new(0),
@@ -170,22 +181,35 @@ impl Bridge {
         let Some(On { accounts, submitter, stager }) = &self.on else { return shutdown.begun().await };
         let (credits, write_metadata) = (&self.config.credits, self.config.write_metadata);
         let upkeep = Upkeep { submitter, accounts, credits, write_metadata };
-        // A cancelled run may have left rows taken.
-        submitter.outbox.release_all();
-        let work = async {
-            upkeep.prepare().await;
-            let workers = (0..self.config.submitter.workers).map(|_| submitter.work());
-            tokio::join!(
-                join_all(workers),
-                Box::pin(stager.work()),
-                Box::pin(upkeep.keep_credits()),
-                Box::pin(upkeep.watch_blocks()),
-            );
-        };
-        tokio::select! {
-            () = shutdown.begun() => {}
-            () = Box::pin(work) => {}
+        while !shutdown.has_begun() {
+            let ended = submitter.term_ended.notified();
+            let term = async {
+                upkeep.prepare().await;
+                let workers = (0..self.config.submitter.workers).map(|_| submitter.work());
+                let stage = async {
+                    stager.work().await;
+                    submitter.term_ended.notify_waiters();
+                };
+                tokio::join!(
+                    join_all(workers),
+                    Box::pin(stage),
+                    Box::pin(upkeep.keep_credits()),
+                    Box::pin(upkeep.watch_key()),
+                    Box::pin(upkeep.watch_blocks()),
+                );
+            };
+            tokio::select! {
+                () = shutdown.begun() => {}
+                () = ended => {}
+                () = Box::pin(term) => {}
+            }
+            // Gives a deposed sequencer time to notice before it takes the key back.
+            let backoff = Duration::from_millis(self.config.submitter.pause_ms(1));
+            tokio::time::timeout(backoff, shutdown.begun()).await.ok();
         }
+        // A follower must not keep the sequencer's alerts firing.
+        submitter.counts.set_spending(Spending::default(), false);
+        submitter.counts.set_hold(None);
     }
 
     /// The bridge's status, for operators.
@@ -205,6 +229,7 @@ impl Bridge {
         let whole = match found {
             Ok((progress, failed)) => Stats {
                 height: progress.read.unwrap_or_default(),
+                spent_today: progress.spending.at(submitter.now_ms()).units.div_ceil(CREDIT_UNITS),
                 last_anchor: progress.anchor,
                 failed,
                 ..counted

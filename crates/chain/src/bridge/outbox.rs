@@ -3,6 +3,7 @@
 //! The disk is written before the queue, so every row that a worker sees is durable. Disk calls run off the
 //! async threads. This file never talks to the network.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,10 +12,11 @@ use bowline_types::Timestamp;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+use super::budget::Spending;
 use super::metrics;
 use super::queue::{Next, Queue};
 use super::row::{Item, Row, RowId};
-use super::store::{Finished, Progress, Store, StoreError};
+use super::store::{Checkpoint, Finished, Progress, Resumption, Store, StoreError};
 use crate::model::Height;
 use crate::rebuild::BRIDGE;
 
@@ -25,6 +27,8 @@ pub(super) struct Outbox(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     store: Store,
+    /// Orders disk calls, so that the last call of a cancelled term ends before the first call of the next.
+    disk: Arc<tokio::sync::Mutex<()>>,
     queue: Mutex<Queue>,
     /// Signals that a row was added, removed or rescheduled.
     changed: Notify,
@@ -49,7 +53,12 @@ impl Outbox {
         }
         metrics::show_rows(queue.len());
         metrics::show_letters(store.letter_count()?);
-        Ok(Self(Arc::new(Shared { store, queue: Mutex::new(queue), changed: Notify::new() })))
+        Ok(Self(Arc::new(Shared {
+            store,
+            disk: Arc::default(),
+            queue: Mutex::new(queue),
+            changed: Notify::new(),
+        })))
     }
 
     /// Runs `work` on the file, off the async threads.
@@ -58,7 +67,12 @@ impl Outbox {
         work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let shared = Arc::clone(&self.0);
-        let done = compute(move || work(&shared.store)).await;
+        let permit = Arc::clone(&shared.disk).lock_owned().await;
+        let done = compute(move || {
+            let _permit = permit;
+            work(&shared.store)
+        })
+        .await;
         done.unwrap_or_else(|problem| self.0.store.failed(&problem))
     }
 
@@ -67,10 +81,20 @@ impl Outbox {
     }
 
     /// Stores new rows and advances the block cursor to `read`; known rows stay unchanged.
-    pub(super) async fn add(&self, rows: Vec<(RowId, Row)>, read: Option<Height>) -> Result<(), StoreError> {
-        let added = self.on_disk(move |store| store.add(rows, read)).await?;
-        self.change(|queue| added.iter().for_each(|(id, row)| queue.put(*id, row)));
-        Ok(())
+    pub(super) async fn add(
+        &self,
+        rows: Vec<(RowId, Row)>,
+        read: Option<Height>,
+        checkpoints: Vec<Checkpoint>,
+    ) -> Result<(), StoreError> {
+        let outbox = self.clone();
+        // Within the disk call, so that whoever reads the new cursor also finds its rows.
+        self.on_disk(move |store| {
+            let added = store.add(rows, read, &checkpoints)?;
+            outbox.change(|queue| added.iter().for_each(|(id, row)| queue.put(*id, row)));
+            Ok(())
+        })
+        .await
     }
 
     /// Takes the next due row, or returns the time to wait for.
@@ -84,14 +108,19 @@ impl Outbox {
     }
 
     /// Stores a taken row's new state; its worker keeps it.
-    pub(super) async fn save(&self, id: RowId, row: &Row) -> Result<(), StoreError> {
+    pub(super) async fn save(
+        &self,
+        id: RowId,
+        row: &Row,
+        spending: Option<Spending>,
+    ) -> Result<(), StoreError> {
         let row = row.clone();
-        self.on_disk(move |store| store.save(id, &row)).await
+        self.on_disk(move |store| store.save(id, &row, spending)).await
     }
 
     /// Stores a taken row's new state, and returns the row to the queue.
     pub(super) async fn put_back(&self, id: RowId, row: &Row) -> Result<(), StoreError> {
-        self.save(id, row).await?;
+        self.save(id, row, None).await?;
         self.change(|queue| queue.put(id, row));
         Ok(())
     }
@@ -101,9 +130,37 @@ impl Outbox {
         self.change(|queue| queue.release(id));
     }
 
-    /// Gives all rows back, after their workers have ended.
-    pub(super) fn release_all(&self) {
-        self.change(Queue::release_all);
+    /// Returns a taken row to the queue, and postpones all rows of its kind until `due_ms`.
+    pub(super) fn postpone(&self, id: RowId, due_ms: i64) {
+        self.change(|queue| {
+            queue.release(id);
+            queue.postpone(id.item.priority(), due_ms);
+        });
+    }
+
+    /// Refills the queue from the file for a new term, without the takeovers of earlier terms. No row is due after `due_ms_max`,
+    /// even if a wrong clock scheduled it.
+    pub(super) async fn reload(&self, due_ms_max: i64) -> Result<(), StoreError> {
+        for (id, row) in self.on_disk(Store::rows).await? {
+            if matches!(id.item, Item::Takeover(_)) {
+                self.discard(id).await?;
+            } else {
+                self.change(|queue| queue.put(id, &Row { due_ms: row.due_ms.min(due_ms_max), ..row }));
+            }
+        }
+        self.forget_removed().await
+    }
+
+    /// Removes the queue's rows that the file no longer has.
+    async fn forget_removed(&self) -> Result<(), StoreError> {
+        let outbox = self.clone();
+        self.on_disk(move |store| {
+            let stored: HashSet<RowId> = store.rows()?.into_iter().map(|(id, _)| id).collect();
+            outbox.change(|queue| queue.retain(|id| stored.contains(id)));
+            Ok(())
+        })
+        .await?;
+        self.count_letters().await
     }
 
     /// Records that the network executed the row's transaction.
@@ -141,12 +198,10 @@ impl Outbox {
         Ok(true)
     }
 
-    /// Rewinds to block `through`: drops the waiting rows of all blocks, and the letters and history of later
-    /// blocks. Another node may have sent the rows of blocks up to `asks_through`.
-    pub(super) async fn read_again(&self, through: Height, asks_through: Height) -> Result<(), StoreError> {
-        let removed = self.on_disk(move |store| store.read_again(through, asks_through)).await?;
-        self.change(|queue| removed.iter().for_each(|id| queue.remove(*id)));
-        self.count_letters().await
+    /// Removes the records of an abandoned branch and moves the block cursor.
+    pub(super) async fn resume(&self, resumption: Resumption) -> Result<(), StoreError> {
+        self.on_disk(move |store| store.resume(resumption)).await?;
+        self.forget_removed().await
     }
 
     /// The number of unfinished rows, and how many of them are taken.

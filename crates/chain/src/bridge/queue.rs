@@ -50,9 +50,16 @@ impl Queue {
         }
     }
 
-    /// Gives all rows back, after their workers have ended.
-    pub(super) fn release_all(&mut self) {
-        self.0.values_mut().for_each(|waiting| waiting.is_taken = false);
+    /// Postpones all rows of a priority until `due_ms`.
+    pub(super) fn postpone(&mut self, priority: u8, due_ms: i64) {
+        for (_, waiting) in self.0.iter_mut().filter(|(id, _)| id.item.priority() == priority) {
+            waiting.due_ms = waiting.due_ms.max(due_ms);
+        }
+    }
+
+    /// Removes the rows that do not satisfy `keep`.
+    pub(super) fn retain(&mut self, keep: impl Fn(&RowId) -> bool) {
+        self.0.retain(|id, _| keep(id));
     }
 
     pub(super) fn remove(&mut self, id: RowId) {

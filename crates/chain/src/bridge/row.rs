@@ -66,11 +66,30 @@ pub(super) struct Row {
     pub(super) due_ms: i64,
     /// The error of the last attempt; empty before the first one.
     pub(super) problem: String,
+    /// The day whose budget covers the fee, so that replacing a void signature is not counted again.
+    #[serde(default)]
+    pub(super) charged_day: Option<i64>,
+    /// The number of operations with this content in the row's transaction; none in rows of earlier releases.
+    #[serde(default)]
+    pub(super) copies: Option<usize>,
+    /// Whether the row became a dead letter because an abandoned branch sent something else in its place.
+    #[serde(default)]
+    pub(super) is_conflict: bool,
 }
 
 impl Row {
     pub(super) fn new(draft: Draft) -> Self {
-        Self { draft, signature: None, refusals: 0, outages: 0, due_ms: 0, problem: String::new() }
+        Self {
+            draft,
+            signature: None,
+            refusals: 0,
+            outages: 0,
+            due_ms: 0,
+            problem: String::new(),
+            charged_day: None,
+            copies: None,
+            is_conflict: false,
+        }
     }
 
     /// The account that changes.

@@ -24,10 +24,15 @@ pub struct CommittedBlock {
 /// The committed blocks of this node.
 #[async_trait]
 pub trait BlockSource: Send + Sync + 'static {
-    /// The last committed block. It may go down after a crash, until the lost blocks are executed again.
+    /// The last final block. After a restart it may be lower for a while, which does not imply a rollback.
     fn tip(&self) -> Height;
 
-    /// A block up to the tip; none if this node does not have it with its receipts, because it started from a later snapshot or
+    /// The last block that this node has executed. It is above [`Self::tip`] while blocks wait to become final.
+    fn executed_height(&self) -> Height {
+        self.tip()
+    }
+
+    /// A block up to [`Self::executed_height`]; none if this node does not have it with its receipts, because it started from a later snapshot or
     /// removed them.
     ///
     /// # Errors
@@ -45,6 +50,10 @@ pub trait BlockSource: Send + Sync + 'static {
 #[async_trait]
 impl BlockSource for Ledger {
     fn tip(&self) -> Height {
+        self.final_height()
+    }
+
+    fn executed_height(&self) -> Height {
         self.state().view().height()
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Rows are batched in memory and stored together with the block cursor when the batch is full or the flush
 //! interval ends. After a crash the unstored blocks are read again. While the outbox is full the stager
-//! pauses; the block producer is not affected.
+//! pauses, except for the latest anchor; the block producer is not affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::outbox::Outbox;
 use super::row::{Item, Row, RowId};
 use super::source::{BlockSource, CommittedBlock};
 use super::stats::Counts;
-use super::store::StoreError;
+use super::store::{Checkpoint, StoreError};
 use crate::model::{Address, BridgeOperation, Height, Scope};
 
 /// The cursor is stored after this many blocks even if they had no writes.
@@ -39,6 +39,14 @@ pub(super) struct Stager {
 /// Rows that are read but not stored yet.
 struct Staged {
     rows: Vec<(RowId, Row)>,
+    /// The blocks that have these rows.
+    checkpoints: Vec<Checkpoint>,
+    /// The last block that was read.
+    last: Option<Checkpoint>,
+    /// Whether that block turned out to be abandoned.
+    has_forked: bool,
+    /// The last block that was anchored ahead of the cursor.
+    anchored_ahead: Height,
     /// When the first of the rows was read.
     since: Option<Instant>,
     /// The next block.
@@ -48,13 +56,13 @@ struct Staged {
 }
 
 impl Stager {
-    /// Reads blocks for ever.
+    /// Reads blocks until the chain leaves the branch that was read so far.
     pub(super) async fn work(&self) {
         loop {
-            if let Err(problem) = self.read().await {
-                self.counts.note(&problem.to_string());
-            }
+            let outcome = self.read().await;
             self.counts.staged.store(0, Ordering::Relaxed);
+            let Err(problem) = outcome else { return };
+            self.counts.note(&problem.to_string());
             tokio::time::sleep(self.interval()).await;
         }
     }
@@ -64,8 +72,26 @@ impl Stager {
     async fn read(&self) -> Result<(), StoreError> {
         self.wait_for_takeover().await;
         let next = self.outbox.progress().await?.read.map_or(1, |read| read + 1);
-        let mut staged = Staged { rows: Vec::new(), since: None, next, unstored: next };
+        // A zero hash stands for block 0 or a pruned block.
+        let last = self
+            .outbox
+            .on_disk(move |store| store.checkpoint(next - 1))
+            .await?
+            .filter(|(_, hash)| *hash != Hash::ZERO);
+        let mut staged = Staged {
+            rows: Vec::new(),
+            checkpoints: Vec::new(),
+            last,
+            has_forked: false,
+            anchored_ahead: 0,
+            since: None,
+            next,
+            unstored: next,
+        };
         loop {
+            if staged.has_forked {
+                return Ok(());
+            }
             let is_full = staged.rows.len() >= self.config.batch_size;
             let is_late = staged.since.is_some_and(|since| since.elapsed() >= self.interval());
             if is_full || is_late || staged.next - staged.unstored >= BLOCKS_UNSTORED_MAX {
@@ -74,9 +100,46 @@ impl Stager {
             self.counts.read_through.store(staged.next - 1, Ordering::Relaxed);
             let has_room = self.outbox.counts().0 + staged.rows.len() < self.outbox_max;
             if !has_room || staged.next > self.source.tip() || !self.add_block(&mut staged).await {
+                if !has_room || self.counts.hold().is_some() {
+                    self.anchor_ahead(&mut staged).await?;
+                }
                 tokio::time::sleep(self.interval()).await;
             }
         }
+    }
+
+    /// Queues the latest due anchor while earlier blocks wait, so that a backlog of operations cannot stop anchoring.
+    async fn anchor_ahead(&self, staged: &mut Staged) -> Result<(), StoreError> {
+        let tip = self.source.tip();
+        let height = tip.checked_rem(self.content.anchor_every_blocks).map_or(0, |since| tip - since);
+        if height < staged.next
+            || height <= staged.anchored_ahead
+            || self.outbox.any(|item| *item == Item::Anchor)
+        {
+            return Ok(());
+        }
+        // An unreadable block is reported when the cursor reaches it.
+        let Ok(Some(committed)) = self.source.block(height).await else { return Ok(()) };
+        // The new checkpoint vouches for all earlier ones, so they must be of the same branch.
+        if let Some((last, hash)) = self.outbox.on_disk(move |store| store.checkpoint(height)).await?
+            && hash != Hash::ZERO
+        {
+            let Ok(found) = self.source.block(last).await else { return Ok(()) };
+            if found.is_some_and(|found| found.block.header.header.hash() != hash) {
+                staged.has_forked = true;
+                return Ok(());
+            }
+        }
+        let signed = &committed.block.header;
+        let row = self.content.anchor_row(signed, self.bridged_through(staged));
+        staged.anchored_ahead = height;
+        self.outbox.add(vec![row], None, vec![(height, signed.header.hash())]).await
+    }
+
+    /// The last block up to which all rows are done.
+    fn bridged_through(&self, staged: &Staged) -> Height {
+        let waiting = self.outbox.oldest().into_iter().chain(staged.rows.first().map(|(id, _)| id.height));
+        waiting.fold(staged.next, Height::min).saturating_sub(1)
     }
 
     /// Waits for a running takeover, which decides the first block to read.
@@ -108,6 +171,11 @@ impl Stager {
                 return false;
             }
         };
+        let previous = committed.block.header.header.previous;
+        if staged.last.is_some_and(|(last, hash)| last + 1 == height && hash != previous) {
+            staged.has_forked = true;
+            return false;
+        }
         let scopes = match self.scopes(&committed).await {
             Ok(scopes) => scopes,
             Err(problem) => {
@@ -115,15 +183,19 @@ impl Stager {
                 return false;
             }
         };
-        let waiting = self.outbox.oldest().into_iter().chain(staged.rows.first().map(|(id, _)| id.height));
-        let bridged_through = waiting.fold(height, Height::min).saturating_sub(1);
-        let found = self.content.rows(&committed, bridged_through, &scopes);
+        // Bindings name the paying key, so this node would skip the operations as unauthorized.
+        if !scopes.is_empty() && self.counts.hold().is_some() {
+            return false;
+        }
+        staged.last = Some((height, committed.block.header.header.hash()));
+        let found = self.content.rows(&committed, self.bridged_through(staged), &scopes);
         for (id, problem) in found.impossible {
             self.counts.impossible.fetch_add(1, Ordering::Relaxed);
             self.counts.note(&format!("{id} can't be done: {problem}"));
         }
         if !found.rows.is_empty() {
             staged.since.get_or_insert_with(Instant::now);
+            staged.checkpoints.extend(staged.last);
         }
         staged.rows.extend(found.rows);
         staged.next += 1;
@@ -144,7 +216,8 @@ impl Stager {
 
     async fn store(&self, staged: &mut Staged) -> Result<(), StoreError> {
         let rows = std::mem::take(&mut staged.rows);
-        self.outbox.add(rows, Some(staged.next - 1)).await?;
+        let checkpoints = staged.checkpoints.drain(..).chain(staged.last).collect();
+        self.outbox.add(rows, Some(staged.next - 1), checkpoints).await?;
         (staged.since, staged.unstored) = (None, staged.next);
         self.counts.staged.store(0, Ordering::Relaxed);
         Ok(())

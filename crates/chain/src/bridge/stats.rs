@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use bowline_accumulate::EndpointState;
 use serde::Serialize;
 
+use super::budget::Spending;
 use super::config::Config;
 use super::metrics;
 use super::store::AnchoredHeader;
@@ -53,6 +54,14 @@ pub struct Stats {
     pub last_anchor: Option<AnchoredHeader>,
     /// Whole credits of the key page, once they are known.
     pub credits: Option<u64>,
+    /// Credits that this node may spend per UTC day, as set; 0 is unlimited.
+    pub daily_budget: u64,
+    /// Credits that this node has spent today, rounded up.
+    pub spent_today: u64,
+    /// Whether writes are waiting for the next day's budget.
+    pub budget_exhausted: bool,
+    /// Why this node sends no contract operations, if another key is the paying key.
+    pub operations_held: Option<String>,
 }
 
 impl Stats {
@@ -62,6 +71,7 @@ impl Stats {
             workers: config.submitter.workers,
             batch_size: config.stager.batch_size,
             flush_interval_ms: config.stager.flush_interval_ms,
+            daily_budget: config.credits.daily_budget,
             ..stats
         }
     }
@@ -79,6 +89,9 @@ pub(super) struct Counts {
     pub(super) missing_blocks: AtomicU64,
     /// Whole credits, once they are known.
     credits: Mutex<Option<u64>>,
+    /// The day on which a write had to wait for the budget.
+    exhausted_day: Mutex<Option<i64>>,
+    hold: Mutex<Option<String>>,
     is_connected: AtomicBool,
     last_error: Mutex<Option<String>>,
     log_rate: LogRate,
@@ -108,11 +121,33 @@ impl Counts {
         *self.credits.lock().unwrap_or_else(PoisonError::into_inner) = Some(credits);
     }
 
+    /// Publishes today's spending. Once a write had to wait, the budget counts as exhausted for the rest of the day.
+    pub(super) fn set_spending(&self, spending: Spending, must_wait: bool) {
+        let mut day = self.exhausted_day.lock().unwrap_or_else(PoisonError::into_inner);
+        *day = (must_wait || *day == Some(spending.day)).then_some(spending.day);
+        metrics::show_spending(spending.units, day.is_some());
+    }
+
+    pub(super) fn set_hold(&self, reason: Option<String>) {
+        if let Some(reason) = &reason {
+            self.note(reason);
+        }
+        metrics::show_hold(reason.is_some());
+        *self.hold.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+    }
+
+    /// Why this node must not send contract operations.
+    pub(super) fn hold(&self) -> Option<String> {
+        self.hold.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// These counts with everything else at its default.
     pub(super) fn stats(&self) -> Stats {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Stats {
             enabled: true,
+            budget_exhausted: self.exhausted_day.lock().unwrap_or_else(PoisonError::into_inner).is_some(),
+            operations_held: self.hold(),
             connected: self.is_connected.load(Ordering::Relaxed),
             staged: read(&self.staged),
             submitted: read(&self.submitted),

@@ -4,6 +4,8 @@
 //! write the next call reopens the file, so a full disk needs no restart. A failed sync or a damaged record
 //! stops all writes until a restart. This file makes no decisions about rows.
 
+mod reconciliation;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -18,9 +20,13 @@ use redb::{
 };
 use serde::{Deserialize, Serialize};
 
+use self::reconciliation::{CHECKPOINTS, EFFECTS};
+use super::budget::Spending;
 use super::row::{Item, Row, RowId, RowKey};
 use crate::model::Height;
 use crate::rebuild::BRIDGE;
+
+pub(super) use self::reconciliation::{Checkpoint, Effect, Resumption, SignatureCursor};
 
 /// The version of the records. A file of another one is refused with its number.
 const FORMAT: u64 = 1;
@@ -32,9 +38,6 @@ const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 const ROWS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("rows");
 const LETTERS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("letters");
 const HISTORY: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("history");
-
-/// The lowest key of a block's row; upkeep rows have height 0.
-const BLOCKS: RowKey = (1, 0, 0);
 
 const META_FORMAT: &str = "format";
 const META_PROGRESS: &str = "progress";
@@ -75,6 +78,10 @@ pub(super) struct Progress {
     pub(super) asks_through: Height,
     /// The last header that the network has.
     pub(super) anchor: Option<AnchoredHeader>,
+    #[serde(default)]
+    pub(super) spending: Spending,
+    #[serde(default)]
+    pub(super) signatures: SignatureCursor,
 }
 
 /// A block's header on the network.
@@ -161,6 +168,8 @@ impl Store {
             transaction.open_table(ROWS)?;
             transaction.open_table(LETTERS)?;
             transaction.open_table(HISTORY)?;
+            transaction.open_table(CHECKPOINTS)?;
+            transaction.open_table(EFFECTS)?;
             Ok(found)
         })?;
         match found.map(|bytes| <[u8; 8]>::try_from(bytes).map(u64::from_be_bytes)) {
@@ -218,6 +227,7 @@ impl Store {
         &self,
         rows: Vec<(RowId, Row)>,
         read: Option<Height>,
+        checkpoints: &[Checkpoint],
     ) -> Result<Vec<(RowId, Row)>, StoreError> {
         self.write(|transaction| {
             let mut table = transaction.open_table(ROWS)?;
@@ -234,6 +244,7 @@ impl Store {
                     added.push((id, row));
                 }
             }
+            reconciliation::add_checkpoints(transaction, checkpoints)?;
             if read.is_some() {
                 change_progress(transaction, |progress| progress.read = progress.read.max(read))?;
             }
@@ -241,12 +252,15 @@ impl Store {
         })
     }
 
-    /// Stores a row's new state, with the timestamp that it was signed with.
-    pub(super) fn save(&self, id: RowId, row: &Row) -> Result<(), StoreError> {
+    /// Stores a row's new state, with the timestamp that it was signed with and any new total of fees.
+    pub(super) fn save(&self, id: RowId, row: &Row, spending: Option<Spending>) -> Result<(), StoreError> {
         self.write(|transaction| {
             transaction.open_table(ROWS)?.insert(id.key(), encode(row)?.as_slice())?;
             let signed = row.signature.as_ref().map_or(0, |signature| signature.timestamp);
-            change_progress(transaction, |progress| progress.timestamp = progress.timestamp.max(signed))
+            change_progress(transaction, |progress| {
+                progress.timestamp = progress.timestamp.max(signed);
+                progress.spending = spending.unwrap_or(progress.spending);
+            })
         })
     }
 
@@ -297,27 +311,6 @@ impl Store {
         self.write(|transaction| {
             transaction.open_table(ROWS)?.remove(id.key())?;
             Ok(())
-        })
-    }
-
-    /// Rewinds to block `through`: removes the waiting rows of all blocks, and the letters and history of
-    /// later blocks. Returns the ids of the removed waiting rows.
-    pub(super) fn read_again(&self, through: Height, asks_through: Height) -> Result<Vec<RowId>, StoreError> {
-        self.write(|transaction| {
-            let mut rows = transaction.open_table(ROWS)?;
-            let mut removed = Vec::new();
-            for entry in rows.range(BLOCKS..)? {
-                removed.push(id_of(entry?.0.value())?);
-            }
-            rows.retain_in(BLOCKS.., |_, _| false)?;
-            let behind: RowKey = (through.saturating_add(1), 0, 0);
-            transaction.open_table(LETTERS)?.retain_in(behind.., |_, _| false)?;
-            transaction.open_table(HISTORY)?.retain_in(behind.., |_, _| false)?;
-            change_progress(transaction, |progress| {
-                progress.read = Some(through);
-                progress.asks_through = asks_through;
-            })?;
-            Ok(removed)
         })
     }
 

@@ -11,27 +11,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bowline_accumulate::{
-    AccountUrl, Client, ClientError, Fate, KeySignature, Refusal, Signer, Status, key_hash,
+    AccountUrl, Client, ClientError, Fate, KeySignature, Refusal, Signer, Status, fee_units, key_hash,
 };
 use bowline_runtime::Clock;
 use bowline_ves::Hash;
 use tokio::sync::{Mutex, Notify, watch};
 
-use super::config::SubmitterConfig;
+use super::config::{CreditsConfig, SubmitterConfig};
+use super::history::Known;
 use super::outbox::Outbox;
 use super::queue::Next;
 use super::row::{Item, Row, RowId};
 use super::stats::Counts;
 use super::store::{Finished, StoreError};
-use super::takeover::{Known, done_through};
+use super::takeover::ReconcileError;
+use super::term::Term;
 use super::{metrics, source::BlockSource};
 use crate::model::ChainId;
 
 /// Poll interval for a submitted transaction, unless a new block is announced sooner.
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
-
-/// Allowance in microseconds for a former sequencer's fast clock: a takeover's timestamp is this far ahead.
-const CLOCK_DIFFERENCE_MAX: u64 = 60_000_000;
 
 /// Sends the outbox's rows.
 pub(super) struct Submitter {
@@ -39,32 +38,37 @@ pub(super) struct Submitter {
     pub(super) client: Client,
     pub(super) signer: Signer,
     pub(super) anchors: AccountUrl,
+    pub(super) metadata: AccountUrl,
     pub(super) chain: ChainId,
+    pub(super) credits: CreditsConfig,
+    pub(super) reconcile_from: u64,
     pub(super) config: SubmitterConfig,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) source: Arc<dyn BlockSource>,
     pub(super) counts: Arc<Counts>,
     /// A worker holds this lock from signing until submission.
-    pub(super) key: Mutex<KeyState>,
+    pub(super) term: Mutex<Term>,
+    /// Ends the term, so that the bridge reconciles again.
+    pub(super) term_ended: Notify,
     /// Blocks up to this one may have rows on the network from another node.
     pub(super) asks_through: AtomicU64,
     pub(super) known: Known,
+    /// Operations that contracts sent to the bridge's own accounts, from any block.
+    pub(super) known_operations: Known,
     /// Changes with each block of the network.
     pub(super) blocks: watch::Sender<u64>,
     /// Signals that the key page has too few credits.
     pub(super) needs_credits: Notify,
 }
 
-/// The page version and timestamp for the next signature.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct KeyState {
-    pub(super) page_version: u64,
-    /// The highest timestamp that the key signed with, here or elsewhere.
-    pub(super) timestamp: u64,
-}
-
 /// The outcome of an attempt.
-enum Attempt {
+pub(super) enum Attempt {
+    /// This network transaction, from an abandoned branch, took the row's place with other content or another output number.
+    Conflict(Hash),
+    /// The budget or the paying key does not allow rows of this kind now.
+    Held,
+    /// It is unknown whether the row was sent before.
+    Unreconciled(ReconcileError),
     /// The network executed the transaction with this hash.
     Done(Hash),
     /// It is submitted, and waits for a block or for other signatures.
@@ -113,14 +117,13 @@ impl Submitter {
     }
 
     /// Reads the key page: its version, and the last timestamp that the network saw.
-    pub(super) async fn read_key(&self, key: &mut KeyState) -> Result<u64, ClientError> {
+    pub(super) async fn read_key(&self) -> Result<Term, ClientError> {
         let page = self.client.key_page(self.signer.page()).await?;
         let last_used = page.last_used(&key_hash(&self.signer.public_key())).ok_or_else(|| {
             let message = format!("the key of chain.bridge.private_key is not on {}", self.signer.page());
             Refusal { status: Status::UNAUTHORIZED, message }
         })?;
-        *key = KeyState { page_version: page.version, timestamp: key.timestamp.max(last_used) };
-        Ok(last_used)
+        Ok(Term { page_version: page.version, timestamp: last_used, start: None })
     }
 
     async fn serve(&self, id: RowId) {
@@ -140,21 +143,27 @@ impl Submitter {
     /// Makes one attempt. Fails only if the outbox's file does.
     async fn attempt(&self, id: RowId, row: &mut Row) -> Result<Attempt, StoreError> {
         if let Some(signature) = &row.signature {
-            match self.fate(signature).await {
+            let is_current = self.term.lock().await.contains(signature.timestamp);
+            match self.client.fate(signature).await {
                 Ok(Fate::Open) => {}
+                // Only reconciliation proves that a payment was not executed.
+                Ok(Fate::Void) if is_current && matches!(id.item, Item::Operation { .. }) => {
+                    return Ok(void());
+                }
                 Ok(Fate::Void) => row.signature = None,
                 Ok(Fate::Delivered) => return Ok(Attempt::Done(signature.transaction_hash)),
                 Ok(Fate::Pending) => return Ok(Attempt::Waiting),
                 Ok(Fate::Failed(refusal)) => return Ok(Attempt::Failed(refusal)),
                 Err(error) => return Ok(error.into()),
             }
-        } else if id.item.is_of_block() && id.height <= self.asks_through.load(Ordering::Acquire) {
-            let done_through = self.outbox.oldest().unwrap_or(id.height).saturating_sub(1);
-            match self.known.find(&self.client, row.account(), &row.draft.memo, done_through).await {
-                Ok(Some(hash)) => return Ok(Attempt::Done(hash)),
-                Ok(None) => {}
-                Err(error) => return Ok(error.into()),
-            }
+        }
+        match self.earlier_outcome(id, row).await {
+            Ok(Some(outcome)) => return Ok(outcome),
+            Ok(None) => {}
+            Err(error) => return Ok(Attempt::Unreconciled(error)),
+        }
+        if matches!(id.item, Item::Operation { .. }) && self.counts.hold().is_some() {
+            return Ok(Attempt::Held);
         }
         match self.submit(id, row).await? {
             None => Ok(self.confirm(row).await),
@@ -162,47 +171,62 @@ impl Submitter {
         }
     }
 
-    /// The outcome of a signed transaction. One address may front nodes at different heights, so `Void` is
-    /// confirmed by a second query one block time later.
-    async fn fate(&self, signature: &KeySignature) -> Result<Fate, ClientError> {
-        let fate = self.client.fate(signature).await?;
-        if fate != Fate::Void {
-            return Ok(fate);
-        }
-        tokio::time::sleep(CONFIRM_PAUSE).await;
-        self.client.fate(signature).await
-    }
-
     /// Signs the row unless it is signed, and submits it; none if the network took it.
     async fn submit(&self, id: RowId, row: &mut Row) -> Result<Option<Attempt>, StoreError> {
-        let mut key = self.key.lock().await;
-        let signature = match &row.signature {
-            Some(signature) => signature.clone(),
-            None => {
-                let now = u64::try_from(self.clock.now().micros()).unwrap_or_default();
-                let ahead = if matches!(id.item, Item::Takeover(_)) { CLOCK_DIFFERENCE_MAX } else { 0 };
-                let timestamp = now.saturating_add(ahead).max(key.timestamp.saturating_add(1));
-                let signature = match self.signer.sign(&row.draft, key.page_version, timestamp) {
-                    Ok(signature) => signature,
-                    Err(problem) => {
-                        let refusal = Refusal { status: Status::BAD_REQUEST, message: problem.to_string() };
-                        return Ok(Some(Attempt::Refused(refusal)));
-                    }
-                };
-                key.timestamp = timestamp;
-                row.signature = Some(signature.clone());
-                self.outbox.save(id, row).await?;
-                signature
+        let mut term = self.term.lock().await;
+        let signature = match row.signature.clone() {
+            Some(signature) => signature,
+            None => match self.sign(id, row, &mut term).await? {
+                Ok(signature) => signature,
+                Err(attempt) => return Ok(Some(attempt)),
+            },
+        };
+        Ok(self.client.submit(&row.draft.envelope(&signature)).await.err().map(Attempt::from))
+    }
+
+    /// Signs the row if the budget allows it, and stores the signature together with the day's spending.
+    async fn sign(
+        &self,
+        id: RowId,
+        row: &mut Row,
+        term: &mut Term,
+    ) -> Result<Result<KeySignature, Attempt>, StoreError> {
+        let now_us = u64::try_from(self.clock.now().micros()).unwrap_or_default();
+        let Some(timestamp) = term.next(id.item, now_us) else {
+            self.term_ended.notify_waiters();
+            return Ok(Err(Attempt::Held));
+        };
+        let signature = match self.signer.sign(&row.draft, term.page_version, timestamp) {
+            Ok(signature) => signature,
+            Err(problem) => {
+                return Ok(Err(Attempt::Refused(Refusal {
+                    status: Status::BAD_REQUEST,
+                    message: problem.to_string(),
+                })));
             }
         };
-        let Err(error) = self.client.submit(&row.draft.envelope(&signature)).await else { return Ok(None) };
-        let attempt = Attempt::from(error);
-        if matches!(attempt, Attempt::Outdated(_))
-            && let Err(error) = self.read_key(&mut key).await
-        {
-            return Ok(Some(error.into()));
+        let mut spending = self.outbox.progress().await?.spending.at(self.now_ms());
+        if row.charged_day != Some(spending.day) {
+            let fee = row.draft.envelope(&signature).transaction.iter().map(fee_units).sum();
+            let Some(charged) = spending.charge(id.item, fee, self.credits.daily_budget) else {
+                self.counts.set_spending(spending, true);
+                self.counts
+                    .note("chain.bridge.credits.daily_budget is exhausted: writes wait until 00:00 UTC");
+                return Ok(Err(Attempt::Held));
+            };
+            spending = charged;
         }
-        Ok(Some(attempt))
+        (row.signature, row.charged_day) = (Some(signature.clone()), Some(spending.day));
+        self.outbox.save(id, row, Some(spending)).await?;
+        self.counts.set_spending(spending, false);
+        Ok(Ok(signature))
+    }
+
+    /// Whether another process has used the key, or its page has changed, since this term began.
+    pub(super) async fn is_superseded(&self) -> bool {
+        let Ok(found) = self.read_key().await else { return false };
+        let term = self.term.lock().await;
+        found.page_version != term.page_version || found.timestamp > term.timestamp
     }
 
     /// Waits up to `confirm_secs_max` for the network to execute the submitted transaction.
@@ -211,13 +235,10 @@ impl Submitter {
         let mut blocks = self.blocks.subscribe();
         let executed = async {
             loop {
-                match self.fate(signature).await {
+                match self.client.fate(signature).await {
                     Ok(Fate::Delivered) => return Attempt::Done(signature.transaction_hash),
                     Ok(Fate::Failed(refusal)) => return Attempt::Failed(refusal),
-                    Ok(Fate::Void) => {
-                        let message = "the key signed something later that was executed first".to_owned();
-                        return Attempt::Outdated(Refusal { status: Status::BAD_TIMESTAMP, message });
-                    }
+                    Ok(Fate::Void) => return void(),
                     Ok(Fate::Open | Fate::Pending) => {}
                     Err(error) => return error.into(),
                 }
@@ -230,9 +251,32 @@ impl Submitter {
 
     /// Stores the outcome of an attempt.
     async fn settle(&self, id: RowId, mut row: Row, attempt: Attempt) -> Result<(), StoreError> {
-        self.counts.connected(!matches!(attempt, Attempt::Unanswered(_)));
+        self.counts.connected(!matches!(
+            attempt,
+            Attempt::Unanswered(_) | Attempt::Unreconciled(ReconcileError::Network(_))
+        ));
         let problem = match attempt {
             Attempt::Done(hash) => return self.finish(id, &row, hash).await,
+            // An operator's retry acknowledges a conflict; it never sends the row.
+            Attempt::Conflict(hash) if row.is_conflict => return self.finish(id, &row, hash).await,
+            Attempt::Conflict(hash) => {
+                row.is_conflict = true;
+                let problem = format!(
+                    "an abandoned block already sent {hash} for this transaction, with different outputs: \
+                     settle the difference by hand; a retry closes this letter and sends nothing"
+                );
+                return self.bury(id, row, problem).await;
+            }
+            Attempt::Held => {
+                let due_ms =
+                    self.now_ms().saturating_add_unsigned(self.credits.check_secs.saturating_mul(1_000));
+                self.outbox.postpone(id, due_ms);
+                return Ok(());
+            }
+            Attempt::Unreconciled(error) => {
+                row.outages = row.outages.saturating_add(1);
+                error.to_string()
+            }
             Attempt::Waiting => {
                 row.refusals = row.refusals.saturating_add(1);
                 "the network has not executed it yet: a block is due, or another authority must sign"
@@ -242,10 +286,7 @@ impl Submitter {
                 row.outages = row.outages.saturating_add(1);
                 error.to_string()
             }
-            Attempt::Outdated(refusal) => {
-                row.outages = row.outages.saturating_add(1);
-                refusal.to_string()
-            }
+            Attempt::Outdated(refusal) => return self.outdated(id, row, refusal).await,
             Attempt::Refused(refusal) | Attempt::Failed(refusal)
                 if matches!(id.item, Item::Account(_)) && refusal.status == Status::CONFLICT =>
             {
@@ -259,7 +300,7 @@ impl Submitter {
             }
             Attempt::Refused(refusal) => return self.refused(id, row, refusal).await,
             Attempt::Failed(refusal) => {
-                row.signature = None;
+                (row.signature, row.charged_day) = (None, None);
                 return self.refused(id, row, refusal).await;
             }
         };
@@ -267,6 +308,19 @@ impl Submitter {
             return self.bury(id, row, problem).await;
         }
         self.put_back(id, row, problem).await
+    }
+
+    /// Handles a signature that will not be executed. An operation is signed again only in a new term.
+    async fn outdated(&self, id: RowId, mut row: Row, refusal: Refusal) -> Result<(), StoreError> {
+        // A fee above the page's balance fails only inside a block.
+        self.needs_credits.notify_one();
+        row.outages = row.outages.saturating_add(1);
+        let ends_term = matches!(id.item, Item::Operation { .. }) || self.is_superseded().await;
+        self.put_back(id, row, refusal.to_string()).await?;
+        if ends_term {
+            self.term_ended.notify_waiters();
+        }
+        Ok(())
     }
 
     /// Handles a refusal of the row's content, as opposed to an outage or an outdated signature.
@@ -286,27 +340,18 @@ impl Submitter {
     }
 
     async fn finish(&self, id: RowId, row: &Row, hash: Hash) -> Result<(), StoreError> {
-        if matches!(id.item, Item::Takeover(_)) {
-            match done_through(&self.client, &self.anchors, &self.chain).await {
-                Ok(through) => self.take_over(through).await?,
-                Err(error) => return self.put_back(id, row.clone(), error.to_string()).await,
-            }
+        if matches!(id.item, Item::Takeover(_))
+            && let Err(error) = self.take_over(hash).await
+        {
+            let row = Row { outages: row.outages.saturating_add(1), ..row.clone() };
+            return self
+                .put_back(id, row, format!("nothing is sent until reconciliation succeeds: {error}"))
+                .await;
         }
         let finished = Finished { hash, account: row.account().clone() };
         self.outbox.finish(id, finished, self.clock.now()).await?;
         self.counts.submitted.fetch_add(1, Ordering::Relaxed);
         metrics::count_submitted(id.item == Item::Anchor);
-        Ok(())
-    }
-
-    /// Resumes after the former sequencer's last finished block. Rows up to the tip are looked up before they
-    /// are sent.
-    async fn take_over(&self, through: u64) -> Result<(), StoreError> {
-        let tip = self.source.tip();
-        self.outbox.read_again(through.min(tip), tip).await?;
-        self.known.clear().await;
-        self.asks_through.store(tip, Ordering::Release);
-        tracing::info!(component = "bridge", through, tip, "The bridge takes over from another sequencer's");
         Ok(())
     }
 
@@ -325,7 +370,13 @@ impl Submitter {
         self.outbox.put_back(id, &row).await
     }
 
-    fn now_ms(&self) -> i64 {
+    pub(super) fn now_ms(&self) -> i64 {
         self.clock.now().micros() / 1_000
     }
+}
+
+fn void() -> Attempt {
+    let message =
+        "the signature failed: the page lacked credits, or a later signature was executed first".to_owned();
+    Attempt::Outdated(Refusal { status: Status::BAD_TIMESTAMP, message })
 }

@@ -1,134 +1,127 @@
-//! Takeover: finds a former sequencer's writes on the network, so that no row is written twice.
+//! Reconciliation at the start of every term, before any row of a block is sent.
 //!
-//! First this node has the network execute one transaction of its key, which voids all earlier unexecuted
-//! signatures of that key. Then it reads the former bridge's progress from the last anchored header, and
-//! lists the rows written after that.
+//! The takeover transaction has voided all unexecuted signatures of the key. This file then indexes what the network accepted,
+//! decides whether this key may pay, and finds the block from which to continue. A stored cursor or an anchor is trusted only
+//! as far as its block hash matches the current branch. After an error the takeover is retried and everything else waits.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use bowline_accumulate::{AccountUrl, Client, ClientError, ListedTransaction, Status};
+use bowline_accumulate::{ClientError, key_hash};
 use bowline_ves::Hash;
-use tokio::sync::Mutex;
 
-use super::content::{bridged_through, height_in, row_name};
-use crate::model::{ChainId, Height};
+use super::content::anchor_in;
+use super::history::Pages;
+use super::store::{Progress, Resumption, StoreError};
+use super::submitter::Submitter;
+use crate::model::Height;
 
-/// Transactions per request.
-const PAGE: u64 = 100;
+/// The start of a takeover transaction's memo.
+pub(super) const TAKEOVER_MEMO: &str = "bridge takeover";
 
-/// The names of rows that an account has, each with its transaction.
-type Names = Arc<HashMap<String, Hash>>;
-
-/// The names of rows on the network, by account. An account is read once.
-#[derive(Debug)]
-pub(super) struct Known {
-    names: Mutex<HashMap<AccountUrl, Names>>,
-    /// The most rows that can overtake an older one: the outbox's capacity.
-    disorder_max: usize,
+/// The bridge cannot tell yet what was already sent.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReconcileError {
+    #[error(transparent)]
+    Network(#[from] ClientError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("a block cannot be read: {0}")]
+    Block(String),
+    #[error(
+        "the endpoint does not list this node's takeover yet; check that it is in sync, and chain.bridge.reconcile_from"
+    )]
+    StaleEndpoint,
 }
 
-impl Known {
-    pub(super) fn new(disorder_max: usize) -> Self {
-        Self { names: Mutex::default(), disorder_max }
+impl Submitter {
+    /// Reconciles with the network, which has executed the takeover transaction `fence`.
+    pub(super) async fn take_over(&self, fence: Hash) -> Result<(), ReconcileError> {
+        self.index_effects(Some(fence)).await?;
+        let progress = self.outbox.progress().await?;
+        self.check_paying_key(&progress.signatures.keys).await?;
+        let done_through = self.done_through().await?;
+        let valid_through = self.valid_through(&progress, done_through).await?;
+        let read = progress.read.unwrap_or_default().min(valid_through).max(done_through);
+        let hash = self.block_hash(read).await?.unwrap_or(Hash::ZERO);
+        self.outbox.resume(Resumption { valid_through, done_through, read: (read, hash) }).await?;
+        self.known.clear().await;
+        self.known_operations.clear().await;
+        self.asks_through.store(progress.asks_through, Ordering::Release);
+        tracing::info!(
+            component = "bridge",
+            height = read,
+            "The bridge has reconciled with the outside ledger"
+        );
+        Ok(())
     }
 
-    /// The transaction that executed the row with this memo, if any. Rows of blocks up to `done_through` are
-    /// not searched.
-    pub(super) async fn find(
-        &self,
-        client: &Client,
-        account: &AccountUrl,
-        memo: &str,
-        done_through: Height,
-    ) -> Result<Option<Hash>, ClientError> {
-        let mut known = self.names.lock().await;
-        let names = match known.get(account) {
-            Some(names) => Arc::clone(names),
-            None => {
-                let names = Arc::new(self.names_of(client, account, done_through).await?);
-                known.insert(account.clone(), Arc::clone(&names));
-                names
-            }
-        };
-        Ok(names.get(row_name(memo)).copied())
+    /// One key cannot void another key's signatures, so only one may pay: the first that ran this bridge and is still on the page.
+    async fn check_paying_key(&self, keys: &[Hash]) -> Result<(), ReconcileError> {
+        let url = self.signer.page();
+        let page = self.client.key_page(url).await?;
+        if page.version < self.term.lock().await.page_version {
+            return Err(ReconcileError::StaleEndpoint);
+        }
+        let paying = keys.iter().find(|key| page.last_used(key).is_some());
+        let other = paying.filter(|key| **key != key_hash(&self.signer.public_key()));
+        self.counts.set_hold(other.map(|key| {
+            format!(
+                "contract operations wait, because the key with hash {key} pays for this chain: \
+                 set it as chain.bridge.private_key, or remove it from {url}"
+            )
+        }));
+        Ok(())
     }
 
-    /// Clears the cache, since another node may have written meanwhile.
-    pub(super) async fn clear(&self) {
-        self.names.lock().await.clear();
-    }
-
-    /// The names of an account's rows for blocks after `done_through`.
-    async fn names_of(
-        &self,
-        client: &Client,
-        account: &AccountUrl,
-        done_through: Height,
-    ) -> Result<HashMap<String, Hash>, ClientError> {
-        let (mut names, mut old) = (HashMap::new(), 0);
-        let mut pages = Pages::new(client, account).await?;
-        while old <= self.disorder_max
-            && let Some(page) = pages.next(client, account).await?
-        {
+    /// The last block whose rows are done according to the newest anchor of this branch; 0 without one.
+    async fn done_through(&self) -> Result<Height, ReconcileError> {
+        let executed = self.source.executed_height();
+        let mut pages = Pages::new(&self.client, &self.anchors).await?;
+        while let Some(page) = pages.next(&self.client, &self.anchors).await? {
             for transaction in page.iter().rev() {
-                match height_in(&transaction.memo) {
-                    Some(height) if height > done_through => {
-                        names.insert(row_name(&transaction.memo).to_owned(), transaction.hash);
-                        old = 0;
-                    }
-                    Some(_) => old += 1,
-                    None => {}
+                // Blocks up to a pruned one cannot be bridged by this node in any case.
+                if let Some(anchor) = anchor_in(transaction, &self.chain)
+                    && anchor.block_height <= executed
+                    && self
+                        .block_hash(anchor.block_height)
+                        .await?
+                        .is_none_or(|hash| hash.to_string() == anchor.header_hash)
+                {
+                    return Ok(anchor.bridged_through.min(anchor.block_height));
                 }
             }
         }
-        Ok(names)
-    }
-}
-
-/// The former bridge's last finished block, from the chain's last anchored header; 0 without a header.
-pub(super) async fn done_through(
-    client: &Client,
-    anchors: &AccountUrl,
-    chain: &ChainId,
-) -> Result<Height, ClientError> {
-    let mut pages = Pages::new(client, anchors).await?;
-    while let Some(page) = pages.next(client, anchors).await? {
-        let says = |transaction: &ListedTransaction| bridged_through(transaction.data.first()?, chain);
-        if let Some(height) = page.iter().rev().find_map(says) {
-            return Ok(height);
-        }
-    }
-    Ok(0)
-}
-
-/// The transactions of an account, a page at a time, from the last one back.
-struct Pages {
-    /// The number of transactions not read yet.
-    left: u64,
-}
-
-impl Pages {
-    async fn new(client: &Client, account: &AccountUrl) -> Result<Self, ClientError> {
-        match client.transactions(account, 0, 1).await {
-            Ok(range) => Ok(Self { left: range.total }),
-            // An account that is not there has no transactions.
-            Err(ClientError::Refused(refusal)) if refusal.status == Status::NOT_FOUND => Ok(Self { left: 0 }),
-            Err(error) => Err(error),
-        }
+        Ok(0)
     }
 
-    async fn next(
-        &mut self,
-        client: &Client,
-        account: &AccountUrl,
-    ) -> Result<Option<Vec<ListedTransaction>>, ClientError> {
-        if self.left == 0 {
-            return Ok(None);
+    /// The last block up to which the file describes the current branch.
+    async fn valid_through(
+        &self,
+        progress: &Progress,
+        done_through: Height,
+    ) -> Result<Height, ReconcileError> {
+        let (read, executed) = (progress.read.unwrap_or_default(), self.source.executed_height());
+        let (mut height_max, mut has_forked) = (executed, read > executed);
+        while let Some((height, stored)) =
+            self.outbox.on_disk(move |store| store.checkpoint(height_max)).await?
+        {
+            match self.block_hash(height).await? {
+                Some(hash) if hash == stored => return Ok(height),
+                Some(_) if height > 0 => (height_max, has_forked) = (height - 1, true),
+                _ => break,
+            }
         }
-        let start = self.left.saturating_sub(PAGE);
-        let range = client.transactions(account, start, self.left - start).await?;
-        self.left = start;
-        Ok(Some(range.transactions))
+        // The blocks are pruned, or an earlier release wrote the file. It stays valid if only this node has written.
+        let is_sole_writer = progress.asks_through < read;
+        Ok(if is_sole_writer && !has_forked { read } else { done_through.min(height_max) })
+    }
+
+    /// The header hash of an executed block; none if it is pruned. All branches share block 0.
+    async fn block_hash(&self, height: Height) -> Result<Option<Hash>, ReconcileError> {
+        if height == 0 {
+            return Ok(Some(Hash::ZERO));
+        }
+        let found = self.source.block(height).await.map_err(ReconcileError::Block)?;
+        Ok(found.map(|committed| committed.block.header.header.hash()))
     }
 }

@@ -3,7 +3,6 @@
 //! Each upkeep transaction is a row of the outbox, so it is sent, retried and counted like any other. This
 //! file submits nothing itself.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bowline_accumulate::{AccountUrl, Body, CREDIT_UNITS, ClientError, Draft, acme_for_units};
@@ -13,6 +12,8 @@ use super::content::entry;
 use super::row::{Item, Row, RowId};
 use super::store::StoreError;
 use super::submitter::Submitter;
+use super::takeover::TAKEOVER_MEMO;
+use super::term::Term;
 
 /// Time until the stream of the network's blocks is opened again.
 const STREAM_PAUSE: Duration = Duration::from_secs(10);
@@ -27,6 +28,8 @@ enum UpkeepError {
     Network(#[from] ClientError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error("the system provides no randomness: {0}")]
+    Random(getrandom::Error),
 }
 
 /// Maintains the bridge's accounts and credits.
@@ -55,13 +58,15 @@ impl Upkeep<'_> {
     }
 
     async fn look(&self) -> Result<(), UpkeepError> {
-        let Submitter { outbox, client, key, asks_through, source, .. } = self.submitter;
+        let Submitter { outbox, client, term, source, config, .. } = self.submitter;
+        outbox.reload(self.submitter.now_ms().saturating_add_unsigned(config.backoff_max_ms)).await?;
         let progress = outbox.progress().await?;
-        asks_through.store(progress.asks_through, Ordering::Release);
-        let mut key = key.lock().await;
-        key.timestamp = key.timestamp.max(progress.timestamp);
-        let last_used = self.submitter.read_key(&mut key).await?;
-        drop(key);
+        let found = self.submitter.read_key().await?;
+        *term.lock().await = Term { timestamp: found.timestamp.max(progress.timestamp), ..found };
+        if progress.read.is_none() || found.timestamp > progress.timestamp {
+            let executed = source.executed_height();
+            outbox.on_disk(move |store| store.note_other_writer(executed)).await?;
+        }
         let mut rows = Vec::new();
         let metadata = self.write_metadata.then_some(&self.accounts.metadata);
         for (number, account) in (0..).zip([Some(&self.accounts.anchors), metadata]) {
@@ -71,15 +76,26 @@ impl Upkeep<'_> {
                 rows.push((RowId { height: 0, item: Item::Account(number) }, create(account)));
             }
         }
-        // If the key has signatures that this node does not know, another node may have written the same
-        // rows.
-        let is_new = progress.read.is_none() && source.tip() > 0;
-        let is_taking_over = outbox.any(|item| matches!(item, Item::Takeover(_)));
-        if (is_new || last_used > progress.timestamp) && !is_taking_over {
-            let row = entry(&self.accounts.anchors, "bridge takeover".to_owned(), vec![TAKEOVER.to_vec()]);
-            rows.push((RowId { height: 0, item: Item::Takeover(self.now_ms()) }, row));
+        // Two processes may choose the same timestamp. With different memos, only one sees its takeover executed.
+        let memo = format!("{TAKEOVER_MEMO} {:016x}", getrandom::u64().map_err(UpkeepError::Random)?);
+        let row = entry(&self.accounts.anchors, memo, vec![TAKEOVER.to_vec()]);
+        rows.push((RowId { height: 0, item: Item::Takeover(self.now_ms()) }, row));
+        Ok(outbox.add(rows, None, Vec::new()).await?)
+    }
+
+    /// Periodically extends the index of effects, which keeps the next takeover short, and ends a superseded term.
+    pub(super) async fn watch_key(&self) {
+        let submitter = self.submitter;
+        loop {
+            tokio::time::sleep(Duration::from_secs(self.credits.check_secs)).await;
+            if submitter.is_superseded().await {
+                submitter.term_ended.notify_waiters();
+            } else if !submitter.outbox.any(|item| matches!(item, Item::Takeover(_)))
+                && let Err(problem) = submitter.index_effects(None).await
+            {
+                submitter.counts.note(&problem.to_string());
+            }
         }
-        Ok(outbox.add(rows, None).await?)
     }
 
     /// Checks the balance periodically, and whenever a transaction lacked credits.
@@ -101,6 +117,7 @@ impl Upkeep<'_> {
 
     async fn look_at_credits(&self) -> Result<(), UpkeepError> {
         let Submitter { outbox, client, counts, .. } = self.submitter;
+        counts.set_spending(outbox.progress().await?.spending.at(self.submitter.now_ms()), false);
         let units = client.key_page(&self.accounts.page).await?.credit_balance;
         let credits = units / CREDIT_UNITS;
         counts.set_credits(credits);
@@ -118,7 +135,7 @@ impl Upkeep<'_> {
         let draft =
             Draft { principal: self.accounts.funding.clone(), memo: "bridge credits".to_owned(), body };
         let id = RowId { height: 0, item: Item::Credits(self.now_ms()) };
-        Ok(outbox.add(vec![(id, Row::new(draft))], None).await?)
+        Ok(outbox.add(vec![(id, Row::new(draft))], None, Vec::new()).await?)
     }
 
     /// Wakes the workers at each network block. Without the stream they poll.

@@ -2,13 +2,18 @@
 //!
 //! The blocks are made by hand, with the operations that a test needs.
 
+mod budget;
+mod failover;
+
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_accumulate::simulator::{Fault, FaultKind, Identity, Options, Simulator};
-use bowline_accumulate::{AccountUrl, AuthOperation, Body, Client, DataEntry, Draft, Signer, TimeLimits};
+use bowline_accumulate::{
+    AccountUrl, AuthOperation, Body, Client, DataEntry, Draft, Envelope, Signature, Signer, TimeLimits,
+};
 use bowline_chain::bridge::{
     BlockSource, Bridge, CommittedBlock, Config, CreditsConfig, StagerConfig, Stats, SubmitterConfig,
 };
@@ -27,13 +32,17 @@ use tokio::time::Instant;
 /// The longest wait for anything.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Committed blocks, from height 1 on.
+/// Committed blocks from height 1 on, and the last final one if not all are.
 #[derive(Default)]
-struct Blocks(Mutex<Vec<CommittedBlock>>);
+struct Blocks(Mutex<Vec<CommittedBlock>>, Mutex<Option<Height>>);
 
 #[async_trait]
 impl BlockSource for Blocks {
     fn tip(&self) -> Height {
+        self.1.lock().unwrap().unwrap_or(self.executed_height())
+    }
+
+    fn executed_height(&self) -> Height {
         self.0.lock().unwrap().len() as u64
     }
 
@@ -58,14 +67,21 @@ impl BlockSource for Blocks {
 impl Blocks {
     /// Adds a block with one transaction for each list of operations.
     fn add(&self, operations: &[&[BridgeOperation]]) {
-        let height = self.tip() + 1;
+        self.add_from((self.executed_height() + 1) * 1_000, operations);
+    }
+
+    /// The same with consecutive nonces from `nonce` on. Equal nonces give equal transactions.
+    fn add_from(&self, nonce: u64, operations: &[&[BridgeOperation]]) {
+        let height = self.executed_height() + 1;
+        let previous =
+            self.0.lock().unwrap().last().map_or(Hash::ZERO, |last| last.block.header.header.hash());
         let key = SecretKey::from_seed([1; 32]);
         let (mut transactions, mut receipts) = (Vec::new(), Vec::new());
         for (index, operations) in (0..).zip(operations) {
             let transaction = Transaction {
                 chain: "test".parse().unwrap(),
                 sender: Account([0; 32]),
-                nonce: height * 1_000 + u64::from(index),
+                nonce: nonce + u64::from(index),
                 gas_limit: 1,
                 gas_price: 1,
                 valid_until: 0,
@@ -91,7 +107,7 @@ impl Blocks {
         let header = Header {
             chain: "test".parse().unwrap(),
             height,
-            previous: Hash::ZERO,
+            previous,
             transactions_root: transactions_root(&transactions),
             receipts_root: receipts_root(&receipts),
             state_root: Hash::ZERO,
@@ -124,6 +140,15 @@ fn write(account: &str, text: &str) -> BridgeOperation {
     }
 }
 
+fn pay(amount: u64) -> BridgeOperation {
+    let (from, to) = (address("accumen.acme/tokens"), address("bob.acme/tokens"));
+    BridgeOperation::SendTokens { contract: address("counter.acme"), from, to, amount }
+}
+
+fn signer(identity: &str) -> Signer {
+    Signer::new(url(&format!("{identity}/book/1")), key(identity))
+}
+
 fn key(of: &str) -> SecretKey {
     SecretKey::from_seed([of.len() as u8; 32])
 }
@@ -133,6 +158,8 @@ struct Rig {
     simulator: Simulator,
     blocks: Arc<Blocks>,
     dir: TempDir,
+    client: Client,
+    clock: Arc<dyn Clock>,
 }
 
 impl Rig {
@@ -142,7 +169,10 @@ impl Rig {
         let identities = vec![identity("accumen.acme"), identity("bob.acme")];
         let options = Options { block_ms: 0, identities, ..Options::default() };
         let simulator = Simulator::start(options).await.unwrap();
-        let rig = Self { simulator, blocks: Arc::default(), dir: TempDir::new().unwrap() };
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+        let client =
+            Client::new(&[Secret::new(simulator.endpoint())], TimeLimits::default(), &clock).unwrap();
+        let rig = Self { simulator, blocks: Arc::default(), dir: TempDir::new().unwrap(), client, clock };
         for name in ["accumen.acme", "bob.acme"] {
             rig.change(name, name, Body::CreateDataAccount { url: url(&format!("{name}/data")) }, 1).await;
         }
@@ -151,13 +181,42 @@ impl Rig {
 
     /// An identity changes an account of its own.
     async fn change(&self, identity: &str, account: &str, body: Body, timestamp: u64) {
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-        let endpoint = [Secret::new(self.simulator.endpoint())];
-        let client = Client::new(&endpoint, TimeLimits::default(), &clock).unwrap();
-        let signer = Signer::new(url(&format!("{identity}/book/1")), key(identity));
         let draft = Draft { principal: url(account), memo: String::new(), body };
-        let signature = signer.sign(&draft, 1, timestamp).unwrap();
-        client.submit(&draft.envelope(&signature)).await.unwrap();
+        let signature = signer(identity).sign(&draft, 1, timestamp).unwrap();
+        self.client.submit(&draft.envelope(&signature)).await.unwrap();
+    }
+
+    /// The transactions on an account that the bridge's key page has signed, executed or not.
+    async fn signed_for(&self, account: &str) -> Vec<Hash> {
+        let entries = self.client.signatures(&url("accumen.acme/book/1"), 0).await.unwrap();
+        let signatures = entries.into_iter().filter_map(|entry| entry.signature);
+        signatures
+            .filter(|found| found.principal == Some(url(account)))
+            .map(|found| found.transaction)
+            .collect()
+    }
+
+    /// `bob.acme` adds its signature to the bridge's last transaction on an account, once there is one.
+    async fn cosign(&self, account: &str) {
+        let hash = until("the bridge has signed", async || self.signed_for(account).await.pop()).await;
+        let query = json!({"method": "query", "params": {"scope": format!("acc://{hash}@unknown")}});
+        let request = reqwest::Client::builder().no_proxy().build().unwrap().post(self.simulator.endpoint());
+        let mut found: Value = request.json(&query).send().await.unwrap().json().await.unwrap();
+        let transaction =
+            vec![serde_json::from_value(found["result"]["message"]["transaction"].take()).unwrap()];
+        let signatures = vec![Signature::Ed25519(signer("bob.acme").cosign(hash, 1, 2))];
+        self.client.submit(&Envelope { signatures, transaction }).await.unwrap();
+    }
+
+    /// The amounts that `accumen.acme` has paid, in order.
+    fn payments(&self) -> Vec<u128> {
+        let history = self.simulator.history(&url("accumen.acme/tokens")).into_iter();
+        history
+            .filter_map(|sent| match sent.body {
+                Body::SendTokens { to } => Some(to[0].amount),
+                _ => None,
+            })
+            .collect()
     }
 
     fn config(&self) -> Config {
@@ -183,7 +242,7 @@ impl Rig {
     /// A bridge that runs on this folder, once nobody else has it open.
     async fn run(&self, config: &Config, dir: &Path) -> Running {
         let open = async || {
-            let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+            let clock = Arc::clone(&self.clock);
             let source: Arc<dyn BlockSource> = self.blocks.clone();
             Bridge::new(config.clone(), dir, "test".parse().unwrap(), source, clock).ok()
         };
@@ -222,10 +281,11 @@ impl Running {
     /// Waits until every block is read and nothing is left to do.
     async fn until_done(&self, rig: &Rig) -> Stats {
         until("everything is written", async || {
-            let stats = self.bridge.stats().await;
-            let is_done =
-                stats.height >= rig.blocks.tip() && stats.staged + stats.pending + stats.submitting == 0;
-            is_done.then_some(stats)
+            // The statistics are not one snapshot, and before its takeover a bridge shows the cursor of its last term.
+            let (before, stats) = (self.bridge.stats().await, self.bridge.stats().await);
+            let is_idle = stats.staged + stats.pending + stats.submitting == 0;
+            (before == stats && stats.submitted > 0 && stats.height >= rig.blocks.tip() && is_idle)
+                .then_some(stats)
         })
         .await
     }
@@ -294,7 +354,9 @@ async fn tokens_are_sent_and_an_authority_is_added() {
         BridgeOperation::SendTokens { contract: contract.clone(), from, to, amount: 7 },
         BridgeOperation::UpdateAuth { contract, account, authority },
     ]]);
-    let stats = rig.run_here().await.until_done(&rig).await;
+    let running = rig.run_here().await;
+    rig.cosign("accumen.acme/data").await;
+    let stats = running.until_done(&rig).await;
     assert_eq!((stats.impossible, stats.failed, rig.simulator.balance(&theirs)), (0, 0, Some(before + 7)));
     let operations = vec![AuthOperation::AddAuthority { authority: url("bob.acme/book") }];
     let last = rig.simulator.history(&url("accumen.acme/data")).pop().unwrap();
@@ -425,20 +487,26 @@ async fn another_node_goes_on_where_the_first_one_ended() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_network_refuses_for_good_is_a_letter_that_can_be_tried_again() {
     let rig = Rig::start(100, 10_000).await;
-    rig.blocks.add(&[&[write("bob.acme/data", "not mine"), write("accumen.acme/data", "mine")]]);
+    rig.blocks.add(&[&[write("accumen.acme/later", "early"), write("accumen.acme/data", "mine")]]);
     let running = rig.run_here().await;
     let stats = running.until_done(&rig).await;
     assert_eq!(stats.failed, 1);
     assert_eq!(rig.texts("accumen.acme/data"), ["mine"]);
     let letters = running.bridge.letters(None, 10).await.unwrap();
     assert_eq!((letters.len(), letters[0].id.to_string().as_str()), (1, "1/operation/0/0"));
-    assert!(letters[0].problem.contains("unauthorized"), "{letters:?}");
+    assert!(letters[0].problem.contains("notFound"), "{letters:?}");
     assert_eq!(running.bridge.letters(Some(letters[0].id), 10).await, Ok(Vec::new()));
-    let operations = vec![AuthOperation::AddAuthority { authority: url("accumen.acme/book") }];
-    rig.change("bob.acme", "bob.acme/data", Body::UpdateAccountAuth { operations }, 2).await;
+    // The operator creates the account with the bridge's own key.
+    rig.change(
+        "accumen.acme",
+        "accumen.acme",
+        Body::CreateDataAccount { url: url("accumen.acme/later") },
+        1 << 60,
+    )
+    .await;
     assert_eq!(running.bridge.retry(letters[0].id).await, Ok(true));
     assert_eq!(running.until_done(&rig).await.failed, 0);
-    assert_eq!(rig.texts("bob.acme/data"), ["not mine"]);
+    assert_eq!(rig.texts("accumen.acme/later"), ["early"]);
     assert_eq!(running.bridge.retry(letters[0].id).await, Ok(false));
 }
 
@@ -489,4 +557,30 @@ async fn a_rebuilt_or_restored_outbox_repeats_no_payment() {
     let backup = pay(&[]).await;
     pay(b"damaged").await;
     pay(&backup).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_errors_make_no_dead_letter() {
+    let rig = Rig::start(100, 10_000).await;
+    let mut config = Config { write_metadata: false, ..rig.config() };
+    config.submitter.attempts_max = 1;
+    let running = rig.run(&config, rig.dir.path()).await;
+    running.until_done(&rig).await;
+    for status in [506, 509].map(bowline_accumulate::Status::new) {
+        rig.simulator.fail(Fault { status: Some(status), ..Fault::of(FaultKind::Reject, "submit", 1) });
+    }
+    rig.blocks.add(&[&[pay(7)]]);
+    assert_eq!((running.until_done(&rig).await.failed, rig.payments()), (0, vec![7]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payment_whose_signature_failed_in_a_block_is_signed_again() {
+    // Two data accounts leave 5 credits, and a payment costs 3.
+    let rig = Rig::start(100, 55).await;
+    let credits = CreditsConfig { min_buffer: 3, target: 100, ..CreditsConfig::default() };
+    let running = rig.run(&Config { credits, write_metadata: false, ..rig.config() }, rig.dir.path()).await;
+    rig.blocks.add(&[&[pay(1), pay(2), pay(3)]]);
+    let stats = running.until_done(&rig).await;
+    assert_eq!((stats.failed, rig.payments()), (0, vec![1, 2, 3]));
+    assert!(stats.last_error.unwrap().contains("the signature failed"));
 }

@@ -1,0 +1,153 @@
+//! The index of contract operations that any node has sent, and the lookup that precedes every submission.
+//!
+//! An operation is identified by its chain transaction and output number, which its memo carries. The index is built from the
+//! key page's signature chain, so it covers all accounts and branches, and transactions that are still pending.
+
+use std::sync::atomic::Ordering;
+
+use bowline_accumulate::{AcceptedSignature, Fate, key_hash};
+use bowline_ves::Hash;
+use futures_util::future::try_join_all;
+
+use super::content::{digest, height_in, row_name};
+use super::row::{Item, Row, RowId};
+use super::store::{Effect, SignatureCursor};
+use super::submitter::{Attempt, Submitter};
+use super::takeover::{ReconcileError, TAKEOVER_MEMO};
+
+/// Concurrent transaction queries while indexing.
+const QUERIES_MAX: usize = 8;
+
+impl Submitter {
+    /// Indexes the new entries of the signature chain. With a `fence`, it stops just before that transaction and fails if the
+    /// chain ends first, so an endpoint that lags cannot hide an entry.
+    pub(super) async fn index_effects(&self, fence: Option<Hash>) -> Result<(), ReconcileError> {
+        let origin = Some((self.signer.page().clone(), self.reconcile_from));
+        let empty = SignatureCursor { origin, ..SignatureCursor::default() };
+        let stored = self.outbox.progress().await?.signatures;
+        let mut cursor = if stored.origin == empty.origin { stored } else { empty.clone() };
+        let mut may_restart = fence.is_some();
+        loop {
+            let start = cursor.last.map_or(self.reconcile_from, |(index, _)| index);
+            let entries = self.client.signatures(self.signer.page(), start).await?;
+            // Pages overlap by one entry, which reveals a cursor from another network.
+            if cursor.last.is_some_and(|(_, hash)| entries.first().is_none_or(|entry| entry.hash != hash)) {
+                if !std::mem::take(&mut may_restart) {
+                    return Err(ReconcileError::StaleEndpoint);
+                }
+                cursor = empty.clone();
+                continue;
+            }
+            let (before, mut signatures, mut is_complete) = (cursor.last, Vec::new(), false);
+            for (entry, index) in
+                entries.into_iter().zip(start..=u64::MAX).skip(usize::from(before.is_some()))
+            {
+                is_complete =
+                    entry.signature.as_ref().is_some_and(|signature| Some(signature.transaction) == fence);
+                if is_complete {
+                    break;
+                }
+                cursor.last = Some((index, entry.hash));
+                signatures.extend(entry.signature);
+            }
+            if cursor.last == before {
+                return if is_complete || fence.is_none() {
+                    Ok(())
+                } else {
+                    Err(ReconcileError::StaleEndpoint)
+                };
+            }
+            self.index_page(&signatures, &mut cursor).await?;
+            if is_complete {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn index_page(
+        &self,
+        signatures: &[AcceptedSignature],
+        cursor: &mut SignatureCursor,
+    ) -> Result<(), ReconcileError> {
+        let own_key = key_hash(&self.signer.public_key());
+        let (mut hashes, mut has_other_writer) = (Vec::new(), false);
+        for signature in signatures {
+            if signature.principal.as_ref() == Some(&self.anchors) {
+                has_other_writer |= signature.key_hash != own_key;
+                if !cursor.keys.contains(&signature.key_hash) {
+                    let memo = self.client.transaction(&signature.transaction).await?.memo;
+                    if memo.starts_with(TAKEOVER_MEMO) || height_in(&memo).is_some() {
+                        cursor.keys.push(signature.key_hash);
+                    }
+                }
+            } else if signature.principal.as_ref() != Some(&self.metadata) {
+                hashes.push(signature.transaction);
+            }
+        }
+        let mut effects = Vec::new();
+        for hashes in hashes.chunks(QUERIES_MAX) {
+            let queries: Vec<_> = hashes.iter().map(|hash| self.client.transaction(hash)).collect();
+            for (found, hash) in try_join_all(queries).await?.into_iter().zip(hashes) {
+                let digest = found.draft.as_ref().map_or(Hash::ZERO, digest);
+                effects.push(Effect { name: row_name(&found.memo).to_owned(), hash: *hash, digest });
+            }
+        }
+        let (cursor, executed) = (cursor.clone(), self.source.executed_height());
+        let stored = self.outbox.on_disk(move |store| {
+            if has_other_writer {
+                store.note_other_writer(executed)?;
+            }
+            store.add_effects(&effects, cursor)
+        });
+        Ok(stored.await?)
+    }
+
+    /// The outcome of an earlier submission of this row by any node; none if the row may be sent.
+    pub(super) async fn earlier_outcome(
+        &self,
+        id: RowId,
+        row: &Row,
+    ) -> Result<Option<Attempt>, ReconcileError> {
+        let (account, memo) = (row.account(), &row.draft.memo);
+        if matches!(id.item, Item::Operation { .. }) {
+            // The index skips the bridge's own accounts, since it would need a query for each anchor.
+            if *account == self.anchors || *account == self.metadata {
+                return Ok(self
+                    .known_operations
+                    .find(&self.client, account, memo, 0)
+                    .await?
+                    .map(Attempt::Done));
+            }
+            if let Some(outcome) = self.indexed_outcome(row).await? {
+                return Ok(Some(outcome));
+            }
+        }
+        if !id.item.is_of_block() || id.height > self.asks_through.load(Ordering::Acquire) {
+            return Ok(None);
+        }
+        let done_through = self.outbox.oldest().unwrap_or(id.height).saturating_sub(1);
+        Ok(self.known.find(&self.client, account, memo, done_through).await?.map(Attempt::Done))
+    }
+
+    async fn indexed_outcome(&self, row: &Row) -> Result<Option<Attempt>, ReconcileError> {
+        let (memo, own) = (row.draft.memo.clone(), digest(&row.draft));
+        let effects = self.outbox.on_disk(move |store| store.effects(&memo)).await?;
+        let mut equal_outputs = Vec::new();
+        for effect in effects {
+            let is_same_output = effect.name == row_name(&row.draft.memo);
+            if !is_same_output && effect.digest != own {
+                continue;
+            }
+            match self.client.transaction(&effect.hash).await?.fate {
+                Fate::Failed(_) => {}
+                _ if !is_same_output => equal_outputs.push(effect.hash),
+                Fate::Delivered if effect.digest == own => return Ok(Some(Attempt::Done(effect.hash))),
+                Fate::Delivered => return Ok(Some(Attempt::Conflict(effect.hash))),
+                Fate::Pending | Fate::Open | Fate::Void => return Ok(Some(Attempt::Waiting)),
+            }
+        }
+        // On another branch the same payment may have had another output number.
+        let is_renumbered = row.copies.is_some_and(|copies| equal_outputs.len() >= copies);
+        Ok(equal_outputs.pop().filter(|_| is_renumbered).map(Attempt::Conflict))
+    }
+}

@@ -1,0 +1,149 @@
+//! The tables that a takeover uses: operations found on the network, and hashes of the blocks that were read.
+//!
+//! Effects are keyed by chain transaction and are never removed, because a transaction of an abandoned branch can return at any
+//! later time. Checkpoints show which part of the outbox belongs to the current branch.
+
+use bowline_accumulate::AccountUrl;
+use bowline_ves::Hash;
+use redb::{ReadableTable as _, ReadableTableMetadata as _, TableDefinition, WriteTransaction};
+use serde::{Deserialize, Serialize};
+
+use super::{Done, HISTORY, LETTERS, ROWS, Store, StoreError, change_progress};
+use crate::bridge::content::transaction_in;
+use crate::bridge::row::{Item, RowId, RowKey};
+use crate::model::Height;
+
+/// After a rollback of more blocks with rows than this, the bridge resumes from its last anchor instead.
+const CHECKPOINTS_MAX: u64 = 100_000;
+
+type NamedHash = (&'static str, [u8; 32]);
+
+pub(super) const CHECKPOINTS: TableDefinition<'_, Height, [u8; 32]> = TableDefinition::new("checkpoints");
+/// The chain transaction and the network's hash, with the operation's name and digest.
+pub(super) const EFFECTS: TableDefinition<'_, NamedHash, NamedHash> = TableDefinition::new("effects");
+
+/// A block's height and header hash.
+pub(in crate::bridge) type Checkpoint = (Height, Hash);
+
+/// A contract operation whose signature the network accepted.
+#[derive(Debug)]
+pub(in crate::bridge) struct Effect {
+    /// The chain transaction and the output, as in the memo.
+    pub(in crate::bridge) name: String,
+    /// The network transaction.
+    pub(in crate::bridge) hash: Hash,
+    /// The hash of the operation's content.
+    pub(in crate::bridge) digest: Hash,
+}
+
+/// How far a key page's signature chain is indexed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::bridge) struct SignatureCursor {
+    /// The key page and the first index that was read.
+    pub(in crate::bridge) origin: Option<(AccountUrl, u64)>,
+    /// The index and hash of the last entry that was read.
+    pub(in crate::bridge) last: Option<(u64, Hash)>,
+    /// The hashes of the keys that have run this bridge, in order of first use.
+    pub(in crate::bridge) keys: Vec<Hash>,
+}
+
+/// Where the bridge continues after a takeover.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::bridge) struct Resumption {
+    /// Records of later blocks belong to an abandoned branch.
+    pub(in crate::bridge) valid_through: Height,
+    /// An anchor of this branch reports all rows up to this block as done.
+    pub(in crate::bridge) done_through: Height,
+    /// The new block cursor.
+    pub(in crate::bridge) read: Checkpoint,
+}
+
+impl Store {
+    /// Stores effects together with the cursor that covers them.
+    pub(in crate::bridge) fn add_effects(
+        &self,
+        effects: &[Effect],
+        cursor: SignatureCursor,
+    ) -> Result<(), StoreError> {
+        self.write(|transaction| {
+            let mut table = transaction.open_table(EFFECTS)?;
+            for Effect { name, hash, digest } in effects {
+                if let Some(source) = transaction_in(name) {
+                    table.insert((source, *hash.as_bytes()), (name.as_str(), *digest.as_bytes()))?;
+                }
+            }
+            change_progress(transaction, |progress| progress.signatures = cursor)
+        })
+    }
+
+    /// All effects of the chain transaction that a memo names.
+    pub(in crate::bridge) fn effects(&self, memo: &str) -> Result<Vec<Effect>, StoreError> {
+        let Some(source) = transaction_in(memo) else { return Ok(Vec::new()) };
+        self.read(|transaction| {
+            let mut effects = Vec::new();
+            for entry in
+                transaction.open_table(EFFECTS)?.range((source, [0; 32])..=(source, [u8::MAX; 32]))?
+            {
+                let (key, value) = entry?;
+                let (name, digest) = value.value();
+                effects.push(Effect {
+                    name: name.to_owned(),
+                    hash: Hash::new(key.value().1),
+                    digest: Hash::new(digest),
+                });
+            }
+            Ok(effects)
+        })
+    }
+
+    /// The highest checkpoint at or below `height`.
+    pub(in crate::bridge) fn checkpoint(&self, height: Height) -> Result<Option<Checkpoint>, StoreError> {
+        self.read(|transaction| {
+            let found = transaction.open_table(CHECKPOINTS)?.range(..=height)?.next_back().transpose()?;
+            Ok(found.map(|(height, hash)| (height.value(), Hash::new(hash.value()))))
+        })
+    }
+
+    /// Records that another process may have sent rows of blocks up to `height`, or up to the block cursor.
+    pub(in crate::bridge) fn note_other_writer(&self, height: Height) -> Result<(), StoreError> {
+        self.write(|transaction| {
+            change_progress(transaction, |progress| {
+                progress.asks_through = height.max(progress.read.unwrap_or_default());
+            })
+        })
+    }
+
+    /// Removes the records of an abandoned branch and moves the block cursor.
+    pub(in crate::bridge) fn resume(&self, resumption: Resumption) -> Result<(), StoreError> {
+        let Resumption { valid_through, done_through, read } = resumption;
+        self.write(|transaction| {
+            let abandoned: RowKey = (valid_through.saturating_add(1), 0, 0);
+            for table in [ROWS, LETTERS, HISTORY] {
+                transaction.open_table(table)?.retain_in(abandoned.., |_, _| false)?;
+            }
+            // Operations stay: one may be a retried dead letter, and each is looked up before it is sent.
+            transaction.open_table(ROWS)?.retain(|key, _| {
+                RowId::of_key(key).is_none_or(|id| {
+                    id.height > done_through || !matches!(id.item, Item::Anchor | Item::Metadata(_))
+                })
+            })?;
+            transaction.open_table(CHECKPOINTS)?.retain_in(abandoned.0.., |_, _| false)?;
+            add_checkpoints(transaction, &[read])?;
+            change_progress(transaction, |progress| {
+                progress.read = Some(read.0);
+                progress.anchor.take_if(|anchor| anchor.height > valid_through);
+            })
+        })
+    }
+}
+
+pub(super) fn add_checkpoints(transaction: &WriteTransaction, checkpoints: &[Checkpoint]) -> Done<()> {
+    let mut table = transaction.open_table(CHECKPOINTS)?;
+    for (height, hash) in checkpoints {
+        if table.get(height)?.is_none() {
+            table.insert(height, hash.as_bytes())?;
+        }
+    }
+    while table.len()? > CHECKPOINTS_MAX && table.pop_first()?.is_some() {}
+    Ok(())
+}

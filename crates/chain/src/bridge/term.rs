@@ -1,0 +1,59 @@
+//! Terms: ranges of signature timestamps with which the network itself fences off a previous sequencer.
+//!
+//! The network accepts a key's timestamps only in rising order. A term starts with a takeover transaction at a multiple of
+//! `TERM_SPAN`, and its later signatures count up by one instead of following the clock. Once a higher takeover has executed,
+//! everything that a stalled process has signed or will sign in its term is invalid. This file does no I/O.
+
+use super::row::Item;
+
+/// Timestamps per term. All nodes must agree on this number.
+const TERM_SPAN: u64 = 1 << 20;
+
+/// Earlier releases sign with their clock, in microseconds. A takeover is this far ahead, to void their signatures too.
+const CLOCK_DIFFERENCE_MAX: u64 = 60_000_000;
+
+/// The signing state of one term.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Term {
+    /// The key page's version. An update resets the page's timestamps, so it ends the term.
+    pub(super) page_version: u64,
+    /// The highest timestamp that the key is known to have used.
+    pub(super) timestamp: u64,
+    /// The timestamp of the takeover, once it is signed.
+    pub(super) start: Option<u64>,
+}
+
+impl Term {
+    /// The timestamp of the next signature; none if the term is used up.
+    pub(super) fn next(&mut self, item: Item, now_us: u64) -> Option<u64> {
+        let next = self.timestamp.checked_add(1)?;
+        if matches!(item, Item::Takeover(_)) {
+            self.timestamp =
+                next.max(now_us.saturating_add(CLOCK_DIFFERENCE_MAX)).checked_next_multiple_of(TERM_SPAN)?;
+            self.start = Some(self.timestamp);
+        } else if self.start.is_some() && next.is_multiple_of(TERM_SPAN) {
+            return None;
+        } else {
+            self.timestamp = next;
+        }
+        Some(self.timestamp)
+    }
+
+    /// Whether a signature with this timestamp was made in this term.
+    pub(super) fn contains(&self, timestamp: u64) -> bool {
+        self.start.is_some_and(|start| timestamp >= start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_term_never_reaches_its_successor_whatever_the_clocks_say() {
+        let mut old = Term::default();
+        let timestamp = old.next(Item::Takeover(0), 1 << 50).unwrap();
+        let fence = Term { timestamp, ..Term::default() }.next(Item::Takeover(0), 0).unwrap();
+        assert_eq!(std::iter::from_fn(|| old.next(Item::Anchor, u64::MAX)).last(), Some(fence - 1));
+    }
+}

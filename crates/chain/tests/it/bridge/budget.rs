@@ -1,0 +1,48 @@
+//! The daily credit budget: writes wait for the next day, across restarts, while anchors continue.
+//!
+//! The tests set the bridge's clock.
+
+use bowline_runtime::ManualClock;
+use bowline_types::Timestamp;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn payments_wait_for_the_next_day_while_anchors_continue() {
+    let day = |number: i64| Timestamp::from_micros(number * 86_400_000_000);
+    let clock = Arc::new(ManualClock::at(day(20_000)));
+    let rig = Rig { clock: clock.clone(), ..Rig::start(100, 10_000).await };
+    let mut config = Config { write_metadata: false, outbox_max: 2, ..rig.config() };
+    (config.credits.daily_budget, config.credits.check_secs) = (20, 1);
+    // Operations stop at 16 credits, and a payment costs 3. The remaining ones fill the outbox.
+    rig.blocks.add(&[&[1, 2, 3, 4, 5, 6, 7, 8].map(pay)]);
+    let running = rig.run(&config, rig.dir.path()).await;
+    running.until_stats("the budget is exhausted", |stats| stats.budget_exhausted).await;
+    running.kill().await;
+
+    let running = rig.run(&config, rig.dir.path()).await;
+    rig.blocks.add(&[&[pay(9)]]);
+    let stats = running
+        .until_stats("block 2 is anchored", |stats| stats.budget_exhausted && stats.last_anchor.is_some())
+        .await;
+    assert_eq!((stats.height, stats.spent_today, rig.payments()), (1, 16, vec![1, 2, 3, 4, 5]));
+
+    clock.set(day(20_001));
+    let stats = running.until_done(&rig).await;
+    assert_eq!((stats.budget_exhausted, stats.spent_today, stats.failed), (false, 12, 0));
+    assert_eq!(rig.payments(), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metadata_leaves_credits_for_payments() {
+    let clock = Arc::new(ManualClock::at(Timestamp::from_micros(1 << 50)));
+    let rig = Rig { clock, ..Rig::start(100, 10_000).await };
+    let mut config = Config { anchor_every_blocks: 0, ..rig.config() };
+    config.credits.daily_budget = 20;
+    (0..20).for_each(|_| rig.blocks.add(&[&[], &[], &[], &[]]));
+    let running = rig.run(&config, rig.dir.path()).await;
+    let stats = running.until_stats("the budget is exhausted", |stats| stats.budget_exhausted).await;
+    assert!(stats.spent_today <= 10, "{stats:?}");
+    rig.blocks.add(&[&[pay(7)]]);
+    until("the payment is sent", async || (rig.payments() == [7]).then_some(())).await;
+}

@@ -1,0 +1,235 @@
+//! Each output of a transaction is paid once, across rollbacks, takeovers, lost files and concurrent sequencers.
+//!
+//! A folder stands for a node. A rollback truncates the shared list of blocks.
+
+use bowline_accumulate::{Recipient, key_hash};
+
+use super::*;
+
+impl Rig {
+    fn roll_back(&self, height: usize) {
+        self.blocks.0.lock().unwrap().truncate(height);
+    }
+
+    /// Runs a node until it has nothing left to do, and kills it.
+    async fn term(&self, dir: &TempDir) -> Stats {
+        let running = self.run(&self.config(), dir.path()).await;
+        let stats = running.until_done(self).await;
+        running.kill().await;
+        stats
+    }
+}
+
+fn new_node() -> TempDir {
+    TempDir::new().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_rollbacks_and_takeovers_pay_each_transaction_once() {
+    for seed in 1..=2_u64 {
+        let mut state = seed;
+        let mut below = |bound: usize| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (state >> 33) as usize % bound
+        };
+        let rig = Rig::start(100, 10_000).await;
+        let mut nodes = [new_node(), new_node()];
+        let (mut branch, mut expected) = (Vec::<u64>::new(), Vec::new());
+        for round in 0..6 {
+            branch.truncate(branch.len().saturating_sub(below(5)));
+            rig.roll_back(branch.len());
+            if below(4) == 0 {
+                nodes[below(2)] = new_node();
+            }
+            let running = rig.run(&rig.config(), nodes[below(2)].path()).await;
+            for _ in 0..3 {
+                // A transaction may return before or after the takeover.
+                if below(2) == 0 {
+                    running.until_done(&rig).await;
+                }
+                let number = (1..).filter(|number| !branch.contains(number)).nth(below(3)).unwrap();
+                rig.blocks.add_from(number, &[&[pay(number)]]);
+                branch.push(number);
+                if !expected.contains(&u128::from(number)) {
+                    expected.push(number.into());
+                }
+            }
+            assert_eq!(running.until_done(&rig).await.failed, 0);
+            running.kill().await;
+            assert_eq!(rig.payments(), expected, "seed {seed}, round {round}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queued_rows_of_an_abandoned_branch_are_not_sent() {
+    let rig = Rig::start(100, 10_000).await;
+    let running = rig.run_here().await;
+    running.until_done(&rig).await;
+    rig.simulator.fail(Fault::of(FaultKind::Away, "submit", u32::MAX));
+    (1..=3).for_each(|amount| rig.blocks.add(&[&[pay(amount)]]));
+    running.until_stats("the rows are stored", |stats| stats.height == 3).await;
+    running.kill().await;
+    rig.simulator.recover();
+    rig.roll_back(1);
+    (4..=6).for_each(|number| rig.blocks.add_from(number, &[&[pay(number)]]));
+    rig.term(&rig.dir).await;
+    assert_eq!(rig.payments(), [1, 4, 5, 6]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_low_final_height_is_not_a_rollback() {
+    let rig = Rig::start(100, 10_000).await;
+    rig.blocks.add(&[&[pay(1), write("accumen.acme/missing", "a dead letter")]]);
+    rig.term(&rig.dir).await;
+    *rig.blocks.1.lock().unwrap() = Some(0);
+    rig.blocks.add(&[&[pay(2)]]);
+    let stats = rig.term(&rig.dir).await;
+    assert_eq!((stats.height, stats.failed, rig.payments()), (1, 1, vec![1]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_outputs_become_dead_letters_that_never_pay() {
+    let rig = Rig::start(100, 10_000).await;
+    rig.blocks.add(&[&[pay(700)], &[pay(5)]]);
+    rig.term(&new_node()).await;
+    rig.roll_back(0);
+    // Output 0 has another amount and the 700 have moved. The second transaction has gained an output.
+    rig.blocks.add(&[&[pay(900), pay(700)], &[pay(5), pay(5)]]);
+    let running = rig.run_here().await;
+    assert_eq!(running.until_done(&rig).await.failed, 2);
+    for letter in running.bridge.letters(None, 10).await.unwrap() {
+        assert!(letter.problem.contains("different outputs"), "{letter:?}");
+        assert_eq!(running.bridge.retry(letter.id).await, Ok(true));
+    }
+    assert_eq!((running.until_done(&rig).await.failed, rig.payments()), (0, vec![700, 5, 5]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_sequencers_that_run_at_once_pay_once() {
+    let (rig, other) = (Rig::start(100, 10_000).await, new_node());
+    let mut config = Config { write_metadata: false, anchor_every_blocks: 0, ..rig.config() };
+    (config.submitter.backoff_min_ms, config.submitter.backoff_max_ms) = (100, 2_000);
+    let old = rig.run(&config, rig.dir.path()).await;
+    old.until_done(&rig).await;
+    // The old sequencer's submission is delayed on its way, and that process never learns of its successor.
+    rig.simulator.fail(Fault { delay_ms: 500, ..Fault::of(FaultKind::Slow, "submit", 1) });
+    rig.blocks.add(&[&[pay(1)]]);
+    old.until_stats("the payment is signed", |stats| stats.spent_today > 0).await;
+    let new = rig.run(&config, other.path()).await;
+    for amount in 2..=4 {
+        rig.blocks.add(&[&[pay(amount)]]);
+        new.until_done(&rig).await;
+        old.until_done(&rig).await;
+    }
+    assert_eq!(rig.payments(), [1, 2, 3, 4]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_is_pending_on_the_network_is_not_sent_again() {
+    let (rig, other) = (Rig::start(100, 10_000).await, new_node());
+    rig.blocks.add(&[&[write("bob.acme/data", "once")]]);
+    let old = rig.run_here().await;
+    until("the write is pending", async || rig.signed_for("bob.acme/data").await.pop()).await;
+    old.kill().await;
+    let mut config = rig.config();
+    (config.submitter.attempts_max, config.submitter.confirm_secs_max) = (u32::MAX, 1);
+    let new = rig.run(&config, other.path()).await;
+    new.until_stats("the write waits", |stats| {
+        stats.last_error.as_ref().is_some_and(|error| error.starts_with("1/operation"))
+    })
+    .await;
+    rig.cosign("bob.acme/data").await;
+    new.until_done(&rig).await;
+    assert_eq!((rig.signed_for("bob.acme/data").await.len(), rig.texts("bob.acme/data").len()), (1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_key_anchors_but_pays_only_after_the_first_is_removed() {
+    let (rig, other) = (Rig::start(100, 10_000).await, new_node());
+    let (page, first, second) = (url("accumen.acme/book/1"), key("first"), key("accumen.acme"));
+    rig.simulator.set_keys(&page, &[first.public(), second.public()]);
+    let private_key = Some(Secret::new(hex::encode(first.seed())));
+    let old = rig.run(&Config { private_key, ..rig.config() }, other.path()).await;
+    old.until_done(&rig).await;
+    old.kill().await;
+    (1..=2).for_each(|amount| rig.blocks.add(&[&[pay(amount)]]));
+    let mut config = rig.config();
+    config.credits.check_secs = 1;
+    let new = rig.run(&config, rig.dir.path()).await;
+    let stats = new.until_stats("block 2 is anchored", |stats| stats.last_anchor.is_some()).await;
+    assert!(stats.operations_held.unwrap().contains(&key_hash(&first.public()).to_string()));
+    assert!(rig.payments().is_empty());
+    rig.simulator.set_keys(&page, &[second.public()]);
+    assert_eq!((new.until_done(&rig).await.operations_held, rig.payments()), (None, vec![1, 2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_sent_until_reconciliation_reaches_the_takeover() {
+    let rig = Rig::start(100, 10_000).await;
+    rig.blocks.add(&[&[pay(1)]]);
+    let running = rig.run(&Config { reconcile_from: 1_000, ..rig.config() }, rig.dir.path()).await;
+    let stats = running.until_stats("reconciliation fails", |stats| stats.retried > 2).await;
+    assert!(stats.last_error.unwrap().contains("until reconciliation succeeds"));
+    assert_eq!((stats.height, rig.payments()), (0, vec![]));
+}
+
+/// Release 612256ba signed with its clock, and its file has no checkpoints or effects.
+#[tokio::test(flavor = "multi_thread")]
+async fn payments_that_an_earlier_release_sent_or_queued_are_paid_once() {
+    let rig = Rig::start(100, 10_000).await;
+    // The payments are on the second page of the signature chain.
+    for timestamp in 2..102 {
+        let entry = DataEntry::DoubleHash { data: vec![vec![1]] };
+        rig.change("accumen.acme", "accumen.acme/data", Body::WriteData { entry }, timestamp).await;
+    }
+    let now = u64::try_from(rig.clock.now().micros()).unwrap();
+    let file = redb::Database::create(rig.dir.path().join("bridge.redb")).unwrap();
+    let transaction = file.begin_write().unwrap();
+    // Payment 1 was executed without being recorded, 2 is signed, and 3 is only queued.
+    for height in 1..=3_u64 {
+        rig.blocks.add_from(height, &[&[pay(height)]]);
+        let id = rig.blocks.block(height).await.unwrap().unwrap().receipts[0].id.to_string();
+        let body =
+            Body::SendTokens { to: vec![Recipient { url: url("bob.acme/tokens"), amount: height.into() }] };
+        let draft = Draft {
+            principal: url("accumen.acme/tokens"),
+            memo: format!("L1:{}.0@{height}", &id[..16]),
+            body,
+        };
+        let signature = signer("accumen.acme").sign(&draft, 1, now + height).unwrap();
+        if height == 1 {
+            rig.client.submit(&draft.envelope(&signature)).await.unwrap();
+        }
+        let signature = (height < 3).then_some(signature);
+        let row = json!({"draft": draft, "signature": signature, "refusals": 0, "outages": 0, "due_ms": 0, "problem": ""});
+        let rows = redb::TableDefinition::<(u64, u8, u64), &[u8]>::new("rows");
+        transaction.open_table(rows).unwrap().insert((height, 3, 0), row.to_string().as_bytes()).unwrap();
+    }
+    let progress = json!({"read": 3, "timestamp": now + 2, "asks_through": 0, "anchor": null}).to_string();
+    let meta = redb::TableDefinition::<&str, &[u8]>::new("meta");
+    transaction.open_table(meta).unwrap().insert("progress", progress.as_bytes()).unwrap();
+    transaction.commit().unwrap();
+    drop(file);
+    rig.term(&rig.dir).await;
+    assert_eq!(rig.payments(), [1, 2, 3]);
+
+    rig.roll_back(0);
+    let running = rig.run_here().await;
+    running.until_done(&rig).await;
+    [4, 1].into_iter().for_each(|number| rig.blocks.add_from(number, &[&[pay(number)]]));
+    assert_eq!((running.until_done(&rig).await.failed, rig.payments()), (0, vec![1, 2, 3, 4]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_under_a_running_bridge_starts_a_new_term() {
+    let rig = Rig::start(100, 10_000).await;
+    let running = rig.run_here().await;
+    rig.blocks.add_from(1, &[&[pay(700)]]);
+    running.until_done(&rig).await;
+    rig.roll_back(0);
+    rig.blocks.add_from(2, &[&[pay(5)]]);
+    rig.blocks.add_from(1, &[&[pay(700)]]);
+    running.until_done(&rig).await;
+    assert_eq!(rig.payments(), [700, 5]);
+}

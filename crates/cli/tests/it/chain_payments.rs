@@ -1,0 +1,211 @@
+//! A contract's payment reaches the simulated Accumulate network once, whatever happens to its sequencer.
+//!
+//! The nodes are real processes. An account's payments are sent in order, so each test ends with a payment of 1 and then
+//! compares the whole history.
+
+use std::process::Command;
+use std::sync::Arc;
+
+use bowline_accumulate::simulator::{Identity, Options, Simulator};
+use bowline_accumulate::{Body, key_hash};
+use bowline_chain::{Account, Action, SignedTransaction, Transaction};
+use bowline_ves::SecretKey;
+use serde_json::{Value, json};
+
+use crate::chain_node::{
+    CHAIN, account_of, assert_root, begun, call, head, receipt, settings, settings_of_several, submission,
+};
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Node};
+use crate::site::{TestSite, until};
+
+const PAYER: &str = "acc://payer.acme";
+
+/// The number of the bridge's key, which also owns the contract.
+const KEY: u8 = 9;
+
+/// Pays the amount in its input.
+const CONTRACT: &str = r#"(module
+    (import "env" "l0_send_tokens" (func $send (param i32 i32 i32 i32 i64)))
+    (import "accumen" "accuwasm_tx_data" (func $input (param i32 i32) (result i32)))
+    (memory (export "memory") 1)
+    (data (i32.const 32) "acc://accumen.acme/tokens")
+    (data (i32.const 64) "acc://bob.acme/tokens")
+    (data (i32.const 128) "PADDING")
+    (func (export "pay")
+        (drop (call $input (i32.const 0) (i32.const 8)))
+        (call $send (i32.const 32) (i32.const 25) (i32.const 64) (i32.const 21) (i64.load (i32.const 0)))))"#;
+
+struct Network(Simulator);
+
+impl Network {
+    async fn start() -> Self {
+        let identity = |url: &str| Identity {
+            url: url.parse().unwrap(),
+            public_key: key().public(),
+            acme: 100,
+            credits: 100_000,
+        };
+        let identities = vec![identity("acc://accumen.acme"), identity("acc://bob.acme")];
+        Self(Simulator::start(Options { block_ms: 20, identities, ..Options::default() }).await.unwrap())
+    }
+
+    fn settings(&self) -> Value {
+        json!({
+            "genesis": [{ "account": account_of(KEY), "balance": 1_000_000_000 }],
+            "bridge": {
+                "enable_bridge": true, "endpoints": [self.0.endpoint()], "key_page": "acc://accumen.acme/book/1",
+                "private_key": hex::encode([KEY; 32]), "anchor_every_blocks": 2,
+            },
+        })
+    }
+
+    /// Waits for a payment of `amount`, and returns all payments.
+    async fn until_paid(&self, amount: u128) -> Vec<u128> {
+        let payments = || -> Vec<u128> {
+            let history = self.0.history(&"acc://accumen.acme/tokens".parse().unwrap()).into_iter();
+            history
+                .filter_map(|sent| match sent.body {
+                    Body::SendTokens { to } => Some(to[0].amount),
+                    _ => None,
+                })
+                .collect()
+        };
+        until(async || payments().contains(&amount)).await;
+        payments()
+    }
+
+    /// Resends the payment of 700 once the node's bridge has taken over and its chain is past the abandoned `height`.
+    async fn assert_resend_pays_nothing(&self, node: &Node, height: u64) {
+        let api = node.api();
+        until(async || api.get("/bridge/stats").await.json()["height"].as_u64() > Some(height)).await;
+        assert!(execute(node, 2, pay(700)).await > height);
+        execute(node, 3, pay(1)).await;
+        assert_eq!(self.until_paid(1).await, [700, 1]);
+    }
+}
+
+pub(crate) async fn a_resend_after_a_forced_promotion_is_paid_once(site: Arc<TestSite>) {
+    let network = Network::start().await;
+    let [makes, follows] = settings_of_several(&network.settings());
+    let mut first = begun(&site.node("first").config(&makes)).await;
+    let mut second = begun(&site.node("second").config(&follows)).await;
+    deploy(&first).await;
+    assert_root(&second.api(), &head(&first.api()).await).await;
+    second.kill();
+    let height = execute(&first, 2, pay(700)).await;
+    network.until_paid(700).await;
+    first.kill();
+    let second = second.again().await;
+    Person::with_key(&site, &second, ADMIN_KEY).asks("chain promote --force --yes").await;
+    network.assert_resend_pays_nothing(&second, height).await;
+}
+
+pub(crate) async fn a_resend_after_a_restore_is_paid_once(site: Arc<TestSite>) {
+    let network = Network::start().await;
+    let settings = settings(&network.settings());
+    let mut node = begun(&site.node("data").config(&settings)).await;
+    deploy(&node).await;
+    let mut node = back_up(&site, &mut node).await;
+    let height = execute(&node, 2, pay(700)).await;
+    network.until_paid(700).await;
+    node.kill();
+    let restored = begun(&site.node("backup").config(&settings)).await;
+    network.assert_resend_pays_nothing(&restored, height).await;
+}
+
+pub(crate) async fn blocks_recovered_from_a_peer_are_not_paid_again(site: Arc<TestSite>) {
+    let network = Network::start().await;
+    let [makes, follows] = settings_of_several(&network.settings());
+    let mut first = begun(&site.node("first").config(&makes)).await;
+    let second = begun(&site.node("second").config(&follows)).await;
+    deploy(&first).await;
+    let mut first = back_up(&site, &mut first).await;
+    execute(&first, 2, pay(700)).await;
+    network.until_paid(700).await;
+    assert_root(&second.api(), &head(&first.api()).await).await;
+    first.kill();
+    let restored = begun(&site.node("backup").config(&makes)).await;
+    execute(&restored, 3, pay(1)).await;
+    assert_eq!(network.until_paid(1).await, [700, 1]);
+}
+
+pub(crate) async fn sequencers_on_one_database_take_turns_and_pay_once(site: Arc<TestSite>) {
+    let network = Network::start().await;
+    let mut chain = network.settings();
+    chain["private_key"] = hex::encode([1; 32]).into();
+    let mut leader = begun(&site.node("first").config(&settings(&chain))).await;
+    deploy(&leader).await;
+    let mut standby = begun(&site.node("second").config(&settings(&chain))).await;
+    for nonce in [2, 4] {
+        // The leader stalls while its bridge works on the payment, and wakes up after its successor has paid.
+        execute(&leader, nonce, pay(nonce)).await;
+        leader.pause();
+        site.leases_run_out().await;
+        execute(&standby, nonce + 1, pay(nonce + 1)).await;
+        network.until_paid((nonce + 1).into()).await;
+        leader.resume();
+        std::mem::swap(&mut leader, &mut standby);
+    }
+    execute(&leader, 6, pay(1)).await;
+    assert_eq!(network.until_paid(1).await, [2, 3, 4, 5, 1]);
+}
+
+fn key() -> SecretKey {
+    SecretKey::from_seed([KEY; 32])
+}
+
+fn pay(amount: u64) -> Action {
+    Action::Call {
+        contract: PAYER.parse().unwrap(),
+        entry: "pay".to_owned(),
+        input: amount.to_le_bytes().to_vec(),
+        value: 0,
+    }
+}
+
+/// Stops a node, copies its folder to `backup`, and starts it again.
+async fn back_up(site: &TestSite, node: &mut Node) -> Node {
+    node.terminate();
+    assert!(node.ended().await.success());
+    assert!(
+        Command::new("cp").arg("-a").arg(node.data()).arg(site.path("backup")).status().unwrap().success()
+    );
+    node.again().await
+}
+
+/// Deploys and binds the contract with nonces 0 and 1.
+async fn deploy(node: &Node) {
+    // Rules version 1 requires 1 KiB.
+    let code = wat::parse_str(CONTRACT.replace("PADDING", &"x".repeat(1_024))).unwrap().into();
+    execute(node, 0, Action::Deploy { contract: PAYER.parse().unwrap(), code, init: None }).await;
+    let binding = json!({
+        "key_book": "acc://accumen.acme/book", "key_page": "acc://accumen.acme/book/1", "key_hash": key_hash(&key().public()),
+        "scope": { "send_tokens": [{ "from": "acc://*", "to": "acc://*", "amount_max": 700, "per_block_max": 9 }] },
+    });
+    execute(
+        node,
+        1,
+        Action::Bind { contract: PAYER.parse().unwrap(), binding: serde_json::from_value(binding).unwrap() },
+    )
+    .await;
+}
+
+/// Executes a transaction and returns its height. Equal arguments give the same signed bytes.
+async fn execute(node: &Node, nonce: u64, action: Action) -> u64 {
+    let (api, chain) = (node.api(), CHAIN.parse().unwrap());
+    let unsigned = Transaction {
+        chain,
+        sender: Account::DEVELOPMENT,
+        nonce,
+        gas_limit: 5_000_000,
+        gas_price: 1,
+        valid_until: 0,
+        action,
+    };
+    let signed = SignedTransaction::sign(unsigned, &key());
+    until(async || call(&api, "submitTx", submission(&signed)).await.is_ok()).await;
+    let receipt = receipt(&api, signed.id()).await;
+    assert_eq!(receipt["success"], true, "{receipt}");
+    receipt["height"].as_u64().unwrap()
+}
