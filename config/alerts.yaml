@@ -291,6 +291,38 @@ groups:
           summary: 'Block production is slow'
           cause: 'The disk or the processors are busy, or blocks are too large for them.'
           fix: 'bowline doctor --check chain_execution; then lower chain.transactions_max'
+      - alert: ChainFinalityStalled
+        expr: bowline_chain_finality_wait_seconds > 60
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: 'Receipts and bridge writes of {{ $labels.instance }} wait for followers'
+          cause: 'Fewer than chain.min_followers followers have acknowledged a block.'
+          fix: 'bowline chain status; then docs/runbooks/chain.md#receipts-do-not-become-final'
+      - alert: ChainClockWrong
+        expr: bowline_chain_clock_fault == 1
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} disagrees with the chain'
+          cause: 'The host clock has jumped, or the chain was stopped for a long time.'
+          fix: 'check the host clock; then docs/runbooks/chain.md#the-clock-is-wrong'
+      - alert: BridgeBudgetExhausted
+        expr: bowline_chain_bridge_budget_exhausted > 0
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: 'Writes of {{ $labels.instance }} to Accumulate wait until 00:00 UTC'
+          cause: 'They have used their share of the daily credit budget.'
+          fix: 'bowline doctor --check chain_bridge; if the load is legitimate, raise chain.bridge.credits.daily_budget'
+      - alert: BridgeOperationsHeld
+        expr: bowline_chain_bridge_operations_held > 0
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: '{{ $labels.instance }} sends no contract operations to Accumulate'
+          cause: 'Its bridge key differs from that of an earlier sequencer.'
+          fix: 'bowline doctor --check chain_bridge; then give every sequencer the same chain.bridge.private_key'
   - name: agents
     rules:
       - alert: AgentsStopped

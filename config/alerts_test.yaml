@@ -623,3 +623,31 @@ tests:
       - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Cluster.*"})'
         eval_time: 15m
         exp_samples: []
+  - name: "the bridge alerts fire only while writes wait"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_chain_bridge_budget_exhausted{instance="x"}', values: '1x5 0x10' }
+      - { series: 'bowline_chain_bridge_operations_held{instance="x"}', values: '1x5 0x10' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Bridge.*"})'
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="BridgeBudgetExhausted", severity="P1"}', value: 1 }
+          - { labels: '{alertname="BridgeOperationsHeld", severity="P1"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Bridge.*"})'
+        eval_time: 10m
+        exp_samples: []
+  - name: "stalled finality and a wrong clock fire until they end"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_chain_finality_wait_seconds{instance="x"}', values: '0+60x5 5x10' }
+      - { series: 'bowline_chain_clock_fault{instance="x"}', values: '1x5 0x10' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Chain(Finality|Clock).*"})'
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="ChainFinalityStalled", severity="P1"}', value: 1 }
+          - { labels: '{alertname="ChainClockWrong", severity="P1"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Chain(Finality|Clock).*"})'
+        eval_time: 10m
+        exp_samples: []

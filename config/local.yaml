@@ -26,3 +26,13 @@ gateway_addr: "127.0.0.1:8083"
 storage.path: "data"
 # debug shows each block and each request.
 logging.level: "info"
+
+# Overrides for `--role=follower` on the sequencer's machine. They apply when neither `peers` nor ACCUMEN_SEQUENCER_RPC is set.
+local_follower:
+  peers: ["http://127.0.0.1:8666"]
+  storage.path: "follower-data"
+  rpc_addr: "127.0.0.1:8676"
+  api_addr: "127.0.0.1:8090"
+  metrics_addr: "127.0.0.1:8091"
+  health_addr: "127.0.0.1:8092"
+  gateway_addr: "127.0.0.1:8093"

@@ -1,5 +1,5 @@
-# Little memory and few cores. Contracts have at most 8 pages of 64 KiB, which the chain keeps from its first block on: leave `wasm`
-# out for a chain that has begun with more.
+# Little memory and few cores. Contracts have at most 8 pages of 64 KiB on a new chain. An existing chain keeps its own
+# limit, and the node logs a warning.
 execution:
   workers: 2
   memory_limit: 16

@@ -88,6 +88,10 @@ pub(super) const KEYS: &[Key] = &[
     key!("peers" => config.peers = texts),
     key!("sequencers" => config.sequencers = parsed),
     key!("followers" => config.followers = parsed),
+    key!("min_followers" => config.min_followers = number),
+    key!("activations" => config.activations = parsed),
+    key!("clock.step_secs_max" => config.clock.step_secs_max = number),
+    key!("clock.downtime_secs_max" => config.clock.downtime_secs_max = number),
     key!("genesis" => config.genesis = parsed),
     key!("namespaces" => config.namespaces = parsed),
     key!("namespace.enforce" => enforces_namespace = flag),
@@ -118,6 +122,7 @@ pub(super) const KEYS: &[Key] = &[
     key!("bridge.private_key" => config.bridge.private_key = secret),
     key!("bridge.anchors_account" => config.bridge.anchors_account = parsed),
     key!("bridge.metadata_account" => config.bridge.metadata_account = parsed),
+    key!("bridge.reconcile_from" => config.bridge.reconcile_from = number),
     key!("bridge.write_metadata" => config.bridge.write_metadata = flag),
     key!("bridge.anchor_every_blocks", "anchor_every_blocks"
         => config.bridge.anchor_every_blocks = number),
@@ -132,6 +137,7 @@ pub(super) const KEYS: &[Key] = &[
     key!("bridge.submitter.confirm_timeout", "confirm.timeout"
         => config.bridge.submitter.confirm_secs_max = seconds),
     key!("credits.min_buffer", "bridge.credits.min_buffer" => config.bridge.credits.min_buffer = number),
+    key!("credits.daily_budget", "bridge.credits.daily_budget" => config.bridge.credits.daily_budget = number),
     key!("credits.target", "bridge.credits.target" => config.bridge.credits.target = number),
     key!("credits.funding_account", "credits.funding_token", "bridge.credits.funding_account"
         => config.bridge.credits.funding_account = parsed),

@@ -35,6 +35,9 @@ const UNITS: [(&str, &str); 3] = [("_ms", " (ms)"), ("_secs", " (s)"), ("_mib", 
 const NO_KEY_PAGE: &str = "bridge.key_page is missing: name the key page that signs, such as acc://accumen.acme/book/1, and start again; \
                            nothing is anchored until then";
 
+/// The prefix of settings that replace the others for a follower on its sequencer's machine.
+const LOCAL_FOLLOWER: &str = "local_follower.";
+
 /// The network of a file that names none.
 const NETWORK_DEFAULT: &str = "local";
 
@@ -62,27 +65,24 @@ impl Original {
     /// # Errors
     /// Everything that is wrong, each with its key.
     pub fn read(tables: &Value, network: Option<&str>) -> Result<Self, Vec<String>> {
-        let (mut draft, mut problems) = (begin(), Vec::new());
+        Self::read_as(tables, network, false)
+    }
+
+    /// Like [`Self::read`], with the file's `local_follower` section applied over its other settings.
+    ///
+    /// # Errors
+    /// Everything that is wrong, each with its key.
+    pub fn read_local_follower(tables: &Value, network: Option<&str>) -> Result<Self, Vec<String>> {
+        Self::read_as(tables, network, true)
+    }
+
+    fn read_as(tables: &Value, network: Option<&str>, is_local_follower: bool) -> Result<Self, Vec<String>> {
         let mut leaves = Vec::new();
         flatten(tables, "", &mut leaves);
-        let mut given: Vec<(usize, String)> = Vec::new();
-        for (name, value) in leaves {
-            let Some(index) = KEYS.iter().position(|key| key.has(&name)) else {
-                problems.push(unknown(&name));
-                continue;
-            };
-            match given.iter().find(|(known, _)| *known == index) {
-                Some((_, first)) if *first == name => problems.push(format!("`{name}` is there twice")),
-                Some((_, first)) => {
-                    problems.push(format!("`{first}` and `{name}` are one setting: keep one of them"));
-                }
-                None => {
-                    let read = (KEYS[index].read)(&mut draft, value);
-                    problems.extend(read.err().map(|problem| format!("`{name}`: {problem}")));
-                }
-            }
-            given.push((index, name));
-        }
+        let (overrides, common) = leaves.into_iter().partition(|(name, _)| name.starts_with(LOCAL_FOLLOWER));
+        let (mut draft, mut unused) = (begin(), begin());
+        let mut problems = apply(&mut draft, common);
+        problems.extend(apply(if is_local_follower { &mut draft } else { &mut unused }, overrides));
         let network = network.map(str::to_owned).or(draft.network.take()).or(draft.profile.take());
         let network = network.as_deref().unwrap_or(NETWORK_DEFAULT);
         match NETWORKS.iter().find(|(name, _)| *name == network) {
@@ -157,6 +157,31 @@ fn begin() -> Draft {
         ..Config::default()
     };
     Draft { config, ..Draft::default() }
+}
+
+/// Reads keys into the draft, and returns their problems.
+fn apply(draft: &mut Draft, leaves: Vec<(String, &Value)>) -> Vec<String> {
+    let mut problems = Vec::new();
+    let mut given: Vec<(usize, String)> = Vec::new();
+    for (name, value) in leaves {
+        let setting = name.strip_prefix(LOCAL_FOLLOWER).unwrap_or(&name);
+        let Some(index) = KEYS.iter().position(|key| key.has(setting)) else {
+            problems.push(unknown(&name));
+            continue;
+        };
+        match given.iter().find(|(known, _)| *known == index) {
+            Some((_, first)) if *first == name => problems.push(format!("`{name}` is there twice")),
+            Some((_, first)) => {
+                problems.push(format!("`{first}` and `{name}` are one setting: keep one of them"));
+            }
+            None => {
+                let read = (KEYS[index].read)(draft, value);
+                problems.extend(read.err().map(|problem| format!("`{name}`: {problem}")));
+            }
+        }
+        given.push((index, name));
+    }
+    problems
 }
 
 /// Fills in the values that depend on other settings.

@@ -148,6 +148,10 @@ fn the_files_that_come_with_the_program_can_be_used() {
     assert_eq!((local.config.block_time_ms, local.config.unsigned), (1_000, true));
     assert!(!local.config.bridge.enable_bridge && local.config.faucet > 0);
     assert_eq!((staging.config.block_time_ms, staging.config.bridge.enable_bridge), (5_000, true));
+    for Config { bridge, pool, .. } in [&staging.config, &production.config] {
+        assert!(bridge.credits.daily_budget > 0);
+        assert!(pool.price_min > 0 || !bridge.write_metadata, "free transactions must not cost credits");
+    }
     assert!((10_000..=15_000).contains(&production.config.block_time_ms));
     let endpoints = production.config.bridge.endpoints.iter().map(Secret::reveal);
     assert!(endpoints.eq(["https://mainnet.accumulatenetwork.io/v3"]));

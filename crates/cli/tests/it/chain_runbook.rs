@@ -11,17 +11,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use bowline_accumulate::simulator::{Options, Simulator};
 use serde_json::{Value, json};
 
 use crate::chain_node::{
-    Wallet, account_of, begun, call, free_addresses, increment, module, receipt, settings, status,
+    Wallet, account_of, assert_root, begun, call, free_addresses, head, increment, module, receipt, settings,
+    status, until_begun,
 };
 use crate::client::Api;
 use crate::node::{BINARY, Ended, Running, run_program};
 use crate::site::{TestSite, until};
 
-/// The usual ports: API, metrics, health, the node's main address, JSON-RPC.
-const PORTS: [&str; 5] = ["8080", "8081", "8082", "8083", "8666"];
+/// The usual ports: API, metrics, health, the node's main address, JSON-RPC; then the same for a local follower.
+const PORTS: [&str; 10] = ["8080", "8081", "8082", "8083", "8666", "8090", "8091", "8092", "8093", "8676"];
 
 /// Starts the node as the runbook does.
 const START: &str =
@@ -194,6 +196,49 @@ pub(crate) async fn the_former_chains_commands_work(site: Arc<TestSite>) {
 
     a_backup_and_an_upgrade_go_back(&mut machine).await;
     assert_eq!(simulator.interrupt().await, Some(0));
+}
+
+pub(crate) async fn a_follower_runs_next_to_a_sequencer_that_was_tuned_down(site: Arc<TestSite>) {
+    let simulator = Simulator::start(Options::default()).await.unwrap();
+    let mut machine = Machine::new(&site, "only");
+    let file = machine.folder.join("config/production.yaml");
+    let mut settings =
+        format!("{}bridge.endpoints: [{:?}]\n", fs::read_to_string(&file).unwrap(), simulator.endpoint());
+    fs::write(&file, &settings).unwrap();
+    machine.paste("make build").await;
+    machine.starts(START).await;
+    until_begun(&machine.at("8666")).await;
+    machine.stops().await;
+
+    // The values of the runbook's "Resource Constrained" snippet replace the shipped ones.
+    for (name, shipped, tuned) in [
+        ("workers", 8, 2),
+        ("memory_limit", 128, 16),
+        ("max_memory_pages", 64, 8),
+        ("max_size", 50_000, 5_000),
+    ] {
+        let line = format!("{name}: {shipped}\n");
+        assert!(settings.contains(&line), "{line}");
+        settings = settings.replace(&line, &format!("{name}: {tuned}\n"));
+    }
+    fs::write(&file, settings.replace("block_time: \"10s\"", "block_time: \"100ms\"\nheartbeat: \"1s\""))
+        .unwrap();
+    machine.starts(START).await;
+    assert_eq!(machine.at("8080").get("/execution/stats").await.json()["workers"], 2);
+    assert_eq!(machine.at("8080").get("/mempool/stats").await.json()["max_size"], 5_000);
+
+    let mut shell = Machine {
+        folder: machine.folder.clone(),
+        words: machine.words.clone(),
+        environment: Vec::new(),
+        group: None,
+    };
+    shell.starts(&START.replace("sequencer", "follower")).await;
+    let follower = machine.at("8676");
+    until(async || follower.try_ask("GET", "/health", "").await.is_ok()).await;
+    until(async || head(&machine.at("8666")).await.0 > 0).await;
+    assert_root(&follower, &head(&machine.at("8666")).await).await;
+    assert_eq!(machine.at("8092").get("/stats").await.json()["mode"], "follower");
 }
 
 async fn a_backup_and_an_upgrade_go_back(machine: &mut Machine) {

@@ -49,10 +49,18 @@ impl Config {
         let mut tables = parse(file)?;
         expand_within(&mut tables, "", &Process)?;
         let network = flags.network.clone().or_else(|| Process.get(NETWORK));
-        let original = Original::read(&tables, network.as_deref()).map_err(|problems| {
+        let invalid = |problems: Vec<String>| {
             let named = problems.into_iter().map(|problem| format!("{}: {problem}", file.display()));
             ConfigError::Problems(named.collect())
-        })?;
+        };
+        let mut original = Original::read(&tables, network.as_deref()).map_err(invalid)?;
+        // A follower that is given no node to follow runs next to the sequencer of the same file.
+        if flags.role == Some(Mode::Follower)
+            && original.config.peers.is_empty()
+            && Process.get(SEQUENCER).is_none()
+        {
+            original = Original::read_local_follower(&tables, network.as_deref()).map_err(invalid)?;
+        }
         let mut config = Self::load(None)?;
         config.chain = original.config;
         config.data = original.data.unwrap_or(config.data);
