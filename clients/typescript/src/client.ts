@@ -364,12 +364,12 @@ async function* body(response: Response): AsyncGenerator<Uint8Array, void, undef
 }
 
 /** What `fetch` hides behind "fetch failed". */
-function cause(error: unknown): string {
+export function cause(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   return error.cause instanceof Error ? error.cause.message : error.message;
 }
 
-function refusal(response: Response, text: string): ApiError {
+export function refusal(response: Response, text: string): ApiError {
   const asked = response.headers.get("retry-after") ?? "";
   const retryAfter = /^\d+$/.test(asked) ? Number(asked) : undefined;
   let [code, message] = ["", text.slice(0, 200) || response.statusText];
@@ -379,7 +379,7 @@ function refusal(response: Response, text: string): ApiError {
   } catch {
     // Something between the client and the node answered.
   }
-  return new ApiError(message, response.status, code.toUpperCase(), retryAfter);
+  return new ApiError(message, response.status, String(code).toUpperCase(), retryAfter);
 }
 
 async function retried<T>(call: () => Promise<T>): Promise<T> {

@@ -1,6 +1,7 @@
 // A client of Bowline: signs events, appends and follows them, and checks receipts, proofs, exports and webhooks.
 
 export { type Json, canonical, parse, parseStored } from "./canonical.js";
+export { ChainClient, ChainError, OutcomeUnknown, type TransactionReceipt } from "./chain.js";
 export { ApiError, Appended, Client, Rejected, type Rejection, type SequencedEvent } from "./client.js";
 export { ExportError, type ExportReport, type KnownKeys, verifyExport } from "./export.js";
 export {
@@ -28,4 +29,5 @@ export {
   verifyEvent,
   verifyPayload,
 } from "./signing.js";
+export { Action, type Binding, type Invocation, type SignedTransaction, type TransactionFields, type U64, Wallet } from "./transactions.js";
 export { verifyWebhook } from "./webhooks.js";

@@ -1,26 +1,34 @@
 """A client of Bowline: signs events, appends and follows them, and checks receipts, proofs, exports and webhooks."""
 
 from .canonical import Json, canonical, parse, parse_stored
+from .chain import ChainClient, ChainError, OutcomeUnknown
 from .client import ApiError, Appended, Client, Rejected
 from .export import ExportError, ExportReport, verify_export
 from .proofs import SequencerKeys, leaf_hash, merkle_root, verify_commitment, verify_proof, verify_receipt
 from .signing import Agent, Event, NewerFormatError, Stream, VerificationError, signing_hash, verify_event
+from .transactions import Action, SignedTransaction, Wallet
 from .webhooks import verify_webhook
 
 __all__ = [
+    "Action",
     "Agent",
     "ApiError",
     "Appended",
+    "ChainClient",
+    "ChainError",
     "Client",
     "Event",
     "ExportError",
     "ExportReport",
     "Json",
     "NewerFormatError",
+    "OutcomeUnknown",
     "Rejected",
     "SequencerKeys",
+    "SignedTransaction",
     "Stream",
     "VerificationError",
+    "Wallet",
     "canonical",
     "leaf_hash",
     "merkle_root",

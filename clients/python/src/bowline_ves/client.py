@@ -93,10 +93,7 @@ class Client:
         if api_key:
             self._headers["Authorization"] = f"ApiKey {api_key.strip()}"
         self._timeout = timeout
-        host = urlsplit(self._url).hostname or ""
-        # A proxy of the environment doesn't reach this machine.
-        proxies = urllib.request.ProxyHandler({} if host in ("localhost", "::1") or host.startswith("127.") else None)
-        self._opener = urllib.request.build_opener(_NoRedirects, proxies)
+        self._opener = _opener(self._url)
 
     def register(self, agent: Agent, tenant_id: str) -> None:
         """Makes an agent's public key known, with a proof that the agent holds the secret one. It needs an API key with
@@ -300,6 +297,13 @@ class Client:
             raise ApiError(f"no answer from {self._url}: {broken}") from broken
 
 
+def _opener(url: str) -> urllib.request.OpenerDirector:
+    host = urlsplit(url).hostname or ""
+    # A proxy of the environment doesn't reach this machine.
+    proxies = urllib.request.ProxyHandler({} if host in ("localhost", "::1") or host.startswith("127.") else None)
+    return urllib.request.build_opener(_NoRedirects, proxies)
+
+
 def _named(stream: Stream) -> dict[str, Any]:
     return {"tenant_id": stream.tenant_id, "store_id": stream.store_id}
 
@@ -314,7 +318,7 @@ def _refusal(answer: urllib.error.HTTPError) -> ApiError:
     try:
         told = json.loads(text)
         inner = told["error"] if isinstance(told["error"], dict) else {"code": told["code"], "message": told["error"]}
-        return ApiError(inner["message"], answer.code, inner["code"].upper(), retry_after)
+        return ApiError(inner["message"], answer.code, str(inner["code"]).upper(), retry_after)
     except (ValueError, KeyError, TypeError):
         return ApiError(text[:200] or answer.reason, answer.code, "", retry_after)
 

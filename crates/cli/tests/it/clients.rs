@@ -196,7 +196,7 @@ async fn assert_application(site: &TestSite, node: &Node, application: Command) 
 }
 
 /// Runs a program in the site's folder to its end, which must be a good one; what it printed.
-async fn run(site: &TestSite, mut program: Command, stdin: &str) -> String {
+pub(crate) async fn run(site: &TestSite, mut program: Command, stdin: &str) -> String {
     program.current_dir(site.path("")).kill_on_drop(true);
     program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = program.spawn().unwrap();
