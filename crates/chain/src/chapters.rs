@@ -139,7 +139,7 @@ pub(crate) struct Life {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TransactionStep)]
 struct TransactionStage {
-    /// `received`, `included`, `executed`, `on_the_line`, `anchored_outside` or `done_outside`.
+    /// `received`, `included`, `executed`, `on_the_line`, `final`, `anchored_outside` or `done_outside`.
     name: &'static str,
     /// `done`, `pending` or `wrong`.
     #[schema(value_type = String)]
@@ -166,8 +166,7 @@ impl From<Chapter> for TransactionStage {
 pub(crate) async fn life(chain: &Chain, id: &str) -> Result<Life, Refusal> {
     let id = parse_id(id)?;
     // The pool first: a transaction goes from there into a block, and not back. It may be in both for a while.
-    let waiting =
-        chain.handle.pool().get(&id).filter(|_| chain.handle.state().find_transaction(id).is_none());
+    let waiting = chain.handle.shared().pending(id).await?;
     let (state, chapters) = match waiting {
         Some(waiting) => ("pending", waits(chain, &waiting)?),
         None => ("included", included(chain, id).await?),
@@ -191,7 +190,7 @@ fn waits(chain: &Chain, waiting: &SignedTransaction) -> Result<Vec<Chapter>, Ref
     let waits_for = if let Some(problem) = chain.trouble() {
         format!("no block comes: {problem}")
     } else if chain.handle.status().mode == Mode::Follower {
-        "this node makes no blocks any more: send it to the sequencer".to_owned()
+        "this node is no longer the sequencer and forwards it to the new one".to_owned()
     } else if !waiting.is_unsigned() && transaction.nonce > state.nonce {
         format!("its sender's transaction {} comes first", state.nonce)
     } else if !waiting.is_unsigned() && cost > u128::from(state.balance) {
@@ -208,7 +207,9 @@ async fn included(chain: &Chain, id: TxId) -> Result<Vec<Chapter>, Refusal> {
         let (height, index) = state.find_transaction(id)?;
         Some((state.header_at(height)?, index, state.receipt(height, index), state.block_place(height)))
     };
-    let (header, index, receipt, place) = compute(look).await?.ok_or_else(|| missing(chain, id))?;
+    let Some((header, index, receipt, place)) = compute(look).await? else {
+        return Err(missing(chain, id, crate::ChainCode::NotFound).await);
+    };
     let height = header.header.height;
     let told = format!("it is number {index} of block {height}");
     let mut chapters = vec![block("included", &header, told).with("index", index)];
@@ -232,6 +233,15 @@ async fn included(chain: &Chain, id: TxId) -> Result<Vec<Chapter>, Refusal> {
         let stream = chain.handle.ledger().line.stream();
         let told = format!("its block is events {} to {} of the line", place.first, place.last);
         chapters.push(Chapter::done("on_the_line", None, told).with("stream", &stream));
+    }
+    let wanted = chain.config.min_followers;
+    if height > chain.handle.ledger().final_height() {
+        chapters.push(Chapter::pending(
+            "final",
+            format!("too few followers have its block (chain.min_followers is {wanted})"),
+        ));
+    } else if wanted > 0 {
+        chapters.push(Chapter::done("final", None, "enough followers have its block"));
     }
     chapters.extend(outside(chain, height).await);
     if let Some(receipt) = receipt {

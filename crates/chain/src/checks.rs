@@ -6,6 +6,8 @@
 use bowline_runtime::{Check, Fact, Finding};
 use serde::Deserialize;
 
+use crate::block_clock::ClockStatus;
+use crate::failover::FinalityStatus;
 use crate::original::with_both_names;
 use crate::watchdog::Overdue;
 
@@ -27,6 +29,8 @@ pub(crate) struct ChainFacts {
     #[serde(default)]
     overdue: Overdue,
     file_problems: Option<Vec<String>>,
+    finality: Option<FinalityStatus>,
+    clock: Option<ClockStatus>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -73,6 +77,9 @@ struct Bridge {
     failed: u64,
     last_error: Option<String>,
     credits: Option<u64>,
+    #[serde(default)]
+    budget_exhausted: bool,
+    operations_held: Option<String>,
 }
 
 /// Every check, in the order in which an operator would go.
@@ -83,6 +90,8 @@ pub(crate) const CHECKS: &[Check<Fact<ChainFacts>>] = &[
     Check { name: "chain_bridge", about: "the outside ledger takes what it is sent", judge: bridge },
     Check { name: "chain_peers", about: "the chain's other nodes answer", judge: peers },
     Check { name: "chain_files", about: "the chain's files are intact and durable", judge: files },
+    Check { name: "chain_finality", about: "enough followers acknowledge blocks", judge: finality },
+    Check { name: "chain_clock", about: "the host clock agrees with block time", judge: clock },
 ];
 
 /// The checks' thresholds, with the unit in the name.
@@ -91,6 +100,8 @@ mod threshold {
     pub(super) const USED_PERCENT: u64 = 80;
     /// The longest acceptable wait of a transaction.
     pub(super) const WAIT_SECS: u64 = 300;
+    /// The longest acceptable wait for followers.
+    pub(super) const FINALITY_SECS: u64 = 15;
     /// Writes that may wait for the outside ledger.
     pub(super) const OUTSIDE_WRITES: u64 = 1_000;
 }
@@ -240,6 +251,13 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
                 format!("the outside ledger does not answer: {error}"),
                 "check chain.bridge.endpoints with `curl ENDPOINT/status`; blocks go on, and what waits is sent by itself",
             )
+        } else if let Some(reason) = &bridge.operations_held {
+            Finding::fail(reason, "give every sequencer the same chain.bridge.private_key")
+        } else if bridge.budget_exhausted {
+            Finding::fail(
+                "the daily credit budget is exhausted, and writes wait until 00:00 UTC",
+                "find out who sends the transactions; if the load is legitimate, raise chain.bridge.credits.daily_budget",
+            )
         } else if let Some(secs) = facts.overdue.bridge_secs {
             Finding::fail(
                 format!("the bridge's oldest work has not advanced for {secs} s: {error}"),
@@ -289,6 +307,47 @@ fn peers(facts: &Fact<ChainFacts>) -> Finding {
                 peer.height.map_or_else(|| "no answer yet".to_owned(), |height| format!("block {height}"));
             finding.with(peer.url.clone(), peer.problem.clone().unwrap_or(height))
         })
+    })
+}
+
+fn finality(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| {
+        let Some(finality) = facts.finality.as_ref().filter(|finality| finality.min_followers > 0) else {
+            return Finding::nothing("chain.min_followers is 0");
+        };
+        let finding = match finality.wait_secs {
+            0..=threshold::FINALITY_SECS => Finding::ok("blocks become final"),
+            secs => Finding::fail(
+                format!(
+                    "no block has become final for {secs} s; receipts and bridge operations are withheld"
+                ),
+                "start the missing followers and list their keys in chain.followers, or lower chain.min_followers and restart",
+            ),
+        };
+        let finding =
+            finding.with("final block", finality.height).with("followers required", finality.min_followers);
+        finality
+            .followers
+            .iter()
+            .fold(finding, |finding, (key, height)| finding.with(key.clone(), format!("block {height}")))
+    })
+}
+
+fn clock(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| {
+        let Some(clock) = &facts.clock else {
+            return Finding::skipped("the node is too old to report on its clock");
+        };
+
+        let finding = match &clock.problem {
+            Some(problem) => Finding::fail(
+                problem,
+                "correct the host clocks; if they are right and block time is wrong, run `bowline chain accept-clock` on the sequencer",
+            ),
+
+            None => Finding::ok("the host clock agrees with block time"),
+        };
+        finding.with("host time", clock.host_time)
     })
 }
 
@@ -349,6 +408,11 @@ mod tests {
         assert_eq!(found(&[("/bridge/connected", json!(false))]), [Ok; 6], "it was not asked yet");
         let away = [("/bridge/connected", json!(false)), ("/bridge/last_error", json!("no route"))];
         assert_eq!(found(&away), [Ok, Ok, Ok, Fail, Ok, Ok]);
+        for held in [json!({"budget_exhausted": true}), json!({"operations_held": "another key pays"})] {
+            let mut bridge = json!({"enabled": true, "connected": true, "pending": 1, "failed": 0});
+            bridge.as_object_mut().unwrap().extend(held.as_object().unwrap().clone());
+            assert_eq!(found(&[("/bridge", bridge)])[3], Fail);
+        }
         assert_eq!(found(&[("/bridge/failed", json!(1))]), [Ok, Ok, Ok, Warn, Ok, Ok]);
         assert_eq!(found(&[("/bridge/enabled", json!(false))]), [Ok, Ok, Ok, Skipped, Ok, Ok]);
         let unable = [("/bridge/enabled", json!(false)), ("/bridge/last_error", json!("no key page"))];

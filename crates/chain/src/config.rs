@@ -12,6 +12,8 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::activation::{self, Activation};
+use crate::block_clock::ClockConfig;
 use crate::bridge;
 use crate::execution;
 use crate::listeners::ServerConfig;
@@ -28,7 +30,7 @@ pub(crate) const GENESIS_ACCOUNTS_MAX: usize = 8_192;
 const BLOCK_TIME_MS_MIN: u64 = 100;
 
 /// Pages of 64 KiB that a module may have at most.
-const PAGES_MAX: u32 = 256;
+pub(crate) const PAGES_MAX: u32 = 256;
 
 /// Settings of the chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +48,14 @@ pub struct Config {
     /// The keys of further nodes with reserved slots to read blocks here, each 64 hex digits. The nodes of
     /// `sequencers` have such slots, too; all other nodes share the rest.
     pub followers: Vec<Account>,
+    /// How many other nodes of `sequencers` and `followers` must have a block before its receipts are served and the bridge sends
+    /// its operations. Set the same value on every node.
+    pub min_followers: usize,
+    /// The heights at which the sequencer switches to newer execution rules. If empty, a new chain starts with the latest
+    /// version and an existing chain keeps its version.
+    pub activations: Vec<Activation>,
+    /// Protection of block time against a wrong host clock.
+    pub clock: ClockConfig,
     /// The seed of the key that signs blocks, 64 hex digits; one that is made at random and kept in the data folder if absent.
     pub private_key: Option<Secret>,
     /// Milliseconds from one block to the next while there are transactions; at least 100.
@@ -161,7 +171,7 @@ pub struct PoolConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WasmConfig {
-    /// Pages of 64 KiB that one instance may have, 256 at most. Fixed with the first block, since it decides what a contract can do.
+    /// Pages of 64 KiB that one instance may have, 256 at most. It applies to a new chain; an existing chain keeps its own limit.
     pub pages_max: u32,
     /// MiB of compiled modules on the disk.
     pub cache_mib: u64,
@@ -222,6 +232,9 @@ impl Default for Config {
             peers: Vec::new(),
             sequencers: Vec::new(),
             followers: Vec::new(),
+            min_followers: 0,
+            activations: Vec::new(),
+            clock: ClockConfig::default(),
             private_key: None,
             block_time_ms: 1_000,
             transactions_max: 1_000,
@@ -320,6 +333,7 @@ impl Config {
             problems.push("chain.private_key is no seed of a key: it has 64 hex digits".to_owned());
         }
         problems.extend(self.problem_of_genesis());
+        problems.extend(activation::problem(&self.activations));
         let names: BTreeSet<&Namespace> = self.namespaces.iter().map(|one| &one.name).collect();
         if names.len() < self.namespaces.len() || names.len() > NAMESPACES_MAX {
             problems.push(format!("chain.namespaces has a name twice, or more than {NAMESPACES_MAX}"));

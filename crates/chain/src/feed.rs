@@ -218,12 +218,12 @@ impl Subscriber {
     /// The contract is no address, or the line can't be read.
     pub(crate) async fn new(chain: &Chain, wish: FeedWish, last: Option<Height>) -> Result<Self, Refusal> {
         let contract = wish.contract.map(|contract| contract.parse::<Address>()).transpose()?;
-        let next = chain.handle.state().view().height() + 1;
+        let next = chain.handle.ledger().final_height() + 1;
         let from = last.map(|last| last.saturating_add(1)).or(wish.from).unwrap_or(next);
         let first = chain.handle.ledger().line.beginning().await?.map_or(1, |beginning| beginning.first());
         Ok(Self {
             filter: Filter { contract, sender: wish.sender, event_type: wish.event_type },
-            heights: chain.handle.heights(),
+            heights: chain.handle.shared().final_heights(),
             chain: chain.clone(),
             feed: chain.feed.clone(),
             height: from.min(next).max(first).max(1),

@@ -12,7 +12,9 @@ use bowline_types::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::block_clock::ClockStatus;
 use crate::config::Mode;
+use crate::failover::FinalityStatus;
 use crate::handle::ChainStatus;
 use crate::pool::PoolStats;
 use crate::service::Chain;
@@ -243,6 +245,14 @@ pub(crate) struct BridgeStats {
     last_anchor_tx: Option<String>,
     /// Whole credits of the key page that pays; null until they are known.
     credits: Option<u64>,
+    /// Credits that this node may spend per UTC day, as set; 0 is unlimited.
+    daily_budget: u64,
+    /// Credits that this node has spent today, rounded up.
+    spent_today: u64,
+    /// Whether writes are waiting for the next day's budget.
+    budget_exhausted: bool,
+    /// Why this node sends no contract operations, if another key is the paying key.
+    operations_held: Option<String>,
 }
 
 pub(crate) async fn bridge_stats(chain: &Chain) -> BridgeStats {
@@ -268,6 +278,10 @@ pub(crate) async fn bridge_stats(chain: &Chain) -> BridgeStats {
         last_anchor_height: stats.last_anchor.as_ref().map(|anchor| anchor.height),
         last_anchor_tx: stats.last_anchor.map(|anchor| anchor.transaction),
         credits: stats.credits,
+        daily_budget: stats.daily_budget,
+        spent_today: stats.spent_today,
+        budget_exhausted: stats.budget_exhausted,
+        operations_held: stats.operations_held,
     }
 }
 
@@ -298,6 +312,12 @@ pub(crate) struct Overview {
     overdue: Overdue,
     /// Failed syncs, damaged files, and files that were set aside.
     file_problems: Vec<String>,
+    /// Which blocks are final.
+    finality: FinalityStatus,
+    /// The host clock, compared with the chain and the peers.
+    clock: ClockStatus,
+    /// The version of the execution rules of the last block; null before the first one.
+    rules_version: Option<u32>,
 }
 
 pub(crate) async fn overview(chain: &Chain) -> Overview {
@@ -313,6 +333,9 @@ pub(crate) async fn overview(chain: &Chain) -> Overview {
         execution: execution_stats(chain),
         bridge: bridge_stats(chain).await,
         overdue: chain.overdue(),
+        finality: chain.handle.shared().finality_status(),
+        clock: chain.handle.shared().clock_status(),
+        rules_version: chain.handle.state().view().header().map(|last| last.header.schedule),
         file_problems: compute(move || own.file_problems())
             .await
             .unwrap_or_else(|error| vec![error.to_string()]),

@@ -20,8 +20,11 @@ use tokio::task::JoinError;
 pub use self::progress::{Blocks, Committed, Told};
 pub(crate) use self::progress::{Progress, Role};
 pub use self::status::{ChainStatus, LastBlock, PeerStatus, SetAside, Stall, StallCause, Totals};
+use crate::block_clock::BlockClock;
 use crate::config::{Config, Mode, Rules};
+use crate::execution::BlockContext;
 use crate::execution::{AccountState, ExecutionFault, Executor, account, foreign_namespace};
+use crate::failover::{Finality, SharedPool, Standby};
 use crate::line::{FIRST_EPOCH, Ledger, LedgerError, LineError};
 use crate::model::{
     Account, Action, Block, ChainCode, ChainId, Failure, Height, SignedTransaction, Transaction, TxId,
@@ -29,9 +32,13 @@ use crate::model::{
 use crate::pool::{Pool, Refused, Submitted};
 use crate::state::State;
 use crate::sync::Peers;
+use crate::tables::Tables;
+use crate::{View, activation, unique_valid_until};
 
 /// Gas of the faucet's transfers: a transfer needs its base gas alone.
 const FAUCET_GAS: u64 = 50_000;
+/// Nonces that the node tries for a transaction of its own account.
+const NONCE_ATTEMPTS_MAX: u32 = 1_000;
 
 /// The state that the chain's tasks and handles share.
 pub(crate) struct Shared {
@@ -49,6 +56,12 @@ pub(crate) struct Shared {
     pub(crate) progress: Progress,
     /// Held while a module is compiled for a transaction that is not in the pool yet.
     pub(crate) compiler_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) tables: Option<Tables>,
+    /// Present on PostgreSQL.
+    pub(crate) shared_pool: Option<SharedPool>,
+    pub(crate) standby: Standby,
+    pub(crate) finality: Finality,
+    pub(crate) block_clock: BlockClock,
 }
 
 /// One chain on this node.
@@ -162,7 +175,11 @@ impl ChainHandle {
     /// The transaction breaks a rule, its sender can't pay, or the pool has no room for it. On a follower always `MethodNotFound`.
     pub async fn submit(&self, transaction: SignedTransaction) -> Result<Submitted, Refused> {
         let (sender, height) = self.judge(&transaction).await?;
-        self.0.pool.submit(transaction, sender, height).await
+        let Some(shared_pool) = &self.0.shared_pool else {
+            return self.0.pool.submit(transaction, sender, height).await;
+        };
+        self.0.pool.judge(&transaction, sender, height)?;
+        Box::pin(shared_pool.submit(&self.0, transaction)).await
     }
 
     /// Judges a transaction that is to be sent, and compiles its module, if it has one. It gives the sender in the newest state, and
@@ -184,6 +201,10 @@ impl ChainHandle {
             return Err(Refused { code: ChainCode::Unavailable, message: reason.to_string() });
         }
         let view = shared.state().view();
+        if view.header().is_none() && !transaction.is_unsigned() {
+            let message = "the chain is starting; try again".to_owned();
+            return Err(Refused { code: ChainCode::Unavailable, message });
+        }
         shared
             .executor
             .admit(transaction, &shared.chain, view.height(), shared.rules.unsigned)
@@ -226,10 +247,14 @@ impl ChainHandle {
             }
         }
         let (executor, code) = (Arc::clone(&shared.executor), Arc::clone(code));
+        let next = shared.next_block(&shared.state().view());
+        let rules = next
+            .map_err(|fault| Refused { code: ChainCode::Unavailable, message: fault.to_string() })?
+            .schedule;
         let turn = Arc::clone(&shared.compiler_turn).lock_owned().await;
         // The turn lasts as long as the work, also if the caller goes.
         let compile = move || {
-            let prepared = executor.prepare(&code);
+            let prepared = executor.prepare_under(&code, rules);
             drop(turn);
             prepared
         };
@@ -250,22 +275,39 @@ impl ChainHandle {
             let message = "this chain has no faucet: `chain.faucet` is 0".to_owned();
             return Err(Refused { code: ChainCode::MethodNotFound, message });
         }
-        let own = self.account();
-        let state = account(&shared.state().view(), &own)
-            .map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() })?;
-        let transfer = Transaction {
-            chain: shared.chain.clone(),
-            sender: own,
-            nonce: shared.pool.next_nonce(&own, state.nonce),
-            gas_limit: FAUCET_GAS,
-            gas_price: shared.config.pool.price_min,
-            valid_until: 0,
-            action: Action::Transfer { to, amount },
-        };
-        let transfer = SignedTransaction::sign(transfer, &shared.key);
-        let id = transfer.id();
-        self.submit(transfer).await?;
-        Ok(id)
+        self.submit_own(Action::Transfer { to, amount }, FAUCET_GAS).await
+    }
+
+    /// Signs an action with the node's key and submits it. Another process may have the same key and take the nonce first.
+    pub(crate) async fn submit_own(&self, action: Action, gas_limit: u64) -> Result<TxId, Refused> {
+        let (shared, own) = (&self.0, self.account());
+        let (mut nonce, mut attempts) = (0, 0);
+        loop {
+            let state = account(&shared.state().view(), &own)
+                .map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() })?;
+            nonce = shared.pool.next_nonce(&own, state.nonce.max(nonce));
+            let transaction = Transaction {
+                chain: shared.chain.clone(),
+                sender: own,
+                nonce,
+                gas_limit,
+                gas_price: shared.config.pool.price_min,
+                valid_until: unique_valid_until(),
+                action: action.clone(),
+            };
+            // A client chose the content, which must be within the limits of the encoding.
+            let signed =
+                SignedTransaction::decode(SignedTransaction::sign(transaction, &shared.key).encode())
+                    .map_err(|error| Refused { code: ChainCode::Validation, message: error.to_string() })?;
+            let id = signed.id();
+            attempts += 1;
+            match self.submit(signed).await {
+                Err(refused) if refused.code == ChainCode::Nonce && attempts < NONCE_ATTEMPTS_MAX => {
+                    nonce += 1
+                }
+                submitted => return submitted.map(|_| id),
+            }
+        }
     }
 }
 
@@ -291,6 +333,21 @@ impl Shared {
         }
     }
 
+    /// The context in which the block after `view` would be executed now.
+    pub(crate) fn next_block(&self, view: &View) -> Result<BlockContext, ExecutionFault> {
+        let (last, now) = (view.header().map(|last| last.header), self.clock.now());
+        Ok(BlockContext {
+            chain: self.chain.clone(),
+            height: view.height() + 1,
+            time_ns: last
+                .as_ref()
+                .map_or(now.micros().saturating_mul(1_000), |last| self.block_clock.peek(last, now)),
+            sequencer: Account(self.key.public().to_bytes()),
+            schedule: activation::next_rules(&self.config.activations, last.as_ref())?,
+            unsigned: self.rules.unsigned,
+        })
+    }
+
     /// Follows the line while another process on the same store writes it, so that this one can take over at once.
     pub(crate) async fn stand_by(&self) {
         self.progress.lead(false);
@@ -305,6 +362,11 @@ impl Shared {
 
     /// Records a ledger error. An error that only an operator can fix stops the chain on this node.
     pub(crate) fn report(&self, error: &LedgerError) {
+        if let LedgerError::Fault(fault) = error
+            && let Some(notice) = activation::upgrade_notice(fault)
+        {
+            return self.progress.stop(notice);
+        }
         let cause = match error {
             LedgerError::Diverged(_)
             | LedgerError::Ahead { .. }

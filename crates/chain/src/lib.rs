@@ -9,7 +9,12 @@
 #[cfg(not(test))]
 extern crate bowline_route_macros as utoipa;
 
+mod activation;
 mod answers;
+mod block_clock;
+mod failover;
+mod tables;
+mod unique;
 mod archive;
 mod audit;
 pub mod bridge;
@@ -41,6 +46,10 @@ mod state;
 pub mod sync;
 mod watchdog;
 
+pub use activation::Activation;
+pub use block_clock::ClockConfig;
+pub use tables::MIGRATIONS;
+pub use unique::unique_valid_until;
 pub use config::{
     Config, ExecutionConfig, GenesisAccount, Mode, PoolConfig, ReservedNamespace, Rules, SnapshotConfig,
     StateConfig, WasmConfig,

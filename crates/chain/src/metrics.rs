@@ -31,6 +31,8 @@ const TARGET: &str = "accumen_target_height";
 const FOLLOWER_HEIGHT: &str = "accumen_follower_height";
 const SILENCE: &str = "accumen_last_block_age_seconds";
 const IS_RUNNING: &str = "accumen_running";
+const FINALITY_WAIT: &str = "bowline_chain_finality_wait_seconds";
+const CLOCK_FAULT: &str = "bowline_chain_clock_fault";
 const POOL_SIZE: &str = "accumen_mempool_size";
 const POOL_ACCOUNTS: &str = "accumen_mempool_accounts";
 const POOL_MAX: &str = "accumen_mempool_max_size";
@@ -110,6 +112,8 @@ pub(crate) fn declare() {
         Unit::Count,
         "1 while this process writes the chain and nothing is in the way, else 0"
     );
+    describe_gauge!(FINALITY_WAIT, Unit::Seconds, "Time for which blocks have waited for followers");
+    describe_gauge!(CLOCK_FAULT, Unit::Count, "1 while the host clock disagrees with block time or a peer");
     describe_gauge!(POOL_SIZE, Unit::Count, "Transactions that wait for a block");
     describe_gauge!(POOL_ACCOUNTS, Unit::Count, "Accounts that they are of");
     describe_gauge!(POOL_MAX, Unit::Count, "Transactions that may wait");
@@ -139,6 +143,8 @@ pub(crate) fn declare() {
         TARGET,
         FOLLOWER_HEIGHT,
         SILENCE,
+        FINALITY_WAIT,
+        CLOCK_FAULT,
         IS_RUNNING,
         POOL_SIZE,
         POOL_ACCOUNTS,
@@ -177,6 +183,8 @@ pub(crate) fn refresh(chain: &Chain) {
         (FOLLOWER_HEIGHT, if is_follower { status.height as f64 } else { 0.0 }),
         (SILENCE, chain.silence().as_secs_f64()),
         (IS_RUNNING, f64::from(u8::from(status.running))),
+        (FINALITY_WAIT, chain.handle.shared().finality_status().wait_secs as f64),
+        (CLOCK_FAULT, f64::from(u8::from(chain.handle.shared().clock_status().problem.is_some()))),
         (POOL_SIZE, pool.size as f64),
         (POOL_ACCOUNTS, pool.accounts as f64),
         (POOL_MAX, pool.max_size as f64),

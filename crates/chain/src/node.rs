@@ -17,8 +17,10 @@ use bowline_wasm::{Engine, EngineError, EngineSettings, Limits, Schedule};
 use tokio::task::JoinError;
 use uuid::Uuid;
 
+use crate::block_clock::BlockClock;
 use crate::config::{Config, Mode};
 use crate::execution::{ABI, ExecutionFault, ExecutionSettings, Executor, instances_max};
+use crate::failover::{self, Finality, SharedPool, Standby};
 use crate::follower::Following;
 use crate::handle::{ChainHandle, Progress, Role, Shared};
 use crate::line::{BlockLine, FIRST_EPOCH, Handover, Ledger, LineError, Replay};
@@ -28,6 +30,7 @@ use crate::pool::{Pool, PoolError, PoolSettings};
 use crate::producer::Producing;
 use crate::state::{State, StateError, StateSettings};
 use crate::sync::{Peer, Peers};
+use crate::tables::Tables;
 use crate::{archive, rebuild};
 
 /// The time after which another process takes over from one that died.
@@ -104,15 +107,13 @@ impl ChainNode {
         let NodeDependencies { line, key, dir } = dependencies;
         let missing = || BuildError::Setting("chain.id is missing: name the chain".to_owned());
         let chain = config.id.clone().ok_or_else(missing)?;
-        let rules = config.rules();
         let blocks = BlockLine::new(&line, chain.clone(), Arc::clone(&key), config.events_on_line)?;
-        if let Some(beginning) = blocks.beginning().await?
-            && let Some(difference) = rules.difference(&beginning.rules())
-        {
-            return Err(BuildError::Setting(difference));
-        }
         let peers = Peer::all(&config.peers)?;
+        let config = &with_chain_rules(config, &blocks, &peers).await?;
+        let (rules, own) = (config.rules(), Account(key.public().to_bytes()));
+        let tables = Tables::open(line.store.engine(), chain.clone()).await.map_err(LineError::from)?;
         let role = role(config, blocks.handover().await?);
+        check_min_followers(config, own, &role, tables.as_ref())?;
         let tip = blocks.tip().await?;
         // A database server can fall behind through a failover or a wrong URL, which an operator has to resolve.
         let height_max = tip.filter(|_| line.store.engine().name() == "sqlite").map(|tip| tip.height);
@@ -126,7 +127,10 @@ impl ChainNode {
                 "chain.id is {chain}, and the data folder has the chain {other}: name that one, or give {chain} a data folder of its own"
             )));
         }
-        let own = Account(key.public().to_bytes());
+        let shared_pool = match tables.as_ref().and_then(Tables::pending) {
+            Some(table) => Some(SharedPool::open(table, &pool).await.map_err(LineError::from)?),
+            None => None,
+        };
         let round_max =
             Duration::from_millis(config.block_time_ms).saturating_mul(SLOW_ROUNDS).max(SLOW_TIME_MIN);
         let progress = Progress::new(role, state.view().height(), round_max);
@@ -137,7 +141,8 @@ impl ChainNode {
         }
         let executor = Arc::new(executor);
         let replay = Replay { state, executor: Arc::clone(&executor), chain: chain.clone(), rules };
-        let ledger = Ledger::new(blocks, replay, &dir, config.snapshots.clone());
+        let mut ledger = Ledger::new(blocks, replay, &dir, config.snapshots.clone());
+        ledger.finalized = (config.min_followers > 0).then(tokio::sync::watch::Sender::default);
         let shared = Arc::new(Shared {
             peers: Peers::new(peers, (chain.clone(), rules), config.sequencers.clone(), own),
             chain,
@@ -151,7 +156,13 @@ impl ChainNode {
             pool: Arc::new(pool),
             progress,
             compiler_turn: Arc::default(),
+            tables,
+            shared_pool,
+            standby: Standby::default(),
+            finality: Finality::default(),
+            block_clock: BlockClock::new(config.clock, line.clock.now()),
         });
+        shared.update_finality().await.map_err(LineError::from)?;
         let handle = ChainHandle::new(Arc::clone(&shared));
         Ok((Self { shared, holder: Uuid::new_v4() }, handle))
     }
@@ -173,6 +184,25 @@ impl ChainNode {
         {
             drop(shared.ledger.write_snapshot());
         }
+        tokio::select! {
+            () = Box::pin(self.work_in_each_role(&shutdown)) => {}
+            () = failover::run(shared) => {}
+        }
+        if let Err(error) = shared.store_drop_notes().await {
+            tracing::warn!(component = "mempool", %error, "The reasons for dropped transactions were not stored");
+        }
+        let state = shared.state().clone();
+        match compute(move || state.flush()).await {
+            Ok(Ok(())) => {}
+            // The line has every block; those missing from the state's file are executed again.
+            Ok(Err(error)) => tracing::warn!(component = "chain", %error, "State is not flushed"),
+            Err(error) => tracing::warn!(component = "chain", %error, "State is not flushed"),
+        }
+        shared.pool.close().await;
+    }
+
+    async fn work_in_each_role(&self, shutdown: &Shutdown) {
+        let shared = &self.shared;
         let mut roles = shared.progress.roles();
         while !shutdown.has_begun() {
             let role = roles.borrow_and_update().clone();
@@ -188,14 +218,6 @@ impl ChainNode {
             tokio::join!(self.work(&role, &period), end);
             shared.progress.lead(false);
         }
-        let state = shared.state().clone();
-        match compute(move || state.flush()).await {
-            Ok(Ok(())) => {}
-            // The line has every block; those missing from the state's file are executed again.
-            Ok(Err(error)) => tracing::warn!(component = "chain", %error, "State is not flushed"),
-            Err(error) => tracing::warn!(component = "chain", %error, "State is not flushed"),
-        }
-        shared.pool.close().await;
     }
 
     async fn work(&self, role: &Role, period: &Shutdown) {
@@ -218,6 +240,58 @@ impl std::fmt::Debug for ChainNode {
 /// The lease of the process that writes a chain.
 pub fn lease_name(chain: &ChainId) -> String {
     format!("chain/{chain}")
+}
+
+/// The settings with the memory limit of the existing chain, which decides what contracts can do and therefore cannot change.
+async fn with_chain_rules(config: &Config, blocks: &BlockLine, peers: &[Peer]) -> Result<Config, BuildError> {
+    let stored = blocks.beginning().await?.map(|beginning| beginning.rules());
+    let mut pages_max = stored.map(|rules| rules.pages_max);
+    if stored.is_none() && config.mode == Mode::Follower {
+        let heads = futures_util::future::join_all(peers.iter().map(Peer::head)).await.into_iter().flatten();
+        let mut limits =
+            heads.filter(|head| Some(&head.chain_id) == config.id.as_ref()).map(|head| head.rules.pages_max);
+        pages_max = limits.find(|pages| (1..=crate::config::PAGES_MAX).contains(pages));
+    }
+    let mut config = config.clone();
+    if let Some(pages_max) = pages_max.filter(|pages| *pages != config.wasm.pages_max) {
+        let configured = std::mem::replace(&mut config.wasm.pages_max, pages_max);
+        tracing::warn!(
+            component = "chain",
+            configured,
+            pages_max,
+            "chain.wasm.pages_max is ignored: an existing chain keeps its memory limit"
+        );
+    }
+    match stored.and_then(|stored| config.rules().difference(&stored)) {
+        Some(difference) => Err(BuildError::Setting(difference)),
+        None => Ok(config),
+    }
+}
+
+/// Rejects settings under which no block could become final.
+fn check_min_followers(
+    config: &Config,
+    own: Account,
+    role: &Role,
+    tables: Option<&Tables>,
+) -> Result<(), BuildError> {
+    let mut nodes: std::collections::BTreeSet<&Account> =
+        config.sequencers.iter().chain(&config.followers).collect();
+    if matches!(role, Role::Sequencer { .. }) {
+        nodes.insert(&own);
+    }
+    let (wanted, listed) = (config.min_followers, nodes.len().saturating_sub(1));
+    if wanted > listed {
+        return Err(BuildError::Setting(format!(
+            "chain.min_followers is {wanted}, but chain.sequencers and chain.followers list {listed} keys besides the sequencer's; add the followers' keys"
+        )));
+    }
+    if wanted > 0 && tables.is_none() {
+        return Err(BuildError::Setting(
+            "chain.min_followers requires a database with the chain's migrations".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// The node's role, from the line's last handover, or from the settings if there is none.

@@ -80,6 +80,10 @@ impl Part for ChainPart {
         self.with_key(&Secret::new("01".repeat(32))).problems()
     }
 
+    fn migrations(&self) -> &'static [bowline_store::Migration] {
+        crate::MIGRATIONS.migrations
+    }
+
     fn key_files(&self) -> &'static [&'static str] {
         &[KEY_FILE]
     }

@@ -171,6 +171,13 @@ impl ChainHandle {
             }
             Err(answers) if !force => return Err(PromotionError::NotYielded(answers)),
             Err(answers) => {
+                // Another follower may have final blocks that this one lacks.
+                if !is_forked && let Some(best) = shared.furthest_header(&seen).await {
+                    shared
+                        .wait_for(&best)
+                        .await
+                        .map_err(|_| PromotionError::Behind(shared.lag_behind(&seen)))?;
+                }
                 tracing::warn!(
                     component = "chain",
                     answers,
@@ -194,7 +201,7 @@ impl ChainHandle {
         Ok(Promotion { epoch, height: tip.height, has_yielded: yielded.is_some(), transactions })
     }
 
-    /// Puts the transactions that wait at the former sequencer into this node's pool. A client may send one that is lost here again.
+    /// Puts the transactions that wait at the former sequencer into this node's pool. That node keeps them until a block has them.
     async fn take_pending(&self, peer: &Peer) -> u64 {
         let mut taken = 0;
         let work = async {
@@ -301,13 +308,16 @@ impl Shared {
 
     /// Asks peers that still make the blocks of an earlier epoch to yield. After a forced promotion the former sequencer may come
     /// back, and know no peer that would tell it.
-    pub(crate) async fn depose(&self, seen: &[PeerHead]) {
+    pub(crate) async fn depose(self: &std::sync::Arc<Self>, seen: &[PeerHead]) {
         let epoch = self.epoch();
         for PeerHead { peer, .. } in sequencers(seen).filter(|one| one.place().0 < epoch) {
             let request =
                 YieldRequest::sign(self.chain.clone(), epoch, self.state().view().height(), &self.key);
             if let Err(error) = peer.ask_to_yield(&request).await {
                 tracing::debug!(component = "chain", peer = peer.url(), %error, "Former sequencer does not yield");
+            } else if matches!(peer.head().await, Ok(head) if head.mode == Mode::Sequencer) {
+                // It has stopped because it has no peers, so it cannot forward its pool.
+                ChainHandle::new(std::sync::Arc::clone(self)).take_pending(peer).await;
             }
         }
     }
@@ -322,6 +332,16 @@ impl Shared {
             }
         }
         None
+    }
+
+    /// The last header of the furthest peer that has this node's last block and later ones.
+    async fn furthest_header(&self, seen: &[PeerHead]) -> Option<SignedHeader> {
+        let ours = self.state().view().header()?;
+        let best =
+            seen.iter().filter(|one| one.place().1 > ours.header.height).max_by_key(|one| one.place())?;
+        // A peer that fails now may be on this branch.
+        let theirs = best.peer.headers(ours.header.height, 1).await.unwrap_or_default().pop();
+        best.head.as_ref().ok()?.header.clone().filter(|_| theirs.is_none_or(|theirs| theirs == ours))
     }
 
     /// Blocks that the best peer has and this node lacks.

@@ -11,6 +11,7 @@ use bowline_runtime::compute;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use utoipa::{IntoParams, ToSchema};
 
+use crate::ChainCode;
 use crate::answers::{FoundReceipt, ReceiptAnswer};
 use crate::model::{Account, Address, ContractEvent, Height, Receipt, TxId};
 use crate::rpc::Refusal;
@@ -136,7 +137,7 @@ pub(crate) async fn find(chain: &Chain, wish: Wish) -> Result<Page, Refusal> {
         sender: wish.sender,
         event_type: wish.event_type,
         from: wish.from_height,
-        to: wish.to_height,
+        to: Some(wish.to_height.unwrap_or(Height::MAX).min(chain.handle.ledger().final_height())),
         after: wish.cursor.map(|Cursor(position)| position),
         limit,
         bytes_max: PAGE_BYTES_MAX,
@@ -180,9 +181,11 @@ pub(crate) async fn list(chain: &Chain, wish: Wish) -> Result<Receipts, Refusal>
 ///
 /// # Errors
 /// The text is no id, or there is no receipt.
-pub(crate) fn one(chain: &Chain, id: &str) -> Result<ReceiptAnswer, Refusal> {
+pub(crate) async fn one(chain: &Chain, id: &str) -> Result<ReceiptAnswer, Refusal> {
     let id = parse_id(id)?;
-    let found = chain.receipt_of(id).ok_or_else(|| chain.unless_unreadable(missing(chain, id)))?;
+    let Some(found) = chain.receipt_of(id) else {
+        return Err(chain.unless_unreadable(missing(chain, id, ChainCode::NotFound).await));
+    };
     Ok(ReceiptAnswer::of(&found))
 }
 
@@ -195,11 +198,23 @@ pub(crate) fn parse_id(text: &str) -> Result<TxId, Refusal> {
         .map_err(|problem| Refusal::params(format!("a transaction's id has 64 hex digits: {problem}")))
 }
 
-/// The refusal for a transaction without a receipt.
-pub(crate) fn missing(chain: &Chain, id: TxId) -> Refusal {
-    Refusal::missing(chain.why_aside(id).unwrap_or_else(|| {
-        format!("there is no receipt of {id}: no block has the transaction, or its receipt was removed")
-    }))
+/// The error for a transaction without a final receipt. It is `NotFound`, or `dropped_code` if waiting is pointless.
+pub(crate) async fn missing(chain: &Chain, id: TxId, dropped_code: ChainCode) -> Refusal {
+    if let Some((height, _)) = chain.handle.state().find_transaction(id)
+        && height > chain.handle.ledger().final_height()
+    {
+        let message = format!(
+            "the transaction is in block {height}, which is not final: too few followers have it (chain.min_followers)"
+        );
+        return Refusal::missing(message).with("reason", "not_final").with("height", height);
+    }
+    match chain.why_dropped(id).await {
+        Ok(Some(dropped)) => Refusal::dropped(dropped_code, dropped),
+        Ok(None) => Refusal::missing(format!(
+            "there is no receipt of {id}: no block has the transaction, or its receipt was removed"
+        )),
+        Err(error) => error,
+    }
 }
 
 #[cfg(test)]

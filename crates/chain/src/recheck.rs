@@ -216,7 +216,7 @@ impl Recheck {
             return faulty(problem);
         }
         let signed = Arc::clone(block);
-        match compute(move || first_forged(&signed.transactions)).await? {
+        match compute(move || first_forged(&signed)).await? {
             Some(index) => faulty(format!("has transaction {index} without a valid signature")),
             None => Ok(()),
         }

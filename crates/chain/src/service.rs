@@ -16,13 +16,13 @@ use bowline_ves::SecretKey;
 use crate::answers::FoundReceipt;
 use crate::bridge::{Bridge, BridgeError};
 use crate::config::{Config, Mode};
-use crate::execution::account;
 use crate::feed::Feed;
 use crate::handle::ChainHandle;
+use crate::line::LineError;
 use crate::metrics;
-use crate::model::{Account, Action, ChainCode, Height, SignedTransaction, Transaction, TxId};
+use crate::model::{Account, Action, ChainCode, Height, TxId};
 use crate::node::{BuildError, ChainNode, NodeDependencies};
-use crate::pool::Refused;
+use crate::pool::{Dropped, Refused};
 use crate::rpc::Refusal;
 use crate::watchdog::Watchdog;
 
@@ -110,6 +110,11 @@ impl Chain {
         if silence > max {
             return Some(format!("no block for {} s", silence.as_secs()));
         }
+        self.staleness()
+    }
+
+    /// Describes the lag of a follower that is too far behind to serve reads.
+    pub(crate) fn staleness(&self) -> Option<String> {
         let status = self.handle.status();
         let behind_ms = status.lag.saturating_mul(self.config.block_time_ms);
         let is_stale = status.mode == Mode::Follower && behind_ms > STALE_SECS * 1_000;
@@ -130,6 +135,20 @@ impl Chain {
         Err(Refusal::new(ChainCode::Unavailable, problem))
     }
 
+    /// Lets a standby catch up with its leader. If it cannot, it serves the blocks that it has, and its health says why.
+    pub(crate) async fn refresh(&self) {
+        let shared = self.handle.shared();
+        if shared.is_standby() && self.handle.stalled().is_none() {
+            shared.catch_up_with_leader().await;
+        }
+    }
+
+    /// [`Self::refresh`], then [`Self::must_be_whole`].
+    pub(crate) async fn prepare_read(&self) -> Result<(), Refusal> {
+        self.refresh().await;
+        self.must_be_whole()
+    }
+
     /// Replaces "not found" by the state's error if the record may only be unreadable.
     pub(crate) fn unless_unreadable(&self, refusal: Refusal) -> Refusal {
         match self.handle.state().fault() {
@@ -140,13 +159,14 @@ impl Chain {
         }
     }
 
-    /// Why execution set a transaction aside; none if it waits again, is in a block, or was never set aside.
-    pub(crate) fn why_aside(&self, id: TxId) -> Option<String> {
-        let problem = self.handle.shared().progress.why_aside(&id.to_string())?;
-        // The pool first: a transaction goes from there into a block, and not back.
-        let is_on_its_way =
-            self.handle.pool().get(&id).is_some() || self.handle.state().find_transaction(id).is_some();
-        (!is_on_its_way).then(|| format!("set aside: {problem}"))
+    /// Why a transaction will not be executed; `None` if it is pending, in a block or unknown.
+    pub(crate) async fn why_dropped(&self, id: TxId) -> Result<Option<Dropped>, Refusal> {
+        let shared = self.handle.shared();
+        let dropped = shared.why_dropped(id).await.map_err(LineError::from)?;
+        Ok(dropped.map(|dropped| match shared.progress.why_aside(&id.to_string()) {
+            Some(problem) => Dropped { message: format!("set aside: {problem}"), ..dropped },
+            None => dropped,
+        }))
     }
 
     /// Whether this process makes the blocks now.
@@ -154,10 +174,12 @@ impl Chain {
         self.handle.mode() == Mode::Sequencer && self.handle.shared().progress.is_leading()
     }
 
-    /// A transaction's receipt; none if no block has it, or the receipt was removed.
+    /// A transaction's receipt; none if no final block has it, or the receipt was removed.
     pub(crate) fn receipt_of(&self, id: TxId) -> Option<FoundReceipt> {
         let state = self.handle.state();
-        let (height, index) = state.find_transaction(id)?;
+        let (height, index) = state
+            .find_transaction(id)
+            .filter(|(height, _)| *height <= self.handle.ledger().final_height())?;
         let receipt = state.receipt(height, index)?;
         Some(FoundReceipt { height, receipt, parties: state.parties(height, index) })
     }
@@ -168,15 +190,18 @@ impl Chain {
     /// `TransactionFailed`: it is set aside. `Unavailable`: no block has it after 20 seconds, or the node stops. The transaction waits
     /// all the same then.
     async fn wait_for(&self, id: TxId) -> Result<FoundReceipt, Refusal> {
-        let mut heights = self.handle.heights();
+        let mut heights = self.handle.shared().final_heights();
         let included = async {
             loop {
                 heights.mark_unchanged();
                 if let Some(found) = self.receipt_of(id) {
                     return Some(Ok(found));
                 }
-                if let Some(problem) = self.why_aside(id) {
-                    return Some(Err(Refusal::new(ChainCode::TransactionFailed, problem)));
+                if let Some(dropped) = self.why_dropped(id).await.transpose() {
+                    return Some(
+                        dropped
+                            .and_then(|dropped| Err(Refusal::dropped(ChainCode::TransactionFailed, dropped))),
+                    );
                 }
                 // A transaction can be set aside without a new block, so poll as well.
                 if let Ok(changed) = tokio::time::timeout(LOOK_PERIOD, heights.changed()).await {
@@ -189,7 +214,7 @@ impl Chain {
             () = self.stopping.begun() => None,
         };
         let found = found.unwrap_or_else(|| {
-            let message = "the transaction waits, and no block has it yet: ask for its receipt later";
+            let message = "the transaction waits, and no final block has it yet: ask for its receipt later";
             Err(Refusal::new(ChainCode::Unavailable, message))
         });
         found.map_err(|refusal| refusal.with("txHash", id.to_string()))
@@ -210,23 +235,7 @@ impl Chain {
 
     async fn submit_own(&self, action: Action) -> Result<TxId, Refusal> {
         let _turn = self.own_turn.lock().await;
-        let own = self.handle.account();
-        let state = account(&self.handle.state().view(), &own)?;
-        let transaction = Transaction {
-            chain: self.handle.chain().clone(),
-            sender: own,
-            nonce: self.handle.pool().next_nonce(&own, state.nonce),
-            gas_limit: self.config.execution.gas_limit,
-            gas_price: self.config.pool.price_min,
-            valid_until: 0,
-            action,
-        };
-        let signed = SignedTransaction::sign(transaction, &self.handle.shared().key);
-        // A client chose the content, which must be within the limits of the encoding.
-        let signed = SignedTransaction::decode(signed.encode())?;
-        let id = signed.id();
-        self.handle.submit(signed).await.map_err(of_own_account)?;
-        Ok(id)
+        self.handle.submit_own(action, self.config.execution.gas_limit).await.map_err(of_own_account)
     }
 
     /// Gives an account tokens of the node's own.

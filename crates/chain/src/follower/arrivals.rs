@@ -23,6 +23,8 @@ pub(super) enum Arrival {
     Header(Box<SignedHeader>),
     /// The next block.
     Block(Arc<Block>),
+    /// The next block has rules that this build does not know, so its transactions cannot be verified.
+    UnknownRules(crate::execution::ExecutionFault),
 }
 
 /// The messages from one peer. Dropping this ends the connection.
@@ -73,9 +75,14 @@ async fn next(
             Ok(Arrival::Header(Box::new(header)))
         }
         FrameKind::Block => {
-            let block = Block::decode(&bytes).map_err(PeerError::invalid)?;
-            vouched(&shared, &block.header)?;
-            if let Some(index) = first_forged(&block.transactions) {
+            let (header, body) = bytes.split_at(crate::model::SIGNED_HEADER_BYTES.min(bytes.len()));
+            let header = SignedHeader::decode(header).map_err(PeerError::invalid)?;
+            vouched(&shared, &header)?;
+            if let Err(fault) = crate::activation::rules(header.header.schedule, header.header.height) {
+                return Ok(Arrival::UnknownRules(fault));
+            }
+            let block = Block::from_parts(header, body).map_err(PeerError::invalid)?;
+            if let Some(index) = first_forged(&block) {
                 let height = block.height();
                 return Err(PeerError::Invalid(format!(
                     "transaction {index} of block {height} has no valid signature"

@@ -49,6 +49,7 @@ impl Following<'_> {
         if genesis.chain != self.shared.chain || genesis.rules != self.shared.rules {
             return Err(End::Peer(format!("{}: its block 0 is of another chain", peer.url())));
         }
+        crate::activation::rules(genesis.header.header.schedule, 0).map_err(LedgerError::from)?;
         Ok(self.shared.ledger.begin(Arc::new(genesis)).await?)
     }
 
@@ -59,6 +60,7 @@ impl Following<'_> {
         if manifest.height != height || !shared.peers.vouches_for(&manifest.header) {
             return Err(faulty(&PeerError::invalid("its snapshot has no valid header")));
         }
+        crate::activation::rules(manifest.header.header.schedule, height).map_err(LedgerError::from)?;
         let chunks = manifest.chunks.len();
         tracing::info!(component = "chain", peer = peer.url(), height, chunks, "Snapshot is taken");
         let snapshots = shared.ledger.snapshots.clone();

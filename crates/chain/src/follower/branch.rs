@@ -51,7 +51,7 @@ impl Following<'_> {
             peer = peer.url(),
             "Chain goes back to another branch"
         );
-        shared.ledger.go_back(common).await?;
+        shared.abandon_blocks_after(common).await?;
         shared.progress.stand_at(common);
         let last = shared.state().view().header().ok_or(LedgerError::NoWayBack(common))?;
         Ok(LocalHead { tip, last })

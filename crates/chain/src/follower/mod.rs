@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_projection::Term;
-use bowline_runtime::compute;
 use bowline_store::{Lease, StoreError};
 use tokio::time::sleep;
 
@@ -29,7 +28,7 @@ use crate::sync::{NodePass, Peer, PeerError, PeerHead, statuses};
 
 /// The first pause after a failure; it doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(15);
+const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// Time between two polls of all peers.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
@@ -120,24 +119,6 @@ impl<'s> Following<'s> {
 
     /// Follows the peers for ever. The caller holds the chain's lease.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.follow_peers(), self.sweep_pool());
-    }
-
-    /// Removes from the pool of a former sequencer what blocks have by now, and what has expired.
-    async fn sweep_pool(&self) {
-        loop {
-            sleep(LOOK_PERIOD).await;
-            let (state, waiting) = (self.shared.state().clone(), self.shared.pool.all());
-            let in_blocks = compute(move || {
-                let ids = waiting.iter().map(|one| one.id());
-                ids.filter(|id| state.find_transaction(*id).is_some()).collect::<Vec<_>>()
-            });
-            self.shared.pool.found(&in_blocks.await.unwrap_or_default());
-            self.shared.pool.sweep(self.shared.clock.now(), self.shared.state().view().height()).await;
-        }
-    }
-
-    async fn follow_peers(&self) {
         let progress = &self.shared.progress;
         let (mut pause, mut height) = (PAUSE_MIN, 0);
         loop {
@@ -186,7 +167,20 @@ impl<'s> Following<'s> {
                 end = &mut better => return Err(end),
             };
             match arrival {
-                Arrival::Header(header) => shared.progress.set_target(header.header.height),
+                // The peer began a new epoch below this node's last block.
+                Arrival::Header(theirs)
+                    if theirs.header.epoch > place.last.header.epoch
+                        && theirs.header.height <= place.last.header.height =>
+                {
+                    return Err(End::Switched);
+                }
+                Arrival::Header(theirs) => {
+                    shared.progress.set_target(theirs.header.height);
+                    if *theirs == place.last {
+                        shared.acknowledge(&theirs.header);
+                    }
+                }
+                Arrival::UnknownRules(fault) => return Err(LedgerError::Fault(fault).into()),
                 Arrival::Block(block) => self.take(block, &mut place, &peer).await?,
             }
             shared.progress.end_round();
@@ -220,6 +214,7 @@ impl<'s> Following<'s> {
         *place = LocalHead { tip, last: block.header.clone() };
         let committed = Committed { header: block.header.clone(), receipts, duration: began.elapsed() };
         shared.progress.show(committed, shared.clock.now());
+        shared.acknowledge(header);
         Ok(shared.ledger.settle().await?)
     }
 
@@ -251,6 +246,7 @@ impl<'s> Following<'s> {
     async fn look(&self) -> Vec<PeerHead> {
         let seen = self.shared.peers.look().await;
         self.shared.progress.set_peers(statuses(&seen));
+        self.shared.block_clock.compare(self.shared.clock.now(), &seen);
         if let Some(best) = self.turns().best(&seen) {
             self.shared.progress.set_target(best.place().1);
         }
@@ -290,12 +286,12 @@ impl<'s> Following<'s> {
 #[async_trait]
 impl Term for Following<'_> {
     async fn lead(&mut self, _lease: &Lease) {
-        self.shared.progress.lead(true);
+        self.shared.become_leader().await;
         self.run().await;
     }
 
     async fn stand_by(&mut self) {
-        self.shared.stand_by().await;
+        self.shared.become_standby().await;
     }
 
     fn ended(&mut self, _lease: &Lease) {
@@ -337,7 +333,14 @@ pub(crate) fn problem_of(header: &Header, last: &Header) -> Option<String> {
             header.epoch, last.epoch
         ));
     }
-    (header.time_ns < last.time_ns).then(|| "is older than the block before it".to_owned())
+    if header.schedule < last.schedule {
+        return Some(format!(
+            "uses rules version {} after version {}; upgrade its sequencer",
+            header.schedule, last.schedule
+        ));
+    }
+    let may_rewind = header.schedule >= crate::block_clock::REWIND_SINCE_VERSION && header.transactions == 0;
+    (header.time_ns < last.time_ns && !may_rewind).then(|| "is older than the block before it".to_owned())
 }
 
 #[cfg(test)]
@@ -359,6 +362,7 @@ mod tests {
             header: Some(SignedHeader::sign(test_header(height), &SecretKey::from_seed([1; 32]))),
             first: 0,
             snapshots: Vec::new(),
+            time: None,
         };
         let peers = Peer::all(&urls).unwrap().into_iter().zip([9, 8]);
         let seen: Vec<PeerHead> =
@@ -381,6 +385,8 @@ mod tests {
             Header { chain: "other".parse().unwrap(), ..next.clone() },
             Header { epoch: last.epoch - 1, ..next.clone() },
             Header { time_ns: last.time_ns - 1, ..next.clone() },
+            Header { time_ns: last.time_ns - 1, schedule: 2, transactions: 1, ..next.clone() },
+            Header { schedule: last.schedule - 1, ..next.clone() },
         ] {
             assert!(problem_of(&faulty, &last).is_some(), "{faulty:?}");
         }

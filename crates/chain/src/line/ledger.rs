@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bowline_runtime::compute;
+use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
 
 use super::block_thread::BlockThread;
@@ -18,6 +19,9 @@ use crate::config::SnapshotConfig;
 use crate::execution::ExecutionFault;
 use crate::model::{Block, DecodeError, Height, SignedHeader};
 use crate::state::{LinePlace, Manifest, SnapshotError, Snapshots, State, StateError};
+
+/// The shortest replay that is logged.
+const LOGGED_BLOCKS_MIN: u64 = 10;
 
 /// Line and state can't be brought together.
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +90,8 @@ pub struct Ledger {
     pub(crate) replay: Replay,
     pub(crate) snapshots: Snapshots,
     pub(crate) thread: BlockThread,
+    /// The last final block; `None` without `chain.min_followers`, when every block is final.
+    pub(crate) finalized: Option<watch::Sender<Height>>,
     /// The state of block 0, which no later snapshot displaces.
     first_snapshot: Snapshots,
     settings: SnapshotConfig,
@@ -100,6 +106,7 @@ impl Ledger {
             replay,
             snapshots: Snapshots::new(dir),
             thread: BlockThread::start(),
+            finalized: None,
             first_snapshot: Snapshots::of_genesis(dir),
             settings,
             is_writing_snapshot: Arc::default(),
@@ -108,6 +115,12 @@ impl Ledger {
 
     pub(crate) fn state(&self) -> &State {
         &self.replay.state
+    }
+
+    /// The last block that is in the state and that `chain.min_followers` followers have.
+    pub fn final_height(&self) -> Height {
+        let height = self.state().view().height();
+        self.finalized.as_ref().map_or(height, |finalized| height.min(*finalized.borrow()))
     }
 
     /// Brings the state to the end of the line, and returns that; none if the chain has not begun.
@@ -297,7 +310,15 @@ impl Ledger {
         if at >= height {
             return Ok(());
         }
-        tracing::info!(component = "chain", from = at + 1, to = height, "State executes blocks of the line");
+        // A standby does this for every block.
+        if height - at >= LOGGED_BLOCKS_MIN {
+            tracing::info!(
+                component = "chain",
+                from = at + 1,
+                to = height,
+                "State executes blocks of the line"
+            );
+        }
         let mut next = self.line.read(at + 1, None).await?;
         while at < height {
             at += 1;
@@ -312,6 +333,7 @@ impl Ledger {
     }
 
     async fn execute_stored(&self, stored: StoredBlock) -> Result<(), LedgerError> {
+        crate::activation::rules(stored.header.header.schedule, stored.header.header.height)?;
         let place = stored.place;
         let block = Arc::new(compute(move || stored.decode()).await??);
         let last = self.state().view().header().map(|last| last.header.hash());

@@ -7,7 +7,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use bowline_ves::Hash;
-use bowline_wasm::Schedule;
 
 use crate::config::Rules;
 use crate::execution::{BlockContext, ExecutionFault, Executor, Mode};
@@ -86,12 +85,7 @@ impl Replay {
     /// Executes the block that follows on the state. It blocks its thread.
     pub(crate) fn run(&self, block: &Block) -> Result<Outcome, ReplayError> {
         let header = &block.header.header;
-        let schedule = Schedule::of_version(header.schedule).ok_or_else(|| {
-            let version = header.schedule;
-            ExecutionFault::Engine(format!(
-                "gas schedule {version} is not known to this build: use a newer one"
-            ))
-        })?;
+        let schedule = crate::activation::rules(header.schedule, header.height)?;
         let context = BlockContext {
             chain: self.chain.clone(),
             height: header.height,

@@ -9,6 +9,7 @@ mod calls;
 mod config;
 mod pages;
 mod reader_slots;
+mod readiness;
 mod stream;
 mod websocket;
 
@@ -89,7 +90,7 @@ impl Listeners {
         if let Some(server) = bind("chain rpc", config.rpc_address, config.server.connections_max).await? {
             let routes = Router::new()
                 .route("/", post(calls::call))
-                .route("/health", get(pages::health))
+                .merge(health())
                 .merge(for_clients(&open))
                 .with_state(open.clone())
                 .merge(sync::routes(chain.handle.clone(), server.stopping()));
@@ -101,7 +102,7 @@ impl Listeners {
             bound.push(("chain api", server.secured(&config.server.tls)?.serving(clients(routes))));
         }
         if let Some(server) = bind("chain metrics", config.metrics_address, OPERATORS_MAX).await? {
-            let routes = Router::new().route("/health", get(pages::health)).with_state(open.clone());
+            let routes = Router::new().merge(health()).with_state(open.clone());
             let routes = routes.merge(pages::metrics(chain.clone(), metrics.clone()));
             bound.push(("chain metrics", server.serving(operators(routes))));
         }
@@ -124,10 +125,17 @@ impl Listeners {
     }
 }
 
+fn health() -> Router<Open> {
+    Router::new()
+        .route("/health", get(pages::health))
+        .route("/health/read", get(readiness::read))
+        .route("/health/write", get(readiness::write))
+}
+
 /// Health and figures.
 fn statistics() -> Router<Open> {
     Router::new()
-        .route("/health", get(pages::health))
+        .merge(health())
         .route("/stats", get(pages::stats))
         .route("/mempool/stats", get(pages::pool))
         .route("/execution/stats", get(pages::execution))

@@ -42,7 +42,7 @@ pub(super) async fn bridge(State(open): State<Open>) -> Json<BridgeStats> {
 }
 
 pub(super) async fn receipts(wish: Asked<Wish>, State(open): State<Open>) -> Result<Json<Receipts>, Refusal> {
-    open.chain.must_be_whole()?;
+    open.chain.prepare_read().await?;
     Ok(Json(receipts::list(&open.chain, parameters(wish)?).await?))
 }
 
@@ -50,8 +50,8 @@ pub(super) async fn receipt(
     State(open): State<Open>,
     Path(id): Path<String>,
 ) -> Result<Json<ReceiptAnswer>, Refusal> {
-    open.chain.must_be_whole()?;
-    Ok(Json(receipts::one(&open.chain, &id)?))
+    open.chain.prepare_read().await?;
+    Ok(Json(receipts::one(&open.chain, &id).await?))
 }
 
 #[derive(Debug, Clone)]

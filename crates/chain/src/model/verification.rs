@@ -4,15 +4,32 @@
 //! are divided. The pool's rule, [`SignedTransaction::verify`], is the strict one, so whatever a sequencer took passes here.
 
 use bowline_ves::{Signature, SignedHash, verify_batch};
+use bowline_wasm::{Rules, SignatureRule};
 use rayon::prelude::*;
 
+use super::block::Block;
 use super::transaction::SignedTransaction;
 
 /// Signatures of one batch at most: a few tens of milliseconds. Beyond that, one hardly gets cheaper.
 const BATCH_MAX: usize = 2_048;
 
 /// The index of the first transaction whose signature is not its sender's.
-pub(crate) fn first_forged(transactions: &[SignedTransaction]) -> Option<usize> {
+///
+/// A block with an unknown rules version has no verdict here: execution refuses it and asks for an upgrade.
+pub(crate) fn first_forged(block: &Block) -> Option<usize> {
+    match Rules::of_version(block.header.header.schedule)?.signatures {
+        SignatureRule::Ed25519Cofactored => cofactored(&block.transactions),
+    }
+}
+
+/// The same on the calling thread alone, unless one is forged.
+pub(crate) fn first_forged_here(block: &Block) -> Option<usize> {
+    match Rules::of_version(block.header.header.schedule)?.signatures {
+        SignatureRule::Ed25519Cofactored => cofactored_here(&block.transactions),
+    }
+}
+
+fn cofactored(transactions: &[SignedTransaction]) -> Option<usize> {
     let signed = by_key(transactions);
     let batch = signed.len().div_ceil(rayon::current_num_threads()).clamp(1, BATCH_MAX);
     if signed.par_chunks(batch).all(verify_batch) {
@@ -21,9 +38,8 @@ pub(crate) fn first_forged(transactions: &[SignedTransaction]) -> Option<usize> 
     transactions.par_iter().position_first(|one| signed_hash(one).is_some_and(|one| !verify_batch(&[one])))
 }
 
-/// The same on the calling thread alone, unless one is forged.
-pub(crate) fn first_forged_here(transactions: &[SignedTransaction]) -> Option<usize> {
-    if by_key(transactions).chunks(BATCH_MAX).all(verify_batch) { None } else { first_forged(transactions) }
+fn cofactored_here(transactions: &[SignedTransaction]) -> Option<usize> {
+    if by_key(transactions).chunks(BATCH_MAX).all(verify_batch) { None } else { cofactored(transactions) }
 }
 
 /// A key costs as much as a signature, once in each batch that has it.
@@ -74,10 +90,10 @@ mod tests {
         for from in 0..20 {
             let rest = &transactions[from..];
             let first = rest.iter().position(|one| one.verify().is_err());
-            assert_eq!([first_forged(rest), first_forged_here(rest)], [first; 2]);
+            assert_eq!([cofactored(rest), cofactored_here(rest)], [first; 2]);
         }
         let valid: Vec<SignedTransaction> =
             transactions.into_iter().filter(|one| one.verify().is_ok()).collect();
-        assert_eq!((valid.len(), first_forged(&valid), first_forged(&[])), (171, None, None));
+        assert_eq!((valid.len(), cofactored(&valid), cofactored(&[])), (171, None, None));
     }
 }

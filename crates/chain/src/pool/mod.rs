@@ -5,6 +5,8 @@
 //! refuses the new one. The pool neither verifies signatures nor reads the state: callers verify first, and
 //! pass in the account.
 
+mod admission;
+mod dropped;
 mod entry;
 mod file;
 mod pending;
@@ -23,6 +25,8 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
+pub(crate) use self::admission::REPLACEMENT_PERCENT;
+pub(crate) use self::dropped::Dropped;
 use self::entry::Entry;
 use self::file::{Command, PoolFile, Writer};
 use self::pending::Pending;
@@ -255,6 +259,17 @@ impl Pool {
         self.lock().judge(&entry, account, height)
     }
 
+    /// Rejects a transaction that could only enter by evicting others.
+    pub(crate) fn check_capacity(&self, transaction: &SignedTransaction) -> Result<(), Refused> {
+        let entry = Entry::new(transaction.clone(), 0, SystemClock.now());
+        let mut pending = self.lock();
+        if !pending.is_full(&entry) {
+            return Ok(());
+        }
+        pending.counts.refused_full += 1;
+        Err(Refused::new(ChainCode::MempoolFull, "the pool is full"))
+    }
+
     /// The ready transactions that a block should have, at most `count_max`. They stay in the pool. `accounts` gives an
     /// account of the newest state, and `height` is that of the newest block.
     pub fn ready(
@@ -285,8 +300,12 @@ impl Pool {
     pub fn skipped(&self, skipped: &[(TxId, ChainCode)]) {
         let waits = |code| matches!(code, ChainCode::Nonce | ChainCode::Credits | ChainCode::Unavailable);
         self.change(|pending| {
-            for (id, _) in skipped.iter().filter(|(_, code)| !waits(*code)) {
+            for (id, code) in skipped.iter().filter(|(_, code)| !waits(*code)) {
                 pending.discard(id);
+                pending.dropped.add(
+                    *id,
+                    Dropped::rejected(&format!("it cannot be included in a block ({})", code.name())),
+                );
             }
         });
     }

@@ -10,14 +10,13 @@ use std::sync::Arc;
 
 use bowline_types::Timestamp;
 
+use super::admission::replaceable;
+use super::dropped::{DropNotes, Dropped};
 use super::entry::{Entry, Priority, Worth};
 use super::sender::Sender;
 use super::{PoolSettings, Refused};
 use crate::execution::AccountState;
 use crate::model::{Account, ChainCode, Height, TxId};
-
-/// A replacement pays at least this many hundredths of the price of the transaction whose nonce it takes.
-const REPLACEMENT_PERCENT: u128 = 110;
 
 /// How many transactions came and went since the start.
 #[derive(Debug, Default, Clone, Copy)]
@@ -62,6 +61,7 @@ pub(super) struct Pending {
     /// The blocked sender that was asked for last.
     pub(super) asked: Option<Account>,
     removed: Vec<u64>,
+    pub(super) dropped: DropNotes,
     pub(super) counts: Counts,
     pub(super) sums: Sums,
     next_sequence: u64,
@@ -80,6 +80,7 @@ impl Pending {
             tails: BTreeSet::new(),
             asked: None,
             removed: Vec::new(),
+            dropped: DropNotes::default(),
             counts: Counts::default(),
             sums: Sums::default(),
             next_sequence: 0,
@@ -129,6 +130,7 @@ impl Pending {
             let Some(last) = self.least_worth() else { break };
             self.unlink(last.sequence);
             self.counts.evicted += 1;
+            self.dropped.add(last.id, Dropped::evicted());
         }
     }
 
@@ -174,6 +176,11 @@ impl Pending {
             };
             self.unlink(last.sequence);
             displaced.push(last);
+        }
+        for other in &displaced {
+            let is_replaced = (other.sender, other.nonce) == (entry.sender, entry.nonce);
+            self.dropped
+                .add(other.id, if is_replaced { Dropped::replaced_by(entry.id) } else { Dropped::evicted() });
         }
         self.counts.added += 1;
         self.counts.replaced += own as u64;
@@ -258,13 +265,17 @@ impl Pending {
         while let Some(oldest) = self.oldest()
             && oldest.received_at.micros().saturating_add(ttl) <= now.micros()
         {
-            let sequence = oldest.sequence;
+            let (id, sequence) = (oldest.id, oldest.sequence);
+            self.dropped.add(id, Dropped::timed_out(self.settings.ttl.as_secs()));
             self.unlink(sequence);
             expired += 1;
         }
         while let Some((valid_until, sequence)) = self.by_expiry.first().copied()
             && valid_until <= height
         {
+            if let Some(entry) = self.by_arrival.get(&sequence) {
+                self.dropped.add(entry.id, Dropped::expired(valid_until));
+            }
             self.unlink(sequence);
             expired += 1;
         }
@@ -297,39 +308,6 @@ impl Pending {
         AccountState { nonce: known.map_or(account.nonce, |known| known.max(account.nonce)), ..account }
     }
 
-    /// The checks that don't depend on other waiting transactions.
-    fn check(&self, entry: &Entry, account: AccountState, height: Height) -> Result<(), Refused> {
-        let settings = &self.settings;
-        let refuse = |code, message: String| Err(Refused { code, message });
-        if entry.encoded_bytes > settings.transaction_bytes_max {
-            let message =
-                format!("{} bytes, and the limit is {}", entry.encoded_bytes, settings.transaction_bytes_max);
-            return refuse(ChainCode::Validation, message);
-        }
-        if entry.valid_until != 0 && entry.valid_until <= height {
-            let message = format!("valid until height {}, and the chain is at {height}", entry.valid_until);
-            return refuse(ChainCode::Validation, message);
-        }
-        if !entry.ordered {
-            return Ok(());
-        }
-        if entry.price < settings.price_min {
-            let message = format!("gas price {}, and the lowest is {}", entry.price, settings.price_min);
-            return refuse(ChainCode::Validation, message);
-        }
-        if entry.nonce < account.nonce || entry.nonce == u64::MAX {
-            return refuse(
-                ChainCode::Nonce,
-                format!("nonce {}, and the next is {}", entry.nonce, account.nonce),
-            );
-        }
-        if entry.cost > u128::from(account.balance) {
-            let message = format!("it may cost {}, and the balance is {}", entry.cost, account.balance);
-            return refuse(ChainCode::Credits, message);
-        }
-        Ok(())
-    }
-
     /// The sender's last transaction, if a full account gives its place to one with a lower nonce.
     fn over_account_limit(&self, entry: &Entry) -> Result<Option<Arc<Entry>>, Refused> {
         let Some(sender) = self.senders.get(&entry.sender) else { return Ok(None) };
@@ -346,7 +324,7 @@ impl Pending {
     }
 
     /// Whether there is no room for one more.
-    fn is_full(&self, entry: &Entry) -> bool {
+    pub(super) fn is_full(&self, entry: &Entry) -> bool {
         self.len() >= self.settings.max_size
             || self.sums.memory_bytes + entry.memory_bytes > self.settings.bytes_max
     }
@@ -399,13 +377,16 @@ impl Pending {
         let Some(sender) = self.senders.get_mut(&account) else { return };
         sender.nonce = Some(nonce);
         for sequence in sender.below(nonce) {
-            self.detach(sequence);
+            if let Some(entry) = self.detach(sequence) {
+                self.dropped.add(entry.id, Dropped::nonce_used(entry.nonce));
+            }
             self.counts.removed += 1;
         }
     }
 
     fn link(&mut self, entry: Arc<Entry>) {
         let account = entry.sender;
+        self.dropped.remove(&entry.id);
         self.by_id.insert(entry.id, entry.sequence);
         self.by_arrival.insert(entry.sequence, Arc::clone(&entry));
         if entry.valid_until != 0 {
@@ -462,17 +443,4 @@ impl Pending {
             self.blocked.insert(account);
         }
     }
-}
-
-/// Whether a transaction may take the nonce of one that is here.
-fn replaceable(present: &Entry, entry: &Entry) -> Result<(), Refused> {
-    let enough = u128::from(entry.price) * 100 >= u128::from(present.price) * REPLACEMENT_PERCENT;
-    if enough && entry.price > present.price {
-        return Ok(());
-    }
-    let message = format!(
-        "nonce {} is taken at gas price {}; a replacement pays at least 10 % more",
-        entry.nonce, present.price
-    );
-    Err(Refused { code: ChainCode::Nonce, message })
 }

@@ -9,14 +9,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_wasm::Schedule;
-
 use crate::execution::{BlockContext, Executed, ExecutionFault, Mode};
 use crate::handle::{SetAside, Shared};
 use crate::line::{LedgerError, Outcome, Tip};
 use crate::model::{
-    Account, Block, ChainCode, Header, SignedHeader, SignedTransaction, TxId, receipts_root,
-    transactions_root,
+    Block, ChainCode, Header, SignedHeader, SignedTransaction, TxId, receipts_root, transactions_root,
 };
 use crate::state::{StateError, View};
 
@@ -58,20 +55,17 @@ pub(super) fn make(shared: &Shared, after: Tip, count_max: usize, is_due: bool) 
     if last.header.hash() != after.hash {
         return Err(StateError::OutOfOrder { found: after.height + 1, at: last.header.height }.into());
     }
+    let mut context = shared.next_block(&view)?;
+    let is_clock_accepted = shared.block_clock.set_accepted(false);
+    let (count_max, is_due) = if is_clock_accepted { (0, true) } else { (count_max, is_due) };
     let mut ready = shared.ready(count_max)?;
     ready.truncate(fitting(&ready));
     if ready.is_empty() && !is_due {
         return Ok(Made::default());
     }
-    let now_ns = shared.clock.now().micros().saturating_mul(1_000);
-    let context = BlockContext {
-        chain: shared.chain.clone(),
-        height: last.header.height + 1,
-        // A clock that was set back stands still on the chain.
-        time_ns: now_ns.max(last.header.time_ns),
-        sequencer: Account(shared.key.public().to_bytes()),
-        schedule: &Schedule::V1,
-        unsigned: shared.rules.unsigned,
+    context.time_ns = match is_clock_accepted {
+        true => shared.block_clock.issue_accepted(&last.header, shared.clock.now(), context.schedule.version),
+        false => shared.block_clock.issue(&last.header, shared.clock.now()),
     };
     let (executed, mut skipped) = execute(shared, &view, &context, &mut ready, count_max)?;
     let mut left_out = executed.skipped.iter().peekable();

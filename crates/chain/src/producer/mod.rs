@@ -64,8 +64,7 @@ impl<'s> Producing<'s> {
             }
             if swept.elapsed() >= SWEEP_PERIOD {
                 swept = Instant::now();
-                let height = self.shared.state().view().height();
-                self.shared.pool.sweep(self.shared.clock.now(), height).await;
+                self.shared.expire_pending().await;
             }
         }
     }
@@ -85,6 +84,7 @@ impl<'s> Producing<'s> {
     async fn look(&self) -> Vec<PeerHead> {
         let seen = self.shared.peers.look().await;
         self.shared.progress.set_peers(statuses(&seen));
+        self.shared.block_clock.compare(self.shared.clock.now(), &seen);
         seen
     }
 
@@ -136,7 +136,7 @@ impl<'s> Producing<'s> {
         }
     }
 
-    /// Whether a peer has a block of a later epoch. Then this node stops, and the line records the change.
+    /// Whether a peer has a block of a later epoch. Then the line records the change, and this node follows.
     async fn is_superseded(&self, seen: &[PeerHead]) -> bool {
         let shared = self.shared;
         let later = seen.iter().filter(|one| one.place().0 > shared.epoch()).max_by_key(|one| one.place());
@@ -148,10 +148,8 @@ impl<'s> Producing<'s> {
             // It is found again after the next start.
             tracing::warn!(component = "chain", %error, "The change of the sequencer is not recorded");
         }
-        shared.progress.stop(&format!(
-            "{sequencer} makes the blocks since epoch {epoch}: start this node again, and it follows from the last common block; \
-             blocks that only this node has are left behind"
-        ));
+        tracing::warn!(component = "chain", epoch, %sequencer, "Another node has taken over; this one follows it");
+        shared.progress.set_role(Role::Follower);
         true
     }
 }
@@ -159,7 +157,7 @@ impl<'s> Producing<'s> {
 #[async_trait]
 impl Term for Producing<'_> {
     async fn lead(&mut self, _lease: &Lease) {
-        self.shared.progress.lead(true);
+        self.shared.become_leader().await;
         if !self.recover().await {
             return;
         }
@@ -170,7 +168,7 @@ impl Term for Producing<'_> {
     }
 
     async fn stand_by(&mut self) {
-        self.shared.stand_by().await;
+        self.shared.become_standby().await;
     }
 
     fn ended(&mut self, _lease: &Lease) {
@@ -355,7 +353,7 @@ fn genesis(shared: &Shared, own: Account) -> Result<Genesis, LedgerError> {
     let state = shared.state();
     let root = state.root_after(&state.view(), &execution::genesis(&accounts, &namespaces)?)?.root();
     let time_ns = shared.clock.now().micros().saturating_mul(1_000);
-    let schedule = bowline_wasm::Schedule::V1.version;
+    let schedule = crate::activation::next_rules(&config.activations, None)?.version;
     let (chain, block) = (shared.chain.clone(), (root, schedule, time_ns));
     Ok(Genesis::sign(chain, shared.rules, accounts, namespaces, block, &shared.key))
 }

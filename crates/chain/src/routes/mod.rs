@@ -6,6 +6,7 @@
 //! decides about the chain.
 
 mod calls;
+mod clock;
 mod operators;
 mod reads;
 
@@ -70,6 +71,7 @@ pub(crate) fn routes() -> Routes<ChainRoutes> {
         .with(routes!(reads::explain))
         .with(routes!(reads::events))
         .with(routes!(operators::promote))
+        .with(routes!(clock::accept))
         .with(routes!(operators::snapshots, operators::write_snapshot))
         .with(routes!(operators::letters))
         .with(routes!(operators::retry))

@@ -25,7 +25,7 @@ const LETTER_BYTES: usize = 2 << 10;
 #[serde(default, deny_unknown_fields)]
 #[schema(as = PromotionRequest)]
 pub(super) struct Wish {
-    /// Whether to take over also if the present sequencer does not yield: blocks that only it has are lost then.
+    /// Whether to take over also if the present sequencer does not yield: blocks that only it has are abandoned.
     force: bool,
 }
 

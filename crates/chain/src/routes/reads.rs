@@ -122,7 +122,7 @@ pub(super) async fn blocks(
 ) -> Result<Json<Blocks>, ApiError> {
     principal.require(Permission::Read)?;
     let chain = state.chain()?;
-    chain.must_be_whole()?;
+    chain.prepare_read().await?;
     let state = chain.handle.state().clone();
     let limit = limit(query.limit)?;
     room.reserve(limit * HEADER_BYTES).await?;
@@ -152,7 +152,7 @@ pub(super) async fn receipts(
 ) -> Result<Json<Receipts>, ApiError> {
     principal.require(Permission::Read)?;
     let chain = state.chain()?;
-    chain.must_be_whole()?;
+    chain.prepare_read().await?;
     room.reserve(receipts::ANSWER_BYTES).await?;
     Ok(Json(receipts::list(chain, wish).await?))
 }
@@ -171,9 +171,9 @@ pub(super) async fn receipt(
 ) -> Result<Json<ReceiptAnswer>, ApiError> {
     principal.require(Permission::Read)?;
     let chain = state.chain()?;
-    chain.must_be_whole()?;
+    chain.prepare_read().await?;
     room.reserve(receipts::ANSWER_BYTES).await?;
-    Ok(Json(receipts::one(chain, &id)?))
+    Ok(Json(receipts::one(chain, &id).await?))
 }
 
 /// The life of a transaction: received, included, executed, on the line, on the outside ledger; or what it waits for.
@@ -190,7 +190,7 @@ pub(super) async fn explain(
 ) -> Result<Json<Life>, ApiError> {
     principal.require(Permission::Read)?;
     let chain = state.chain()?;
-    chain.must_be_whole()?;
+    chain.prepare_read().await?;
     // The answer is short, and is made of the whole receipt.
     room.reserve(receipts::ANSWER_BYTES).await?;
     Ok(Json(chapters::life(chain, &id).await.map_err(|refusal| chain.unless_unreadable(refusal))?))

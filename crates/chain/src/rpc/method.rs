@@ -162,7 +162,7 @@ impl Method {
                 Self::DeployContract => result(&write::deploy(chain, of(params)?).await?),
                 Self::UpgradeContract => result(&write::upgrade(chain, of(params)?).await?),
                 Self::ActivateVersion => result(&write::activate(chain, of(params)?).await?),
-                Self::Simulate => result(&write::simulate(chain, asker, of(params)?).await?),
+                Self::Simulate => result(&super::simulate::simulate(chain, asker, of(params)?).await?),
                 Self::GetBlock => result(&read::block(chain, of(params)?).await?),
                 Self::GetProof => result(&contracts::proof(chain, of(params)?).await?),
                 Self::ListContracts => result(&contracts::list(chain, of(params)?).await?),

@@ -10,6 +10,7 @@ mod method;
 mod params;
 mod read;
 mod refusal;
+mod simulate;
 mod write;
 
 use std::fmt;
@@ -159,7 +160,8 @@ impl<'b> Request<'b> {
 
     /// Makes the calls.
     pub(crate) async fn answer(&self, chain: &Chain, caller: Caller) -> Response {
-        let mut answers = Answers::new(self);
+        chain.refresh().await;
+let mut answers = Answers::new(self);
         for group in self.calls.chunk_by(|one, next| is_submission(one) && is_submission(next)) {
             let end = answers.end();
             let mut work: Vec<BoxFuture<'_, Outcome>> = Vec::with_capacity(group.len());

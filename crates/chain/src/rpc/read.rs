@@ -53,6 +53,10 @@ pub(super) struct Status {
     price_min: u64,
     /// Whether transactions without a signature are taken.
     unsigned: bool,
+    /// The last block whose receipts are final.
+    final_height: Height,
+    /// The version of the execution rules of the last block.
+    rules_version: Option<u32>,
 }
 
 pub(super) async fn status(chain: &Chain, _: Nothing) -> Result<Status, Refusal> {
@@ -71,6 +75,8 @@ pub(super) async fn status(chain: &Chain, _: Nothing) -> Result<Status, Refusal>
         gas_limit: chain.config.execution.gas_limit,
         price_min: chain.config.pool.price_min,
         unsigned: chain.handle.rules().unsigned,
+        final_height: chain.handle.ledger().final_height(),
+        rules_version: chain.handle.state().view().header().map(|last| last.header.schedule),
     })
 }
 
@@ -155,6 +161,8 @@ pub(super) struct Sent {
     data: String,
     /// `pending` or `included`.
     status: &'static str,
+    #[serde(rename = "final")]
+    is_final: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     height: Option<Height>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -167,13 +175,17 @@ pub(super) async fn transaction(chain: &Chain, ById { id }: ById) -> Result<Sent
         tx_hash: id.to_string(),
         data: hex::encode(signed.encode()),
         status: if place.is_some() { "included" } else { "pending" },
+        is_final: place.is_some_and(|(height, _)| height <= chain.handle.ledger().final_height()),
         height: place.map(|(height, _)| height),
         index: place.map(|(_, index)| index),
         transaction: TransactionAnswer::of(signed),
     };
     // The pool first: a transaction goes from there into a block, and not back.
-    if let Some(waiting) = chain.handle.pool().get(&id) {
+    if let Some(waiting) = chain.handle.shared().pending(id).await? {
         return Ok(sent(&waiting, None));
+    }
+    if let Some(dropped) = chain.why_dropped(id).await? {
+        return Err(Refusal::dropped(ChainCode::NotFound, dropped));
     }
     let missing =
         || Refusal::missing(format!("no block has the transaction {id}, and it does not wait here"));
@@ -194,11 +206,9 @@ pub(super) struct Received {
 
 pub(super) async fn receipt(chain: &Chain, ById { id }: ById) -> Result<Received, Refusal> {
     // Another code than that of a missing one, for which clients wait.
-    let absent = || match chain.why_aside(id) {
-        Some(problem) => Refusal::new(ChainCode::TransactionFailed, problem),
-        None => receipts::missing(chain, id),
+    let Some(found) = chain.receipt_of(id) else {
+        return Err(receipts::missing(chain, id, ChainCode::TransactionFailed).await);
     };
-    let found = chain.receipt_of(id).ok_or_else(absent)?;
     let l0_tx_ids = chain.bridge.transactions_of(found.height, found.receipt.index).await?;
     Ok(Received { receipt: ReceiptAnswer::of(&found), l0_tx_ids })
 }
@@ -217,7 +227,9 @@ pub(super) struct OutsideReceipt {
 }
 
 pub(super) async fn outside_receipt(chain: &Chain, ById { id }: ById) -> Result<OutsideReceipt, Refusal> {
-    let found = chain.receipt_of(id).ok_or_else(|| receipts::missing(chain, id))?;
+    let Some(found) = chain.receipt_of(id) else {
+        return Err(receipts::missing(chain, id, ChainCode::NotFound).await);
+    };
     let l0_tx_ids = chain.bridge.transactions_of(found.height, found.receipt.index).await?;
     let Some(dn_tx_id) = l0_tx_ids.first().cloned() else {
         return Err(Refusal::missing(format!("the outside ledger has nothing of {id} yet")));

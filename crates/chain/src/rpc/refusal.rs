@@ -43,6 +43,11 @@ impl Refusal {
         Self::new(ChainCode::NotFound, message)
     }
 
+    /// The error for a transaction that will not be executed.
+    pub(crate) fn dropped(code: ChainCode, dropped: crate::pool::Dropped) -> Self {
+        Self::new(code, dropped.message).with("reason", dropped.reason)
+    }
+
     /// Adds a named detail for programs.
     #[must_use]
     pub(crate) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {

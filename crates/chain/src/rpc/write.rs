@@ -1,4 +1,4 @@
-//! The methods that lead to transactions, and the simulation of one.
+//! The methods that lead to transactions.
 //!
 //! A signed transaction is taken as it is. The original's unsigned forms need `chain.unsigned`: calls use the
 //! development sender, and actions that need an owner (deploy, upgrade, activate) are signed by the node's
@@ -6,19 +6,15 @@
 
 use std::sync::Arc;
 
-use bowline_runtime::compute;
 use bowline_ves::Hash;
-use bowline_wasm::Schedule;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use super::params::{arguments, base64_bytes, function_input};
 use super::refusal::Refusal;
-use crate::answers::EventAnswer;
-use crate::bridge;
 use crate::config::Mode;
-use crate::execution::{self, Asker, BlockContext};
+use crate::execution;
 use crate::model::limits::ORIGINAL_NONCE_BYTES_MAX;
 use crate::model::{
     Account, Action, Address, ChainCode, Height, SignedTransaction, Transaction, TxId, decode_original,
@@ -105,7 +101,7 @@ fn unsigned(chain: &Chain, action: Action) -> Result<SignedTransaction, Refusal>
 }
 
 /// A transaction with gas price 0 and the highest gas limit.
-fn transaction(chain: &Chain, sender: Account, action: Action) -> Transaction {
+pub(super) fn transaction(chain: &Chain, sender: Account, action: Action) -> Transaction {
     Transaction {
         chain: chain.handle.chain().clone(),
         sender,
@@ -124,12 +120,12 @@ fn random_nonce() -> Result<Vec<u8>, Refusal> {
     Ok(nonce)
 }
 
-fn now_ns(chain: &Chain) -> i64 {
+pub(super) fn now_ns(chain: &Chain) -> i64 {
     chain.clock.now().micros().saturating_mul(1_000)
 }
 
 /// Refuses the call on a follower.
-fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
+pub(super) fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
     match chain.handle.mode() {
         Mode::Sequencer => Ok(()),
         Mode::Follower => {
@@ -140,7 +136,7 @@ fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
 }
 
 /// Refuses an unsigned request unless the chain allows those; the message says how to send a signed one.
-fn must_take_unsigned(chain: &Chain) -> Result<(), Refusal> {
+pub(super) fn must_take_unsigned(chain: &Chain) -> Result<(), Refusal> {
     must_be_sequencer(chain)?;
     if chain.handle.rules().unsigned {
         return Ok(());
@@ -257,99 +253,6 @@ pub(super) struct Given {
 pub(super) async fn faucet(chain: &Chain, FaucetWish { account }: FaucetWish) -> Result<Given, Refusal> {
     let id = chain.faucet(account).await?;
     Ok(Given { tx_hash: id.to_string(), amount: chain.config.faucet })
-}
-
-/// A transaction to try out: a call, or any signed one.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct Simulation {
-    #[serde(alias = "signed")]
-    raw_tx: Option<String>,
-    contract: Option<String>,
-    entry: Option<String>,
-    args: Option<Box<RawValue>>,
-    /// Bytes for the function in hex, in place of arguments.
-    input: Option<String>,
-    /// The account that calls; the development sender if absent.
-    sender: Option<Account>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Simulated {
-    gas_used: u64,
-    events: Vec<EventAnswer>,
-    /// Whole credits that its operations cost on the outside ledger.
-    l0_credits: u64,
-    /// The cost of these credits in ACME depends on a price that only the outside ledger has.
-    acme: Option<String>,
-    #[serde(rename = "estimatedDNBytes")]
-    estimated_dn_bytes: u64,
-    success: bool,
-    #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
-    returned: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    code: Option<i32>,
-}
-
-pub(super) async fn simulate(chain: &Chain, asker: Asker, wish: Simulation) -> Result<Simulated, Refusal> {
-    must_be_sequencer(chain)?;
-    let executor = Arc::clone(chain.handle.executor());
-    // Before a module is compiled, so that simulations of one asker hold up no transaction that brings a module.
-    let turn = executor.turns().next(asker).await?;
-    let transaction = match (wish.raw_tx, wish.contract, wish.entry) {
-        (Some(signed), None, None) => {
-            let signed = SignedTransaction::decode(&base64_bytes(&signed, "rawTx")?)?;
-            if signed.is_unsigned() {
-                must_take_unsigned(chain)?;
-            }
-            // A module is compiled for those alone who could send it.
-            if matches!(signed.action(), Action::Deploy { .. } | Action::Upgrade { .. }) {
-                chain.handle.judge(&signed).await?;
-            }
-            signed.transaction().clone()
-        }
-        (None, Some(contract), Some(entry)) => {
-            let (contract, input) =
-                (contract.parse()?, function_input(wish.args.as_deref(), wish.input.as_deref())?);
-            let action = Action::Call { contract, entry, input, value: 0 };
-            transaction(chain, wish.sender.unwrap_or(Account::DEVELOPMENT), action)
-        }
-        _ => return Err(Refusal::params("give rawTx, or contract and entry")),
-    };
-    let view = chain.handle.state().view();
-    let context = BlockContext {
-        chain: chain.handle.chain().clone(),
-        height: view.height() + 1,
-        time_ns: now_ns(chain),
-        sequencer: chain.handle.account(),
-        schedule: &Schedule::V1,
-        unsigned: chain.handle.rules().unsigned,
-    };
-    // The turn lasts as long as the work, also if the caller goes.
-    let simulate = move || {
-        let receipt = executor.simulate(&view, &context, &transaction);
-        drop(turn);
-        receipt
-    };
-    let receipt = compute(simulate).await??;
-    let costs = receipt.operations.iter().map(bridge::cost);
-    let (l0_credits, estimated_dn_bytes) =
-        costs.fold((0, 0), |sum: (u64, u64), cost| (sum.0 + cost.0, sum.1 + cost.1));
-    let failure = receipt.outcome.as_ref().err();
-    Ok(Simulated {
-        gas_used: receipt.gas_used,
-        events: receipt.events.iter().map(EventAnswer::of).collect(),
-        l0_credits,
-        acme: None,
-        estimated_dn_bytes,
-        success: failure.is_none(),
-        returned: receipt.outcome.as_ref().ok().map(hex::encode),
-        error: failure.map(|failure| failure.message.clone()),
-        code: failure.map(|failure| failure.code.number()),
-    })
 }
 
 #[cfg(test)]

@@ -40,6 +40,8 @@ pub(crate) struct Head {
     pub(crate) first: Height,
     /// The blocks that it has snapshots of, ascending.
     pub(crate) snapshots: Vec<Height>,
+    /// Its host's time; older releases do not report it.
+    pub(crate) time: Option<bowline_types::Timestamp>,
 }
 
 impl Head {

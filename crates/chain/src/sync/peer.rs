@@ -3,6 +3,7 @@
 //! Each call has a limit of bytes and a timeout, or an idle timeout for an endless answer. This file does not
 //! choose peers, retry, or verify answers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
@@ -10,11 +11,13 @@ use serde::de::DeserializeOwned;
 
 use super::node_pass::{NodePass, PASS_HEADER};
 use super::{FrameKind, Frames, HEADERS_MAX, Head};
+use crate::failover::Acknowledgement;
 use crate::line::{GENESIS_BYTES_MAX, Genesis};
 use crate::model::limits::{BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX};
 use crate::model::{Height, Receipt, SIGNED_HEADER_BYTES, SignedHeader};
 use crate::promotion::YieldRequest;
 use crate::state::Manifest;
+use crate::{SignedTransaction, TxId};
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -183,15 +186,37 @@ impl Peer {
 
     /// Asks it to leave the making of blocks to another node. The answer is the header of its last block.
     pub(crate) async fn ask_to_yield(&self, request: &YieldRequest) -> Result<SignedHeader, PeerError> {
-        let sent =
-            self.client.post(format!("{}/chain/yield", self.base)).json(request).timeout(ANSWER_TIME_MAX);
-        let response = accepted(sent.send().await?).await?;
-        serde_json::from_slice(&body(response, SHORT_BYTES_MAX).await?).map_err(PeerError::invalid)
+        short_json(self.post("yield").json(request).timeout(ANSWER_TIME_MAX)).await
     }
 
     /// The transactions that wait at a former sequencer.
     pub(crate) async fn pending(&self) -> Result<FrameStream, PeerError> {
         frames(self.request("pending")).await
+    }
+
+    /// Submits transactions, and returns those that need not be sent again soon.
+    pub(crate) async fn forward(
+        &self,
+        transactions: &[Arc<SignedTransaction>],
+        pass: NodePass,
+    ) -> Result<Vec<TxId>, PeerError> {
+        let mut frames: Vec<u8> =
+            transactions.iter().flat_map(|one| super::frame(FrameKind::Transaction, one.encode())).collect();
+        frames.extend(super::frame(FrameKind::End, b""));
+        let request = self
+            .post("pending")
+            .header(reqwest::header::CONTENT_TYPE, "application/octet-stream")
+            .body(frames);
+        short_json(with_pass(request, Some(pass)).timeout(LONG_ANSWER_TIME_MAX)).await
+    }
+
+    /// Sends an acknowledgement, and returns all that the peer has.
+    pub(crate) async fn acknowledge(&self, own: &Acknowledgement) -> Result<Vec<Acknowledgement>, PeerError> {
+        short_json(self.post("acknowledgements").json(own).timeout(ANSWER_TIME_MAX)).await
+    }
+
+    fn post(&self, path: &str) -> RequestBuilder {
+        self.client.post(format!("{}/chain/{path}", self.base))
     }
 
     async fn json<T: DeserializeOwned>(
@@ -235,6 +260,11 @@ impl BlockReceipts {
         self.receipts.push(Receipt::decode(bytes).map_err(PeerError::invalid)?);
         Ok(())
     }
+}
+
+async fn short_json<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, PeerError> {
+    let response = accepted(request.send().await?).await?;
+    serde_json::from_slice(&body(response, SHORT_BYTES_MAX).await?).map_err(PeerError::invalid)
 }
 
 fn with_pass(request: RequestBuilder, pass: Option<NodePass>) -> RequestBuilder {

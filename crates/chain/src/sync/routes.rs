@@ -26,6 +26,7 @@ use tokio::time::{Duration, timeout};
 use super::node_pass::{NodePass, PASS_HEADER};
 use super::slots::{OF_ADDRESS_MAX, STRANGERS_MAX, SyncClient, SyncSlot, SyncSlots};
 use super::{FrameKind, HEADERS_MAX, Head, frame};
+use crate::failover::{Acknowledgement, FORWARDED_MAX};
 use crate::handle::{ChainHandle, Role, Shared};
 use crate::line::Beginning;
 use crate::listeners::network;
@@ -57,7 +58,8 @@ pub fn routes(handle: ChainHandle, stopping: Shutdown) -> Router {
         .route("/chain/snapshots/{height}", get(manifest))
         .route("/chain/snapshots/{height}/{index}", get(chunk))
         .route("/chain/yield", post(yield_to))
-        .route("/chain/pending", get(pending))
+        .route("/chain/pending", get(pending).post(forwarded))
+        .route("/chain/acknowledgements", post(acknowledge))
         .with_state(Nodes { handle, slots: SyncSlots::default(), stopping })
 }
 
@@ -88,6 +90,7 @@ async fn head(State(nodes): State<Nodes>) -> Result<Json<Head>, Refusal> {
         header: shared.state().view().header(),
         first: beginning.map_or(0, |beginning| beginning.first()),
         snapshots,
+        time: Some(shared.clock.now()),
     }))
 }
 
@@ -160,8 +163,7 @@ impl Nodes {
 fn node_of(shared: &Shared, headers: &HeaderMap) -> Option<Account> {
     let pass = NodePass::parse(headers.get(PASS_HEADER)?.to_str().ok()?)?;
     let account = pass.account();
-    let is_named = shared.peers.lists(&account) || shared.config.followers.contains(&account);
-    (is_named && pass.counts(&shared.chain, shared.clock.now())).then_some(account)
+    (shared.is_listed(&account) && pass.counts(&shared.chain, shared.clock.now())).then_some(account)
 }
 
 /// A node that reads blocks.
@@ -331,6 +333,50 @@ async fn pending(State(nodes): State<Nodes>) -> Result<Response, Refusal> {
     let frames = waiting.map(|one| frame(FrameKind::Transaction, one.encode()));
     let frames = frames.chain(std::iter::once(frame(FrameKind::End, b"")));
     Ok(binary(Body::from_stream(stream::iter(frames.map(Ok::<_, Infallible>)))))
+}
+
+/// Receives the transactions of a demoted node, and responds with those that need not be sent again soon.
+async fn forwarded(
+    State(nodes): State<Nodes>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Json<Vec<TxId>>, Refusal> {
+    if node_of(nodes.handle.shared(), &headers).is_none() {
+        let message =
+            "the sender's key is not in chain.sequencers or chain.followers here, or the two clocks differ";
+        return Err((StatusCode::FORBIDDEN, message.to_owned()));
+    }
+    let invalid = |problem: String| (StatusCode::BAD_REQUEST, problem);
+    let (mut frames, mut transactions) = (super::Frames::default(), Vec::new());
+    frames.push(&body);
+    loop {
+        match frames.next().map_err(invalid)? {
+            Some((FrameKind::Transaction, bytes)) if transactions.len() < FORWARDED_MAX => {
+                transactions.push(Arc::new(
+                    crate::SignedTransaction::decode(&bytes).map_err(|error| invalid(error.to_string()))?,
+                ));
+            }
+            Some((FrameKind::End, _)) => {
+                return nodes.handle.receive_forwarded(&transactions).await.map(Json).map_err(failed);
+            }
+            _ => {
+                return Err(invalid(format!(
+                    "expected at most {FORWARDED_MAX} transactions and an end frame"
+                )));
+            }
+        }
+    }
+}
+
+/// Receives a follower's acknowledgement, and responds with all that count here.
+async fn acknowledge(
+    State(nodes): State<Nodes>,
+    Json(received): Json<Acknowledgement>,
+) -> Json<Vec<Acknowledgement>> {
+    let shared = nodes.handle.shared();
+    shared.catch_up_with_leader().await;
+    shared.receive_acknowledgement(received);
+    Json(shared.finality.acknowledgements())
 }
 
 /// An answer whose frames are made while it is sent. `next` returns the next frames, and `None` at the end.

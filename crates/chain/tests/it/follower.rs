@@ -21,7 +21,7 @@ use crate::nodes::{
 };
 
 /// Waits until both have the same last block.
-async fn equal(one: &ChainHandle, other: &ChainHandle) {
+pub(crate) async fn equal(one: &ChainHandle, other: &ChainHandle) {
     until(async || {
         let last = one.state().view().header();
         last.is_some() && last == other.state().view().header()
@@ -30,16 +30,16 @@ async fn equal(one: &ChainHandle, other: &ChainHandle) {
     assert_eq!(one.state().view().root(), other.state().view().root());
 }
 
-async fn funded(node: &Running) {
+pub(crate) async fn funded(node: &Running) {
     until(async || balance(&node.handle, &account_of(&sender())) > 0).await;
 }
 
-async fn pay(node: &Running, nonce: u64) {
+pub(crate) async fn pay(node: &Running, nonce: u64) {
     node.handle.submit(transfer(nonce, 1)).await.unwrap();
     until(async || balance(&node.handle, &RECEIVER) == nonce + 1).await;
 }
 
-fn has_problem(node: &Running, words: &str) -> bool {
+pub(crate) fn has_problem(node: &Running, words: &str) -> bool {
     node.handle.stalled().is_some_and(|stall| stall.problem.contains(words))
 }
 
@@ -231,10 +231,9 @@ pub(crate) async fn after_a_forced_promotion_the_old_branch_is_left(database: Ar
     let promotion = new.handle.promote(true).await.unwrap();
     assert!(!promotion.has_yielded && promotion.height == common, "{promotion:?}");
     pay(&new, 1).await;
-    // The old sequencer comes back, hears of the later epoch and stops with what to do: start it again.
+    // The old sequencer comes back, sees the later epoch and follows.
     let old = one.start(&makes, Some(listen(Some(address)).await)).await;
-    // Or the new one tells it first, and it follows at once.
-    until(async || has_problem(&old, "start this node again") || old.handle.mode() == Mode::Follower).await;
+    until(async || old.handle.mode() == Mode::Follower).await;
     old.stop().await;
     let old = one.start(&makes, None).await;
     equal(&new.handle, &old.handle).await;

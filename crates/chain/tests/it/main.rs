@@ -7,6 +7,7 @@
 
 mod bridge;
 mod execution;
+mod failover;
 mod follower;
 mod laws;
 mod line;
@@ -20,9 +21,17 @@ mod state;
 // The laws name it so, since libFuzzer runs them, too.
 use bowline_chain as formats;
 
-// What writes the line is tested on both of its engines. The chain has no tables of its own there.
+// What writes the line is tested on both of its engines. 
 bowline_conformance::conformance! {
-    bowline_store::Schema::default();
+    bowline_store::Schema::with(&[bowline_chain::MIGRATIONS]);
+    failover {
+        a_demoted_node_forwards_its_pool_and_its_abandoned_blocks,
+        a_block_is_final_once_enough_listed_followers_have_it,
+        a_forced_promotion_first_fetches_the_blocks_of_other_followers,
+        rules_change_at_their_height_and_never_go_back,
+        an_unknown_rules_version_stops_the_node_and_asks_for_an_upgrade,
+        an_existing_chain_keeps_its_memory_limit,
+    }
     line {
         a_block_of_several_mebibytes_reads_back_whole,
         another_branch_takes_the_place_of_blocks,

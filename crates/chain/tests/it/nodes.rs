@@ -40,7 +40,7 @@ pub(crate) fn account_of(key: &SecretKey) -> Account {
 /// The account that gets tokens.
 pub(crate) const RECEIVER: Account = Account([91; 32]);
 
-fn node_key(number: u8) -> SecretKey {
+pub(crate) fn node_key(number: u8) -> SecretKey {
     SecretKey::from_seed([number; 32])
 }
 
@@ -115,7 +115,11 @@ impl Site {
     /// With a store in its own folder.
     pub(crate) async fn embedded(key: u8) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (store, _) = SqliteStore::open(SqliteConfig::at(dir.path().join("line.db"))).await.unwrap();
+        let schema = bowline_store::Schema::with(&[bowline_chain::MIGRATIONS]);
+        let (store, _) =
+            SqliteStore::open(SqliteConfig { schema, ..SqliteConfig::at(dir.path().join("line.db")) })
+                .await
+                .unwrap();
         Self { store: Arc::new(store), dir, key, clock: Arc::new(SystemClock) }
     }
 

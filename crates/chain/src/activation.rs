@@ -1,0 +1,69 @@
+//! Chooses the version of the execution rules for each new block.
+//!
+//! The sequencer's `chain.activations` decide, and the header records the result. Followers and replays read only the header. The
+//! version never decreases, so removing an activation from the settings does not undo it.
+
+use bowline_wasm::Schedule;
+use serde::{Deserialize, Serialize};
+
+use crate::execution::ExecutionFault;
+use crate::{Header, Height};
+
+/// Identifies the fault of an unknown version. [`ExecutionFault`] is exhaustive in released versions and cannot gain a variant.
+const UPGRADE: &str = "upgrade bowline on this node and restart it";
+
+/// The height from which a version of the execution rules applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Activation {
+    /// The version of the rules.
+    pub version: u32,
+    /// The first block that uses it. A height that has already passed means the next block.
+    pub height: u64,
+}
+
+/// The rules of the block after `last`, or of block 0.
+pub(crate) fn next_rules(
+    activations: &[Activation],
+    last: Option<&Header>,
+) -> Result<&'static Schedule, ExecutionFault> {
+    let (height, current) = match last {
+        Some(last) => (last.height + 1, last.schedule),
+        None if activations.is_empty() => (0, Schedule::LATEST.version),
+        None => (0, Schedule::V1.version),
+    };
+    let active = activations.iter().filter(|one| one.height <= height);
+    rules(active.map(|one| one.version).fold(current, u32::max), height)
+}
+
+/// The rules of a version that the block at `height` uses.
+pub(crate) fn rules(version: u32, height: Height) -> Result<&'static Schedule, ExecutionFault> {
+    Schedule::of_version(version).ok_or_else(|| ExecutionFault::Engine(unknown(version, height)))
+}
+
+/// The message, if the fault is that of an unknown version.
+pub(crate) fn upgrade_notice(fault: &ExecutionFault) -> Option<&str> {
+    match fault {
+        ExecutionFault::Engine(message) if message.ends_with(UPGRADE) => Some(message),
+        _ => None,
+    }
+}
+
+pub(crate) fn problem(activations: &[Activation]) -> Option<String> {
+    let ascends =
+        activations.is_sorted_by(|one, next| one.version < next.version && one.height < next.height);
+    if !ascends || activations.iter().any(|one| one.version == 0) {
+        return Some(
+            "chain.activations: versions start at 1, and both versions and heights must increase".to_owned(),
+        );
+    }
+    let newer = activations.iter().find(|one| Schedule::of_version(one.version).is_none())?;
+    Some(format!("chain.activations: {}", unknown(newer.version, newer.height)))
+}
+
+fn unknown(version: u32, height: Height) -> String {
+    let latest = Schedule::LATEST.version;
+    format!(
+        "block {height} uses version {version} of the execution rules, but this build supports versions 1 to {latest}; {UPGRADE}"
+    )
+}

@@ -1,0 +1,97 @@
+//! Records why acknowledged transactions were not executed, and answers clients who ask for them.
+//!
+//! Only the lease holder's reasons count, because a standby's pool is a copy. A transaction that is pending or in a block is
+//! never reported as dropped.
+
+use std::time::{Duration, Instant};
+
+use bowline_runtime::compute;
+use bowline_store::StoreError;
+use bowline_types::Timestamp;
+
+use super::FailureLog;
+use crate::handle::Shared;
+use crate::line::{LedgerError, LineError};
+use crate::pool::Dropped;
+use crate::{SignedTransaction, TxId, execution};
+
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
+/// A large pool is compared with the database less often, so that this takes at most a fifth of the time.
+const IDLE_FACTOR: u32 = 4;
+const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
+
+impl Shared {
+    /// Why a transaction will not be executed; `None` if it is pending, in a block or unknown.
+    pub(crate) async fn why_dropped(&self, id: TxId) -> Result<Option<Dropped>, StoreError> {
+        // In this order, because a transaction moves from the pool into a block.
+        let is_live = || self.pool.get(&id).is_some() || self.state().find_transaction(id).is_some();
+        if is_live() {
+            return Ok(None);
+        }
+        let dropped = match (self.pool.drop_note(&id).filter(|_| !self.is_standby()), &self.tables) {
+            (None, Some(tables)) => tables.dropped(id).await?,
+            (note, _) => note,
+        };
+        let is_certain = dropped.is_some() && self.catch_up_with_leader().await && !is_live();
+        Ok(dropped.filter(|_| is_certain && self.state().fault().is_none()))
+    }
+
+    /// Removes expired transactions. Their age is not trusted after the host clock has jumped.
+    pub(crate) async fn expire_pending(&self) {
+        let (now, ttl) = (self.clock.now(), Duration::from_secs(self.config.pool.ttl_secs));
+        let now = if self.block_clock.has_jumped_within(now, ttl) { Timestamp::from_micros(0) } else { now };
+        self.pool.sweep(now, self.state().view().height()).await;
+    }
+
+    /// Removes a transaction from the pool if it is in a block or can no longer be in one, and returns whether that is so.
+    pub(super) fn settle(&self, transaction: &SignedTransaction) -> Result<bool, LedgerError> {
+        // The view is older than the search, so a nonce that it shows as used was not used by this transaction.
+        let (view, id) = (self.state().view(), transaction.id());
+        if self.state().find_transaction(id).is_some() {
+            self.pool.found(&[id]);
+            return Ok(true);
+        }
+        if let Some(fault) = self.state().fault() {
+            return Err(fault.into());
+        }
+        let (nonce, valid_until) = (transaction.nonce(), transaction.transaction().valid_until);
+        if !transaction.is_unsigned() && nonce < execution::account(&view, &transaction.sender())?.nonce {
+            self.pool.drop_transaction(id, Dropped::nonce_used(nonce));
+        } else if (1..=view.height()).contains(&valid_until) {
+            self.pool.drop_transaction(id, Dropped::expired(valid_until));
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    pub(super) async fn maintain_pool(&self) {
+        let mut failures = FailureLog::default();
+        loop {
+            let began = Instant::now();
+            let result = async {
+                self.store_drop_notes().await?;
+                self.reconcile_shared_pool().await
+            };
+            failures.observe("pool maintenance", result.await);
+            tokio::time::sleep((began.elapsed() * IDLE_FACTOR).clamp(MAINTENANCE_INTERVAL, IDLE_TIME_MAX))
+                .await;
+        }
+    }
+
+    pub(crate) async fn store_drop_notes(&self) -> Result<(), LedgerError> {
+        let Some(tables) = &self.tables else { return Ok(()) };
+        let mut notes = self.pool.drop_notes();
+        let ids: Vec<TxId> = notes.iter().map(|(id, _)| *id).collect();
+        if !notes.is_empty() && !self.is_standby() {
+            let state = self.state().clone();
+            let not_executed = compute(move || {
+                notes.retain(|(id, _)| state.find_transaction(*id).is_none());
+                state.fault().map_or(Ok(notes), Err)
+            });
+            tables.record_dropped(not_executed.await??).await.map_err(LineError::from)?;
+        }
+        self.pool.clear_drop_notes(&ids);
+        Ok(())
+    }
+}

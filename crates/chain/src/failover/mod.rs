@@ -1,0 +1,70 @@
+//! Keeps acknowledged transactions and final receipts through the loss of a sequencer.
+//!
+//! - `standby` and `shared_pool`: processes on one PostgreSQL database have the same blocks and the same pending transactions.
+//! - `finality`: a receipt is served only once `chain.min_followers` followers have its block.
+//! - `forwarding`: a demoted node sends the new sequencer the transactions that only it has.
+//! - `drops`: a transaction that cannot be executed after all has a recorded reason.
+//!
+//! Each is a reconciler that can be interrupted at any point. None of them decides who the sequencer is.
+
+mod drops;
+mod finality;
+mod forwarding;
+mod shared_pool;
+mod standby;
+
+use std::sync::Arc;
+
+pub(crate) use self::finality::{Acknowledgement, Finality, FinalityStatus};
+pub(crate) use self::forwarding::FORWARDED_MAX;
+pub(crate) use self::shared_pool::SharedPool;
+pub(crate) use self::standby::Standby;
+use crate::SignedTransaction;
+use crate::handle::Shared;
+
+/// Bytes of transactions in one statement or request. The largest transaction has 3 MiB.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Runs the reconcilers until it is dropped.
+pub(crate) async fn run(shared: &Arc<Shared>) {
+    tokio::join!(
+        Box::pin(shared.follow_leader()),
+        Box::pin(shared.maintain_pool()),
+        Box::pin(shared.track_finality()),
+        Box::pin(shared.send_acknowledgements()),
+        Box::pin(forwarding::run(shared)),
+    );
+}
+
+/// Splits transactions into batches of limited count and size.
+fn batches(mut rest: &[Arc<SignedTransaction>], count_max: usize) -> Vec<&[Arc<SignedTransaction>]> {
+    let mut batches = Vec::new();
+    while !rest.is_empty() {
+        let mut bytes = 0;
+        let fitting = rest.iter().take(count_max).take_while(|transaction| {
+            bytes += transaction.encode().len();
+            bytes <= BATCH_BYTES_MAX
+        });
+        let (batch, later) = rest.split_at(fitting.count().max(1));
+        batches.push(batch);
+        rest = later;
+    }
+    batches
+}
+
+/// Logs the first of a series of failures of a reconciler, which retries by itself.
+#[derive(Debug, Default)]
+struct FailureLog {
+    is_failing: bool,
+}
+
+impl FailureLog {
+    fn observe(&mut self, task: &str, result: Result<(), impl std::fmt::Display>) {
+        let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
+        if let Err(error) = result
+            && !was_failing
+        {
+            tracing::warn!(component = "chain", task, %error, "Background task failed and will be retried");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! A process that does not hold the chain's lease: it executes the leader's blocks from the shared database.
+//!
+//! It catches up before it serves a request, so clients behind a load balancer read their own writes. It never executes blocks
+//! concurrently with its own term as the leader.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, Notify};
+use tokio::time::timeout;
+
+use crate::handle::{Role, Shared};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a request waits for the leader's latest blocks.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Coordinates the standby's task with requests and with a takeover.
+#[derive(Debug, Default)]
+pub(crate) struct Standby {
+    is_active: AtomicBool,
+    executing: Mutex<()>,
+    wanted: Notify,
+}
+
+impl Shared {
+    /// Another process holds the lease.
+    pub(crate) async fn become_standby(&self) {
+        self.progress.lead(false);
+        self.standby.is_active.store(true, Ordering::SeqCst);
+        self.standby.wanted.notify_one();
+        self.adopt_handover().await;
+    }
+
+    /// This process has taken the lease.
+    pub(crate) async fn become_leader(&self) {
+        let _executing = self.standby.executing.lock().await;
+        if self.is_standby() {
+            self.stand_by().await;
+            self.adopt_handover().await;
+            self.standby.is_active.store(false, Ordering::SeqCst);
+            tracing::info!(component = "chain", "This process took over the chain's lease");
+        }
+        self.progress.lead(true);
+    }
+
+    pub(crate) fn is_standby(&self) -> bool {
+        self.standby.is_active.load(Ordering::SeqCst)
+    }
+
+    /// Waits until a standby has every block that is in the database now. False if it does not catch up in time.
+    pub(crate) async fn catch_up_with_leader(&self) -> bool {
+        if !self.is_standby() {
+            return true;
+        }
+        let catch_up = async {
+            let Ok(tip) = self.ledger.line.tip().await else { return false };
+            let (target, mut heights) = (tip.map_or(0, |tip| tip.height), self.progress.heights());
+            if *heights.borrow() < target {
+                self.standby.wanted.notify_one();
+            }
+            heights.wait_for(|height| *height >= target).await.is_ok()
+        };
+        timeout(CATCH_UP_TIME_MAX, catch_up).await.unwrap_or(false)
+    }
+
+    pub(super) async fn follow_leader(&self) {
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = self.standby.wanted.notified() => {}
+            }
+            let _executing = self.standby.executing.lock().await;
+            if self.is_standby() && !matches!(self.progress.role(), Role::Stopped(_)) {
+                self.stand_by().await;
+            }
+        }
+    }
+
+    /// Takes the role that the leader received through a promotion or a demotion.
+    async fn adopt_handover(&self) {
+        let role = match self.ledger.line.handover().await {
+            Ok(Some(handover)) if handover.is_here => Role::Sequencer { epoch: handover.epoch },
+            Ok(Some(_)) => Role::Follower,
+            Ok(None) => return,
+            Err(error) => return self.report(&error.into()),
+        };
+        let current = self.progress.role();
+        if current != role && !matches!(current, Role::Stopped(_)) {
+            self.progress.set_role(role);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The admission rules that concern a single transaction: its size, validity, price, nonce and cost.
+//!
+//! Capacity and eviction depend on the whole pool and are in `pending`.
+
+use super::Refused;
+use super::entry::Entry;
+use super::pending::Pending;
+use crate::execution::AccountState;
+use crate::{ChainCode, Height};
+
+/// A replacement pays at least this many hundredths of the price of the transaction whose nonce it takes.
+pub(crate) const REPLACEMENT_PERCENT: u32 = 110;
+
+impl Pending {
+    /// The checks that don't depend on other waiting transactions.
+    pub(super) fn check(&self, entry: &Entry, account: AccountState, height: Height) -> Result<(), Refused> {
+        let settings = &self.settings;
+        let refuse = |code, message: String| Err(Refused { code, message });
+        if entry.encoded_bytes > settings.transaction_bytes_max {
+            let message =
+                format!("{} bytes, and the limit is {}", entry.encoded_bytes, settings.transaction_bytes_max);
+            return refuse(ChainCode::Validation, message);
+        }
+        if entry.valid_until != 0 && entry.valid_until <= height {
+            let message = format!("valid until height {}, and the chain is at {height}", entry.valid_until);
+            return refuse(ChainCode::Validation, message);
+        }
+        if !entry.ordered {
+            return Ok(());
+        }
+        if entry.price < settings.price_min {
+            let message = format!("gas price {}, and the lowest is {}", entry.price, settings.price_min);
+            return refuse(ChainCode::Validation, message);
+        }
+        if entry.nonce < account.nonce || entry.nonce == u64::MAX {
+            return refuse(
+                ChainCode::Nonce,
+                format!("nonce {}, and the next is {}", entry.nonce, account.nonce),
+            );
+        }
+        if entry.cost > u128::from(account.balance) {
+            let message = format!("it may cost {}, and the balance is {}", entry.cost, account.balance);
+            return refuse(ChainCode::Credits, message);
+        }
+        Ok(())
+    }
+}
+
+/// Whether a transaction may take the nonce of one that is here.
+pub(super) fn replaceable(present: &Entry, entry: &Entry) -> Result<(), Refused> {
+    let enough = u128::from(entry.price) * 100 >= u128::from(present.price) * u128::from(REPLACEMENT_PERCENT);
+    if enough && entry.price > present.price {
+        return Ok(());
+    }
+    let message = format!(
+        "nonce {} is taken at gas price {}; a replacement pays at least 10 % more",
+        entry.nonce, present.price
+    );
+    Err(Refused { code: ChainCode::Nonce, message })
+}

@@ -1,0 +1,174 @@
+//! `accumen.simulate`: executes a transaction on the current state and discards its effects.
+//!
+//! The response has what a receipt would have, and a trace for the contract's author: log lines, and the
+//! call tree with each failure and backtrace. A simulation does not guarantee the later outcome.
+
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::params::{base64_bytes, function_input};
+use super::refusal::Refusal;
+use super::write::{must_be_sequencer, must_take_unsigned, transaction};
+use crate::answers::EventAnswer;
+use crate::bridge;
+use crate::execution::{Asker, CallTrace, LogLine};
+use crate::model::{Account, Action, Address, SignedTransaction};
+use crate::service::Chain;
+
+/// A transaction to try out: a call, or any signed one.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Simulation {
+    #[serde(alias = "signed")]
+    raw_tx: Option<String>,
+    contract: Option<String>,
+    entry: Option<String>,
+    args: Option<Box<RawValue>>,
+    /// Bytes for the function in hex, in place of arguments.
+    input: Option<String>,
+    /// The account that calls; the development sender if absent.
+    sender: Option<Account>,
+    /// Fee tokens that the call carries.
+    value: u64,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Simulated {
+    gas_used: u64,
+    events: Vec<EventAnswer>,
+    /// Whole credits that its operations cost on the outside ledger.
+    l0_credits: u64,
+    /// The cost of these credits in ACME depends on a price that only the outside ledger has.
+    acme: Option<String>,
+    #[serde(rename = "estimatedDNBytes")]
+    estimated_dn_bytes: u64,
+    success: bool,
+    #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
+    returned: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<i32>,
+    calls: Vec<SimulatedCall>,
+    logs: Vec<SimulatedLog>,
+    trace_truncated: bool,
+}
+
+/// A node of the call tree. Bytes are in hex.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SimulatedCall {
+    contract: Address,
+    entry: String,
+    input: String,
+    gas_used: u64,
+    success: bool,
+    #[serde(flatten)]
+    outcome: CallOutcome,
+    calls: Vec<SimulatedCall>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum CallOutcome {
+    Returned { r#return: String },
+    Failed { error: String, code: i32, backtrace: Vec<String> },
+}
+
+#[derive(Debug, Serialize)]
+struct SimulatedLog {
+    contract: Address,
+    level: &'static str,
+    text: String,
+}
+
+impl From<CallTrace> for SimulatedCall {
+    fn from(call: CallTrace) -> Self {
+        Self {
+            contract: call.contract,
+            entry: call.entry,
+            input: hex::encode(call.input),
+            gas_used: call.gas_used,
+            success: call.outcome.is_ok(),
+            outcome: match call.outcome {
+                Ok(returned) => CallOutcome::Returned { r#return: hex::encode(returned) },
+                Err(failure) => CallOutcome::Failed {
+                    error: failure.message,
+                    code: failure.code.number(),
+                    backtrace: call.backtrace,
+                },
+            },
+            calls: call.calls.into_iter().map(Self::from).collect(),
+        }
+    }
+}
+
+impl From<LogLine> for SimulatedLog {
+    fn from(LogLine { contract, level, text }: LogLine) -> Self {
+        let level = match level {
+            ..=1 => "debug",
+            2 => "info",
+            3 => "warn",
+            4.. => "error",
+        };
+        Self { contract, level, text }
+    }
+}
+
+pub(super) async fn simulate(chain: &Chain, asker: Asker, wish: Simulation) -> Result<Simulated, Refusal> {
+    must_be_sequencer(chain)?;
+    let executor = Arc::clone(chain.handle.executor());
+    // Before a module is compiled, so that simulations of one asker hold up no transaction that brings a module.
+    let turn = executor.turns().next(asker).await?;
+    let transaction = match (wish.raw_tx, wish.contract, wish.entry) {
+        (Some(signed), None, None) => {
+            let signed = SignedTransaction::decode(&base64_bytes(&signed, "rawTx")?)?;
+            if signed.is_unsigned() {
+                must_take_unsigned(chain)?;
+            }
+            // A module is compiled for those alone who could send it.
+            if matches!(signed.action(), Action::Deploy { .. } | Action::Upgrade { .. }) {
+                chain.handle.judge(&signed).await?;
+            }
+            signed.transaction().clone()
+        }
+        (None, Some(contract), Some(entry)) => {
+            let (contract, input) =
+                (contract.parse()?, function_input(wish.args.as_deref(), wish.input.as_deref())?);
+            let action = Action::Call { contract, entry, input, value: wish.value };
+            transaction(chain, wish.sender.unwrap_or(Account::DEVELOPMENT), action)
+        }
+        _ => return Err(Refusal::params("give rawTx, or contract and entry")),
+    };
+    let view = chain.handle.state().view();
+    let context = chain.handle.shared().next_block(&view)?;
+    // The turn lasts as long as the work, also if the caller goes.
+    let simulate = move || {
+        let traced = executor.trace(&view, &context, &transaction);
+        drop(turn);
+        traced
+    };
+    let (receipt, trace) = compute(simulate).await??;
+    let costs = receipt.operations.iter().map(bridge::cost);
+    let (l0_credits, estimated_dn_bytes) =
+        costs.fold((0, 0), |sum: (u64, u64), cost| (sum.0 + cost.0, sum.1 + cost.1));
+    let failure = receipt.outcome.as_ref().err();
+    Ok(Simulated {
+        gas_used: receipt.gas_used,
+        events: receipt.events.iter().map(EventAnswer::of).collect(),
+        l0_credits,
+        acme: None,
+        estimated_dn_bytes,
+        success: failure.is_none(),
+        returned: receipt.outcome.as_ref().ok().map(hex::encode),
+        error: failure.map(|failure| failure.message.clone()),
+        code: failure.map(|failure| failure.code.number()),
+        calls: trace.calls.into_iter().map(SimulatedCall::from).collect(),
+        logs: trace.logs.into_iter().map(SimulatedLog::from).collect(),
+        trace_truncated: trace.is_truncated,
+    })
+}
