@@ -76,6 +76,8 @@ struct Steady {
     transactions: u64,
     sequencer_mib: Vec<u64>,
     follower_mib: Vec<u64>,
+    /// Older generators do not report it.
+    disk_bytes_per_call: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -230,6 +232,9 @@ fn markdown(words: &str, measured: &Measured, judged: &[Judged]) -> Result<Strin
     row("execution alone on one thread, calls of the counter", format!("{:.0} a second", executed.per_sec))?;
     let revm = executed.revm_per_sec.map_or("not measured".to_owned(), |rate| format!("{rate:.0} a second"));
     row("`revm` alone on one thread, calls of a counter in EVM code, in memory", revm)?;
+    if let Some(bytes) = steady.disk_bytes_per_call {
+        row("disk space per call on the sequencer", format!("{bytes} bytes"))?;
+    }
     for (node, figures) in [("sequencer", &steady.sequencer_mib), ("follower", &steady.follower_mib)] {
         let figures: Vec<String> = figures.iter().map(u64::to_string).collect();
         row(
@@ -253,6 +258,7 @@ mod tests {
         let measured = Measured {
             load: serde_json::from_str(load).unwrap(),
             steady: Steady {
+                disk_bytes_per_call: None,
                 transactions: 8,
                 sequencer_mib: vec![50, 100, 105, 90],
                 follower_mib: vec![40, 50, 55, 60],

@@ -1,9 +1,10 @@
-//! `bowline-bench chain steady`: the memory of a sequencer and a follower under a long load.
+//! `bowline-bench chain steady`: the memory of a sequencer and a follower under a long load, and the disk space per call.
 //!
 //! Calls of one counter come in rounds, as fast as the sequencer takes them. After a round the follower catches up, and the memory of
 //! both is noted. The caches fill in the first half.
 
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use bowline_chain::Address;
@@ -42,8 +43,8 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let binary = node_binary(options.binary)?;
     let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
     let mut senders = Senders::new(SENDERS)?;
-    let mut sequencer =
-        Site::start(&binary, &scratch.path().join("sequencer"), sequencer_settings(&senders)).await?;
+    let folder = scratch.path().join("sequencer");
+    let mut sequencer = Site::start(&binary, &folder, sequencer_settings(&senders)).await?;
     let following = follower_settings(&sequencer.peer, sequencer.peer.until(0).await?.header.sequencer);
     let follower = Site::start(&binary, &scratch.path().join("follower"), following).await?;
     let counter: Address = "acc://counter".parse()?;
@@ -51,6 +52,7 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
 
     let (each, bar) = (options.transactions / ROUNDS, shown::progress(settings, ROUNDS, "rounds"));
     let mut memory_mib = [Vec::new(), Vec::new()];
+    let disk_before = allocated_bytes(&folder)?;
     for _ in 0..ROUNDS {
         let calls = senders.sign_in_turn(each, |_| call(&counter, "increment", &Value::Null));
         sequencer.commit(&calls, FLOW).await?;
@@ -61,17 +63,33 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         bar.inc(1);
     }
     bar.finish_and_clear();
+    let disk_bytes_per_call = allocated_bytes(&folder)?.saturating_sub(disk_before) / (each * ROUNDS);
     let highest = |rounds: &[u64]| rounds.iter().copied().max().unwrap_or_default();
     let [first, second]: [Vec<u64>; 2] =
         memory_mib.map(|noted| noted.chunks(ROUNDS_PER_FIGURE).map(highest).collect());
     if settings.is_json() {
-        let line = json!({ "transactions": each * ROUNDS, "sequencer_mib": first, "follower_mib": second });
+        let line = json!({
+            "transactions": each * ROUNDS, "sequencer_mib": first, "follower_mib": second,
+            "disk_bytes_per_call": disk_bytes_per_call,
+        });
         return shown::line(&line.to_string());
     }
+    shown::line(&format!("{disk_bytes_per_call} bytes of disk per call"))?;
     let calls = (1..).map(|figure| figure * each * ROUNDS_PER_FIGURE as u64);
     let rows = first.into_iter().zip(second).zip(calls);
     shown::table(
         ["calls", "sequencer MiB", "follower MiB"],
         rows.map(|((first, second), calls)| [calls, first, second].map(|figure| figure.to_string())),
     )
+}
+
+/// The disk space of a folder's files. A length would also count the holes of sparse files.
+fn allocated_bytes(folder: &Path) -> Result<u64> {
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        bytes += if metadata.is_dir() { allocated_bytes(&entry.path())? } else { metadata.blocks() * 512 };
+    }
+    Ok(bytes)
 }
