@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::chain_node::{
     CHAIN, account_of, assert_root, begun, call, head, receipt, settings, settings_of_several, submission,
+    until_begun,
 };
 use crate::commands::Person;
 use crate::node::{ADMIN_KEY, Node};
@@ -97,6 +98,7 @@ pub(crate) async fn a_resend_after_a_forced_promotion_is_paid_once(site: Arc<Tes
     network.until_paid(700).await;
     first.kill();
     let second = second.again().await;
+    until_begun(&second.api()).await;
     Person::with_key(&site, &second, ADMIN_KEY).asks("chain promote --force --yes").await;
     network.assert_resend_pays_nothing(&second, height).await;
 }
