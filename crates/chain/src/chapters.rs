@@ -246,7 +246,12 @@ async fn included(chain: &Chain, id: TxId) -> Result<Vec<Chapter>, Refusal> {
     chapters.extend(outside(chain, height).await);
     if let Some(receipt) = receipt {
         let written = chain.bridge.transactions_of(height, receipt.index).await?;
-        if !written.is_empty() {
+        let unfinished = chain.bridge.unfinished_operations(height, &receipt).await?;
+        chapters.extend(unfinished.iter().map(|(id, problem)| match problem {
+ Some(problem) => Chapter::wrong("done_outside", None, format!("{id} is a dead letter: {problem}")),
+ None => Chapter::pending("done_outside", format!("this node has no record that {id} was executed on Accumulate; check /bridge/stats on the active sequencer")),
+}));
+        if !written.is_empty() && unfinished.is_empty() {
             let told = "the outside ledger has its metadata, and has done what its contracts wanted there";
             chapters
                 .push(Chapter::done("done_outside", None, told).with("transactions", &written.join(", ")));

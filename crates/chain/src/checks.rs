@@ -15,6 +15,7 @@ use crate::watchdog::Overdue;
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ChainFacts {
     mode: String,
+    is_leading: Option<bool>,
     height: u64,
     lag: u64,
     last_block_age_secs: u64,
@@ -100,8 +101,7 @@ mod threshold {
     pub(super) const USED_PERCENT: u64 = 80;
     /// The longest acceptable wait of a transaction.
     pub(super) const WAIT_SECS: u64 = 300;
-    /// The longest acceptable wait for followers.
-    pub(super) const FINALITY_SECS: u64 = 15;
+
     /// Writes that may wait for the outside ledger.
     pub(super) const OUTSIDE_WRITES: u64 = 1_000;
 }
@@ -130,6 +130,9 @@ fn blocks(facts: &Fact<ChainFacts>) -> Finding {
             ),
             (None, _) => Finding::ok("blocks come"),
             (Some(problem), Some(stall)) => Finding::fail(problem, remedy(&stall.cause)),
+            (Some(problem), None) if facts.finality.as_ref().and_then(FinalityStatus::problem).is_some() => {
+                Finding::fail(problem, "see `bowline doctor --check chain_finality`")
+            }
             (Some(problem), None) if facts.lag > 0 => Finding::warn(
                 problem,
                 "wait while it catches up (`bowline chain status`); if it falls behind, give chain.execution.workers more cores",
@@ -244,7 +247,13 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
             };
         }
         let error = bridge.last_error.as_deref().unwrap_or("it does not say why");
-        let finding = if facts.mode != "sequencer" {
+        let is_inactive = facts.mode != "sequencer" || facts.is_leading == Some(false);
+        let finding = if is_inactive && bridge.failed > 0 {
+            Finding::warn(
+                "this node has dead letters from when it was the active sequencer",
+                "`bowline chain letters` lists them; make this node active to retry them",
+            )
+        } else if is_inactive {
             Finding::nothing("the node that makes the blocks writes to the outside ledger")
         } else if !bridge.connected && bridge.last_error.is_some() {
             Finding::fail(
@@ -315,12 +324,10 @@ fn finality(facts: &Fact<ChainFacts>) -> Finding {
         let Some(finality) = facts.finality.as_ref().filter(|finality| finality.min_followers > 0) else {
             return Finding::nothing("chain.min_followers is 0");
         };
-        let finding = match finality.wait_secs {
-            0..=threshold::FINALITY_SECS => Finding::ok("blocks become final"),
-            secs => Finding::fail(
-                format!(
-                    "no block has become final for {secs} s; receipts and bridge operations are withheld"
-                ),
+        let finding = match finality.problem() {
+            None => Finding::ok("blocks become final"),
+            Some(problem) => Finding::fail(
+                problem,
                 "start the missing followers and list their keys in chain.followers, or lower chain.min_followers and restart",
             ),
         };

@@ -11,17 +11,15 @@ extern crate bowline_route_macros as utoipa;
 
 mod activation;
 mod answers;
-mod block_clock;
-mod failover;
-mod tables;
-mod unique;
 mod archive;
 mod audit;
+mod block_clock;
 pub mod bridge;
 mod chapters;
 mod checks;
 mod config;
 pub mod execution;
+mod failover;
 mod feed;
 mod figures;
 mod follower;
@@ -44,12 +42,12 @@ mod rpc;
 mod service;
 mod state;
 pub mod sync;
+mod tables;
+mod unique;
 mod watchdog;
 
 pub use activation::Activation;
 pub use block_clock::ClockConfig;
-pub use tables::MIGRATIONS;
-pub use unique::unique_valid_until;
 pub use config::{
     Config, ExecutionConfig, GenesisAccount, Mode, PoolConfig, ReservedNamespace, Rules, SnapshotConfig,
     StateConfig, WasmConfig,
@@ -76,3 +74,5 @@ pub use state::{
     ReceiptPosition, ReceiptQuery, SnapshotError, Snapshots, State, StateAudit, StateError, StateFigures,
     StateProof, StateSettings, View, Writes, keys,
 };
+pub use tables::MIGRATIONS;
+pub use unique::unique_valid_until;

@@ -110,7 +110,7 @@ impl Chain {
         if silence > max {
             return Some(format!("no block for {} s", silence.as_secs()));
         }
-        self.staleness()
+        self.staleness().or_else(|| self.handle.shared().finality_status().problem())
     }
 
     /// Describes the lag of a follower that is too far behind to serve reads.

@@ -286,6 +286,26 @@ impl Bridge {
         }
     }
 
+    /// The operations of a transaction that this node has not seen executed, each with its error if it is a dead letter.
+    pub(crate) async fn unfinished_operations(
+        &self,
+        height: Height,
+        receipt: &crate::Receipt,
+    ) -> Result<Vec<(RowId, Option<String>)>, StoreError> {
+        let id =
+            |operation| RowId { height, item: Item::Operation { transaction: receipt.index, operation } };
+        let mut ids: Vec<RowId> = (0..).take(receipt.operations.len()).map(id).collect();
+        let Some(On { submitter, .. }) = &self.on else {
+            return Ok(ids.into_iter().map(|id| (id, None)).collect());
+        };
+        let read = move |store: &store::Store| {
+            let finished = store.finished(height)?;
+            ids.retain(|id| finished.iter().all(|(done, _)| done != id));
+            ids.into_iter().map(|id| Ok((id, store.letter(id)?.map(|row| row.problem)))).collect()
+        };
+        submitter.outbox.on_disk(read).await
+    }
+
     /// The network's transaction ids for one successful chain transaction: its operations and its metadata
     /// entry.
     ///

@@ -330,6 +330,13 @@ impl Store {
         })
     }
 
+    pub(super) fn letter(&self, id: RowId) -> Result<Option<Row>, StoreError> {
+        self.read(|transaction| {
+            let table = transaction.open_table(LETTERS)?;
+            table.get(id.key())?.map(|bytes| decode(id, bytes.value())).transpose()
+        })
+    }
+
     /// The number of dead letters.
     pub(super) fn letter_count(&self) -> Result<u64, StoreError> {
         self.read(|transaction| Ok(transaction.open_table(LETTERS)?.len()?))

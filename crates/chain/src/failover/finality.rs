@@ -25,6 +25,9 @@ use crate::{Account, Header, Height, Mode};
 /// How often acknowledgements are repeated and the stored height is read again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest wait for followers that is not reported as a problem.
+const WAIT_SECS_MAX: u64 = 15;
+
 /// A follower's signed statement that it has executed and stored a block and all earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Acknowledgement {
@@ -71,6 +74,15 @@ impl Acknowledgement {
     fn is_signed(&self) -> bool {
         AgentPublicKey::from_bytes(&self.follower.0)
             .is_ok_and(|key| key.verify(&Self::message(&self.block), &self.signature))
+    }
+}
+
+impl FinalityStatus {
+    pub(crate) fn problem(&self) -> Option<String> {
+        let secs = self.wait_secs;
+        (secs > WAIT_SECS_MAX).then(|| {
+            format!("no block has become final for {secs} s; receipts and bridge operations are withheld")
+        })
     }
 }
 

@@ -239,6 +239,12 @@ pub(super) async fn retry(
     principal.require_everything()?;
     let chain = state.chain()?;
     let RetryRequest { id } = parse_json(&body)?;
-    let is_sent_again = chain.bridge.retry(row("id", &id)?).await.map_err(Refusal::from)?;
+    let id = row("id", &id)?;
+    if chain.config.bridge.enable_bridge && !chain.makes_blocks() {
+        let fix = "retry it on the active sequencer; if only this node lists the dead letter, make this node active first";
+        let error = ApiError::new(Code::ServiceUnavailable, "the bridge runs only on the active sequencer");
+        return Err(error.without_retry_after().with_details(json!({ "fix": fix })));
+    }
+    let is_sent_again = chain.bridge.retry(id).await.map_err(Refusal::from)?;
     Ok(Json(Retry { is_sent_again }))
 }

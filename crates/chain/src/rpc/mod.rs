@@ -161,7 +161,7 @@ impl<'b> Request<'b> {
     /// Makes the calls.
     pub(crate) async fn answer(&self, chain: &Chain, caller: Caller) -> Response {
         chain.refresh().await;
-let mut answers = Answers::new(self);
+        let mut answers = Answers::new(self);
         for group in self.calls.chunk_by(|one, next| is_submission(one) && is_submission(next)) {
             let end = answers.end();
             let mut work: Vec<BoxFuture<'_, Outcome>> = Vec::with_capacity(group.len());

@@ -45,7 +45,9 @@ impl Refusal {
 
     /// The error for a transaction that will not be executed.
     pub(crate) fn dropped(code: ChainCode, dropped: crate::pool::Dropped) -> Self {
-        Self::new(code, dropped.message).with("reason", dropped.reason)
+        Self::new(code, dropped.message)
+            .with("reason", dropped.reason)
+            .with("fix", "it was not executed; send a new transaction if it is still needed")
     }
 
     /// Adds a named detail for programs.

@@ -21,7 +21,7 @@ mod state;
 // The laws name it so, since libFuzzer runs them, too.
 use bowline_chain as formats;
 
-// What writes the line is tested on both of its engines. 
+// What writes the line is tested on both of its engines.
 bowline_conformance::conformance! {
     bowline_store::Schema::with(&[bowline_chain::MIGRATIONS]);
     failover {

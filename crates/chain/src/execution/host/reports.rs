@@ -138,7 +138,14 @@ impl Call {
         let made = made.map_err(|error| self.session.fail(error))?;
         let made = made.and_then(|count| <[u8; 4]>::try_from(&*count).ok()).map_or(0, u32::from_be_bytes);
         if !scope.allows(&operation, made, self.run.time_ns) {
-            let message = format!("the scope of {contract} does not allow it to {name} here");
+            let cause = if scope == Scope::default() {
+                "it has no binding that both its owner and the bridge's key have submitted"
+            } else if scope.allows(&operation, 0, self.run.time_ns) {
+                "it has reached per_block_max"
+            } else {
+                "the binding has expired, or none of its rules covers these accounts and this amount or size"
+            };
+            let message = format!("the scope of {contract} does not allow it to {name}: {cause}");
             return Err(self.session.refuse(ChainCode::Authority, message));
         }
         if self.session.operations.len() >= OPERATIONS_MAX {
