@@ -9,15 +9,18 @@ pub(crate) mod accustress;
 mod acts;
 pub(crate) mod answers;
 mod bridge;
+mod clock;
 mod events;
 pub(crate) mod keys;
 mod promote;
 mod replay;
 pub(crate) mod rpc;
+mod scaffold;
 pub(crate) mod sending;
 mod show;
 pub(crate) mod simulator;
 pub(crate) mod snapshots;
+mod trace;
 
 use clap::Subcommand;
 
@@ -46,6 +49,9 @@ pub(crate) enum Command {
     Account(show::AccountOptions),
     /// List the contracts, or a contract's versions
     Contracts(show::ContractsOptions),
+    /// Create a Rust project with a contract, a test and the SDK
+    #[command(name = "create", visible_alias = "new")]
+    New(scaffold::Options),
     /// Call a contract
     Call(acts::CallOptions),
     /// Put a contract on the chain
@@ -75,6 +81,8 @@ pub(crate) enum Command {
     Retry(bridge::RetryOptions),
     /// Make this follower the sequencer
     Promote(promote::Options),
+    /// Set block time to the time of the sequencer's host, after a long outage or a clock fault
+    AcceptClock(clock::Options),
     /// Execute a node's blocks again, and compare
     Replay(replay::Options),
     /// Accounts of this machine
@@ -93,6 +101,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Events(options) => events::run(context, options).await,
         Command::Account(options) => show::account(context, options).await,
         Command::Contracts(options) => show::contracts(context, options).await,
+        Command::New(options) => scaffold::run(context, options),
         Command::Call(options) => Box::pin(acts::call(context, options)).await,
         Command::Deploy(options) => Box::pin(acts::deploy(context, options)).await,
         Command::Upgrade(options) => Box::pin(acts::upgrade(context, options)).await,
@@ -107,6 +116,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Letters(options) => bridge::letters(context, options).await,
         Command::Retry(options) => bridge::retry(context, options).await,
         Command::Promote(options) => promote::run(context, options).await,
+        Command::AcceptClock(options) => clock::run(context, options).await,
         Command::Replay(options) => Box::pin(replay::run(context, options)).await,
         Command::Keys(what) => keys::run(context, what),
     }

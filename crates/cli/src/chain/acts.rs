@@ -14,9 +14,10 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::answers::{Submitted, readable};
-use super::keys::AccountRef;
+use super::keys::{self, AccountRef};
 use super::rpc::Rpc;
 use super::sending::{SendArgs, perform, receipt_of, told};
+use super::trace;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -41,8 +42,8 @@ pub(crate) struct CallOptions {
     /// Only ask: no transaction, no fee, and the contract can write nothing
     #[arg(long, conflicts_with_all = ["simulate", "value"])]
     query: bool,
-    /// Execute it beside the chain, and keep nothing: shows the gas and the events that it would have
-    #[arg(long, conflicts_with = "value")]
+    /// Execute it without a transaction, and show its gas, events, log lines, call tree and backtraces
+    #[arg(long)]
     simulate: bool,
     /// Fee tokens that go to the contract with the call
     #[arg(long, value_name = "AMOUNT", default_value_t = 0)]
@@ -123,7 +124,7 @@ pub(crate) struct BindOptions {
 #[derive(Debug, Args)]
 pub(crate) struct FaucetOptions {
     /// The receiving account: 64 hex digits, or a name on this machine
-    #[arg(default_value = super::keys::DEFAULT_NAME, value_parser = AccountRef::parse)]
+    #[arg(default_value = keys::DEFAULT_NAME, value_parser = AccountRef::parse)]
     to: AccountRef,
 }
 
@@ -138,7 +139,18 @@ pub(super) async fn call(context: &Context, options: CallOptions) -> Outcome {
         return perform(context, &send, Action::Call { contract, entry, input, value }).await;
     }
     let method = if query { "query" } else { "simulate" };
-    let params = json!({ "contract": contract, "entry": entry, "input": hex::encode(input) });
+    let mut params = json!({ "contract": contract, "entry": entry, "input": hex::encode(input) });
+    if simulate {
+        match keys::load(context, &send.from) {
+            Ok(key) => params["sender"] = json!(keys::account_of(&key)),
+            // A simulation needs no account: the node then uses the development sender.
+            Err(_) if send.from == keys::DEFAULT_NAME => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    if value > 0 {
+        params["value"] = json!(value);
+    }
     let rpc = Rpc::of_node(context)?;
     if rpc.prints(context, method, params.clone())? {
         return Ok(Exit::Done);
@@ -157,6 +169,7 @@ pub(super) async fn call(context: &Context, options: CallOptions) -> Outcome {
         ("event", format!("{} {data}", event["type"].as_str().unwrap_or_default()))
     }));
     output::fields(fields)?;
+    trace::lines(&answer).iter().try_for_each(|line| output::line(line))?;
     match answer["error"].as_str() {
         Some(problem) => Err(Failure::no(format!("it would fail: {}", output::shown(problem, 1_000)))),
         None => Ok(Exit::Done),
@@ -193,7 +206,11 @@ pub(super) async fn bind(context: &Context, options: BindOptions) -> Outcome {
     let text = read_file(&file, INPUT_BYTES_MAX)?;
     let binding: Binding = serde_json::from_slice(&text)
         .map_err(|error| Failure::usage(format!("{} is no binding: {error}", file.display())))?;
-    perform(context, &send, Action::Bind { contract, binding }).await
+    let exit = perform(context, &send, Action::Bind { contract, binding }).await?;
+    crate::terminal::output::talk(
+        "note: a binding takes effect once both the owner and the bridge's key have submitted it",
+    );
+    Ok(exit)
 }
 
 pub(super) async fn faucet(context: &Context, options: FaucetOptions) -> Outcome {

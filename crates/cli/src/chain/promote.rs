@@ -16,7 +16,7 @@ use crate::terminal::output;
 /// `bowline chain promote`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Also if the present sequencer does not answer: what it made and no follower has is lost
+    /// Take over even if the sequencer does not respond. Blocks that only it has are abandoned
     #[arg(long)]
     force: bool,
     /// Do not ask before forcing
@@ -53,10 +53,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         }
         let former = match promotion.has_yielded {
             true => format!("has yielded, with {} transactions that waited", promotion.transactions),
-            false => {
-                "is given up, with the blocks that only it has; it stops as soon as it hears of this node"
-                    .to_owned()
-            }
+            false => "did not hand over; when it returns, it follows this node and forwards its transactions"
+                .to_owned(),
         };
         output::fields([
             ("this node", "makes the blocks".to_owned()),

@@ -162,6 +162,11 @@ impl From<ApiError> for CallError {
 }
 
 impl CallError {
+    /// Whether the node was unreachable or unavailable, so that the outcome is unknown.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.is(ChainCode::Unavailable) || matches!(self, Self::Api(error) if error.retryable())
+    }
+
     /// Whether the node refused for this reason.
     pub(crate) fn is(&self, code: ChainCode) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.code == code.number())
@@ -244,10 +249,16 @@ fn remedy(code: ChainCode, message: &str) -> Option<String> {
         ChainCode::Nonce => "send it again: the next nonce is looked up each time",
         ChainCode::Determinism => "`accucli audit-wasm --wasm FILE` names the instruction and its place",
         ChainCode::Version => "`bowline chain contracts ADDRESS` lists the versions",
+        ChainCode::Authority if message.contains("the scope of") => "see `bowline chain bind --help`",
         ChainCode::UpgradeNotAllowed | ChainCode::Authority => {
             "only the account that deployed a contract may"
         }
-        ChainCode::NotFound => "check the hash or the height, and that the transaction is in a block",
+        ChainCode::NotFound if message.contains("not final") => {
+            "`bowline doctor --check chain_finality` lists the followers"
+        }
+        ChainCode::NotFound if !message.starts_with("the transaction ") => {
+            "check the hash or the height, and that the transaction is in a block"
+        }
         _ => return None,
     };
     Some(step.to_owned())

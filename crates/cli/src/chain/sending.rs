@@ -1,7 +1,7 @@
 //! Signs transactions with an account of this machine, sends them, and waits until a block has them.
 //!
-//! The nonce is looked up for each transaction. One that was sent is never signed again with another nonce: without an answer to
-//! the submission it may be in the pool, and the failure says how to find out.
+//! The nonce is looked up for each transaction. A transaction is signed again only after the node has rejected its nonce. After
+//! any other failure it may be in the pool, and the error says how to find out.
 
 use std::time::Duration;
 
@@ -29,6 +29,9 @@ const CALL_GAS: u64 = 5_000_000;
 const BLOCK_WAIT_MAX: Duration = Duration::from_secs(120);
 
 const POLL: Duration = Duration::from_millis(50);
+const RESEND_TIME_MAX: Duration = Duration::from_secs(20);
+/// The longest backoff after a concurrent command has taken the nonce.
+const NONCE_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// Who signs a transaction, and what it may cost.
 #[derive(Debug, Clone, Args)]
@@ -98,7 +101,7 @@ impl Sender {
             nonce,
             gas_limit: price.gas.unwrap_or_default(),
             gas_price: price.gas_price.unwrap_or(self.price_min),
-            valid_until: 0,
+            valid_until: bowline_chain::unique_valid_until(),
             action,
         };
         let signed = SignedTransaction::sign(draft, &self.key);
@@ -120,16 +123,42 @@ impl Sender {
 
     /// Signs an action with the next nonce, and sends it.
     pub(crate) async fn send(&self, action: Action, price: Price) -> Result<TxId, Failure> {
-        let transaction = self.sign(action, self.next_nonce().await?, price);
-        let id = transaction.id();
-        match self.submit(&transaction).await {
-            Ok(()) => Ok(id),
-            Err(CallError::Api(error)) if error.retryable() => {
-                let step =
-                    format!("see with `bowline chain receipt {id}` whether it arrived, before you repeat it");
-                Err(Failure::from(error).next(step))
+        let (began, mut backoff) = (std::time::Instant::now(), POLL);
+        loop {
+            let transaction = self.sign(action.clone(), self.next_nonce().await?, price);
+            let id = transaction.id();
+            match self.submit(&transaction).await {
+                Ok(()) => return Ok(id),
+                Err(error) if error.is(ChainCode::Nonce) && began.elapsed() < BLOCK_WAIT_MAX => {
+                    // A proxy that repeats requests gets this error for a transaction that is already in a block.
+                    match self.rpc.try_call::<Value>("getTx", json!({ "txHash": id })).await {
+                        Ok(_) => return Ok(id),
+                        Err(error) if error.is(ChainCode::NotFound) => {}
+                        Err(error) => return Err(Failure::from(error).next(check_first(id))),
+                    }
+                    // The ID is random, and supplies the jitter.
+                    tokio::time::sleep(backoff * u32::from(id.0.as_bytes()[0]) / 256).await;
+                    backoff = (backoff * 2).min(NONCE_BACKOFF_MAX);
+                }
+                Err(error) if error.is_transient() => return self.resend(&transaction).await,
+                Err(error) => return Err(error.into()),
             }
-            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Repeats a submission whose outcome is unknown, with the same bytes, for as long as a takeover can last.
+    async fn resend(&self, transaction: &SignedTransaction) -> Result<TxId, Failure> {
+        let (id, began) = (transaction.id(), std::time::Instant::now());
+        loop {
+            tokio::time::sleep(POLL * 10).await;
+            match self.submit(transaction).await {
+                Ok(()) => return Ok(id),
+                Err(error) if error.is_transient() && began.elapsed() < RESEND_TIME_MAX => {}
+                Err(error) => {
+                    let known = self.rpc.try_call::<Value>("getTx", json!({ "txHash": id })).await;
+                    return known.map(|_| id).map_err(|_| Failure::from(error).next(check_first(id)));
+                }
+            }
         }
     }
 
@@ -137,6 +166,10 @@ impl Sender {
     pub(crate) async fn receipt(&self, id: TxId) -> Result<ReceiptFacts, Failure> {
         receipt_of(&self.rpc, id).await
     }
+}
+
+fn check_first(id: TxId) -> String {
+    format!("it may still be executed; check `bowline chain explain {id}` before you repeat the command")
 }
 
 /// The parameters with which a signed transaction is submitted.
@@ -151,18 +184,31 @@ pub(crate) async fn account(rpc: &Rpc, account: &Account) -> Result<AccountFacts
 
 /// The receipt of a transaction, once a block has it.
 pub(crate) async fn receipt_of(rpc: &Rpc, id: TxId) -> Result<ReceiptFacts, Failure> {
+    let (mut last_error, mut interval) = (None, POLL);
     let arrived = tokio::time::timeout(BLOCK_WAIT_MAX, async {
         loop {
             match rpc.try_call::<ReceiptFacts>("getTxReceipt", json!({ "hash": id })).await {
                 Ok(receipt) => return Ok(receipt),
-                Err(error) if error.is(ChainCode::NotFound) => tokio::time::sleep(POLL).await,
-                Err(error) => return Err(Failure::from(error)),
+                // The node may be restarting, or another one may be taking over.
+                Err(error)
+                    if error.is(ChainCode::NotFound)
+                        || error.is(ChainCode::RateLimited)
+                        || error.is_transient() =>
+                {
+                    last_error = Some(error)
+                }
+                Err(error) if error.is(ChainCode::TransactionFailed) => return Err(Failure::from(error)),
+                Err(error) => return Err(Failure::from(error).next(check_first(id))),
             }
+            tokio::time::sleep(interval).await;
+            interval = (interval + POLL / 5).min(POLL * 10);
         }
-    });
-    arrived.await.unwrap_or_else(|_| {
-        let cause = format!("no block has the transaction {id} after {} s", BLOCK_WAIT_MAX.as_secs());
-        Err(Failure::new(Exit::Unreachable, cause).next("`bowline chain status` says what is in the way"))
+    })
+    .await;
+    arrived.unwrap_or_else(|_| {
+        let detail = last_error.map(|error| format!(": {}", Failure::from(error).cause)).unwrap_or_default();
+        let cause = format!("transaction {id} has no receipt after {} s{detail}", BLOCK_WAIT_MAX.as_secs());
+        Err(Failure::new(Exit::Unreachable, cause).next(check_first(id)))
     })
 }
 
@@ -208,6 +254,15 @@ pub(crate) fn told(context: &Context, id: TxId, receipt: &ReceiptFacts) -> Outco
             fields.push(("answer", readable(returned)));
         }
         fields.extend(receipt.events.iter().map(|event| ("event", event.told())));
+        for operation in receipt.rest.get("operations").and_then(Value::as_array).into_iter().flatten() {
+            let [kind, account, value] =
+                ["type", "account", "value"].map(|name| operation[name].as_str().unwrap_or_default());
+            let payment = operation["amount"]
+                .as_u64()
+                .map(|amount| format!(": {amount} to {value}"))
+                .unwrap_or_default();
+            fields.push(("bridge operation", format!("{kind} {account}{payment}")));
+        }
         fields.extend(receipt.l0_tx_ids.iter().map(|hash| ("on Accumulate", hash.clone())));
         output::fields(fields)?;
     }

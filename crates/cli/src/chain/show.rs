@@ -99,6 +99,19 @@ struct Overview {
     mempool: Pool,
     peers: Vec<Peer>,
     set_aside: Vec<SetAside>,
+    rules_version: Option<u32>,
+    finality: Option<Finality>,
+    clock: Option<Clock>,
+}
+
+#[derive(Deserialize)]
+struct Finality {
+    height: Height,
+}
+
+#[derive(Deserialize)]
+struct Clock {
+    problem: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -204,7 +217,9 @@ pub(super) async fn status(context: &Context) -> Outcome {
         ("this node", work.to_owned()),
         ("height", format!("{} of {}", status.height, status.target)),
         ("last block", format!("{} s ago", status.last_block_age_secs)),
+        ("final block", status.finality.map_or(status.height, |finality| finality.height).to_string()),
         ("epoch", status.epoch.to_string()),
+        ("rules version", status.rules_version.map_or_else(|| "-".to_owned(), |version| version.to_string())),
         (
             "pool",
             format!(
@@ -214,7 +229,13 @@ pub(super) async fn status(context: &Context) -> Outcome {
             ),
         ),
         ("stream", format!("--tenant {} --store {}", status.tenant_id, status.store_id)),
-        ("problem", status.problem.unwrap_or_else(|| "none".to_owned())),
+        (
+            "problem",
+            status
+                .problem
+                .or(status.clock.and_then(|clock| clock.problem))
+                .unwrap_or_else(|| "none".to_owned()),
+        ),
     ])?;
     if !status.peers.is_empty() {
         let row = |peer: Peer| {
@@ -321,6 +342,9 @@ pub(super) async fn transaction(context: &Context, options: TransactionOptions) 
     };
     let transaction: Transaction = read(&found["transaction"])?;
     let place = match (found["height"].as_u64(), found["index"].as_u64()) {
+        (Some(height), Some(index)) if found["final"] == false => {
+            format!("block {height}, position {index}, not final")
+        }
         (Some(height), Some(index)) => format!("block {height}, position {index}"),
         _ => "waits for a block".to_owned(),
     };

@@ -150,7 +150,7 @@ pub(crate) async fn count(api: &Api) -> u64 {
 #[derive(Clone)]
 pub(crate) struct Wallet {
     pub(crate) api: Api,
-    key: SecretKey,
+    pub(crate) key: SecretKey,
 }
 
 impl Wallet {

@@ -13,8 +13,8 @@ use bowline_ves::SecretKey;
 use serde_json::{Value, json};
 
 use crate::chain_node::{
-    CHAIN, account_of, assert_root, begun, call, head, receipt, settings, settings_of_several, submission,
-    until_begun,
+    CHAIN, account_of, assert_root, begun, call, head, receipt, settings, settings_of_several, status,
+    submission,
 };
 use crate::commands::Person;
 use crate::node::{ADMIN_KEY, Node};
@@ -98,9 +98,21 @@ pub(crate) async fn a_resend_after_a_forced_promotion_is_paid_once(site: Arc<Tes
     network.until_paid(700).await;
     first.kill();
     let second = second.again().await;
-    until_begun(&second.api()).await;
+    until(async || status(&second.api()).await["is_leading"] == true).await;
     Person::with_key(&site, &second, ADMIN_KEY).asks("chain promote --force --yes").await;
     network.assert_resend_pays_nothing(&second, height).await;
+}
+
+pub(crate) async fn explain_shows_a_payment_that_has_not_been_sent(site: Arc<TestSite>) {
+    let node =
+        begun(&site.node("data").config(&settings(&json!({ "private_key": hex::encode([KEY; 32]) })))).await;
+    deploy(&node).await;
+    let (height, api) = (execute(&node, 2, pay(700)).await, node.api());
+    let block = call(&api, "getBlock", json!({ "height": height })).await.unwrap();
+    let hash = block["transactions"][0]["hash"].as_str().unwrap();
+    let life = api.get(&format!("/api/v1/chain/transactions/{hash}/explain")).await.json();
+    let last = life["chapters"].as_array().unwrap().last().unwrap();
+    assert!(last["name"] == "done_outside" && last["status"] == "pending", "{life}");
 }
 
 pub(crate) async fn a_resend_after_a_restore_is_paid_once(site: Arc<TestSite>) {

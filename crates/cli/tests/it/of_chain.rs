@@ -1,8 +1,15 @@
 //! The tests of the chain of contracts, in a list of their own; `main.rs` has those of all other subjects. `chain` is an EVM chain there.
 
 on_both! {
+    chain_authoring {
+        a_simulation_is_traced_and_runs_as_the_signer,
+    }
     chain_commands {
         a_person_deploys_calls_and_proves,
+    }
+    chain_failover {
+        concurrent_commands_with_one_key_are_separate_transactions,
+        dropped_transactions_report_their_reason_across_a_restart,
     }
     chain_faults {
         what_was_acknowledged_is_executed_once,
@@ -18,6 +25,10 @@ tests! { Sqlite:
         a_state_travels_in_a_file,
         blocks_are_anchored_on_the_outside_ledger,
     }
+    chain_failover {
+        pending_and_abandoned_transactions_survive_a_forced_promotion,
+        receipts_are_withheld_until_a_follower_has_the_block,
+    }
     chain_faults {
         a_follower_with_a_flipped_bit_stops_and_is_mended,
         a_follower_takes_over_also_from_a_slow_sequencer,
@@ -32,6 +43,12 @@ tests! { Sqlite:
         the_chains_metrics_are_there_and_count,
         blocks_come_in_the_time_that_is_set,
     }
+    chain_payments {
+        a_resend_after_a_forced_promotion_is_paid_once,
+        a_resend_after_a_restore_is_paid_once,
+        explain_shows_a_payment_that_has_not_been_sent,
+        blocks_recovered_from_a_peer_are_not_paid_again,
+    }
     chain_runbook {
         the_logs_patterns_are_found_under_their_faults,
     }
@@ -41,18 +58,38 @@ tests! { Sqlite:
 }
 
 mod external {
+    tests! { Postgres:
+        chain_payments {
+            sequencers_on_one_database_take_turns_and_pay_once,
+        }
+    }
+
     on_both! {
         procedures {
             every_block_of_the_chain_page_runs,
         }
     }
 
+    tests! { Postgres:
+        chain_failover {
+            a_standby_takes_over_with_every_acknowledged_transaction,
+        }
+    }
+
     tests! { Sqlite:
+        chain_failover {
+            a_wrong_host_clock_is_reported_and_can_be_undone,
+        }
         chain_faults {
             a_clock_that_steps_back_stops_no_chain,
         }
+        chain_clients {
+            python_sends_transactions,
+            typescript_installs_and_sends_transactions,
+        }
         chain_runbook {
             the_former_chains_commands_work,
+            a_follower_runs_next_to_a_sequencer_that_was_tuned_down,
         }
     }
 }
