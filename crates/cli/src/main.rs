@@ -136,67 +136,6 @@ enum Command {
     Man(man::Options),
 }
 
-/// The order of `bowline --help`: roughly the order in which a newcomer needs the commands.
-const ORDER: &[&str] = &[
-    "serve",
-    #[cfg(feature = "demo")]
-    "demo",
-    "config",
-    "migrate",
-    "append",
-    "tail",
-    "head",
-    "events",
-    "export",
-    "import",
-    #[cfg(feature = "consumers")]
-    "consumers",
-    "verify",
-    "backup",
-    "commitments",
-    #[cfg(feature = "anchor")]
-    "anchors",
-    "dead-letters",
-    #[cfg(feature = "triggers")]
-    "triggers",
-    #[cfg(feature = "triggers")]
-    "endpoints",
-    #[cfg(feature = "triggers")]
-    "deliveries",
-    #[cfg(feature = "triggers")]
-    "queue",
-    #[cfg(feature = "triggers")]
-    "indexer",
-    #[cfg(feature = "triggers")]
-    "chains",
-    "keys",
-    "api-keys",
-    "audit-log",
-    #[cfg(feature = "approvals")]
-    "approvals",
-    #[cfg(feature = "casper")]
-    "casper",
-    #[cfg(feature = "chain")]
-    "chain",
-    #[cfg(feature = "chain")]
-    "accumulate-simulator",
-    #[cfg(feature = "agents")]
-    "agent",
-    #[cfg(feature = "agents")]
-    "message",
-    #[cfg(feature = "agents")]
-    "cluster",
-    "census",
-    "schemas",
-    "explain",
-    "doctor",
-    "top",
-    "admin",
-    "bench",
-    "completions",
-    "man",
-];
-
 fn main() -> ExitCode {
     allocator::configure();
     if let Some(commit) = Some(env!("BUILD_COMMIT")).filter(|commit| !commit.is_empty()) {
@@ -264,10 +203,7 @@ fn run(cli: Cli) -> Outcome {
 
 /// The commands of all folders, in the order of the help.
 fn tree() -> clap::Command {
-    // Each named command moves to the end, so completions list them in this order as well.
-    ORDER.iter().enumerate().fold(Cli::command(), |tree, (place, name)| {
-        tree.mut_subcommand(name, |command| command.display_order(place))
-    })
+    terminal::groups::arrange(Cli::command())
 }
 
 /// A correct command line that begins with `serve`, read without the tree of all commands: that takes an eighth of a node's start.
@@ -318,9 +254,14 @@ mod tests {
         let mut declared: Vec<String> =
             Cli::command().get_subcommands().map(|command| command.get_name().to_owned()).collect();
         declared.sort_unstable();
-        let mut ordered: Vec<String> = ORDER.iter().map(|name| (*name).to_owned()).collect();
+        let mut ordered: Vec<String> = terminal::groups::names(&tree()).map(str::to_owned).collect();
         ordered.sort_unstable();
         assert_eq!(declared, ordered);
+        let help = tree().render_help().to_string();
+        assert!(
+            declared.iter().all(|name| help.contains(&format!("\n  {name} "))) && help.contains("--api-key"),
+            "{help}"
+        );
     }
 
     /// Each meaning has one verb; its other words are aliases at most.

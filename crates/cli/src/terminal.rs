@@ -8,6 +8,7 @@ pub(crate) mod context;
 #[cfg(all(test, feature = "demo"))]
 mod documented;
 pub(crate) mod exit;
+pub(crate) mod groups;
 pub(crate) mod local;
 pub(crate) mod man;
 pub(crate) mod output;
