@@ -3,13 +3,11 @@
 //! Quoting does not stop a spreadsheet from evaluating `=1+1` or reading `00123` as 123, so such text gets a leading
 //! apostrophe. So does text that already starts with one: removing one apostrophe always restores the value.
 
+use bowline_files::csv::{self, Quoting};
 use bowline_types::Timestamp;
-use csv::{QuoteStyle, Terminator, WriterBuilder};
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
-
-use crate::refusal::Refusal;
 
 /// Excel rounds numbers with more significant digits.
 const DIGITS_MAX: usize = 15;
@@ -64,28 +62,22 @@ pub(crate) fn write(
     header: Vec<String>,
     rows: impl Iterator<Item = Vec<String>>,
     delimiter: Delimiter,
-) -> Result<Vec<u8>, Refusal> {
-    let failed = |problem: String| Refusal::new(500, "INTERNAL_ERROR", problem);
-    let mut writer = WriterBuilder::new()
-        .delimiter(match delimiter {
-            Delimiter::Comma => b',',
-            Delimiter::Semicolon => b';',
-            Delimiter::Tab => b'\t',
-        })
-        .terminator(Terminator::CRLF)
-        .quote_style(QuoteStyle::NonNumeric)
-        .from_writer(Vec::from("\u{feff}"));
-    for row in std::iter::once(header).chain(rows) {
-        writer.write_record(row).map_err(|error| failed(error.to_string()))?;
-    }
-    writer.into_inner().map_err(|error| failed(error.to_string()))
+) -> Vec<u8> {
+    let delimiter = match delimiter {
+        Delimiter::Comma => b',',
+        Delimiter::Semicolon => b';',
+        Delimiter::Tab => b'\t',
+    };
+    let mut file = String::from("\u{feff}");
+    file.extend(
+        std::iter::once(header).chain(rows).map(|row| csv::row(&row, delimiter, Quoting::Text) + "\r\n"),
+    );
+    file.into_bytes()
 }
 
 /// A cell that stays text.
 pub(crate) fn text(text: &str) -> String {
-    let is_formula = text.starts_with(char::is_control)
-        || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-    if is_formula || text.starts_with('\'') || is_convertible(text) {
+    if csv::is_formula(text) || text.starts_with('\'') || is_convertible(text) {
         format!("'{text}")
     } else {
         text.to_owned()

@@ -2,6 +2,7 @@
 //!
 //! It has only data of the events. In CSV no text can become a formula of a spreadsheet.
 
+use bowline_files::csv::{Quoting, row};
 use bowline_store::StoredEvent;
 use bowline_types::{AgentId, EventId, Timestamp, parse_foreign};
 use bowline_ves::Hash;
@@ -12,7 +13,6 @@ use crate::definition::Definition;
 use crate::outcome_event::{self, OutcomeEvent};
 use crate::personnel::PersonRecord;
 use crate::record::{Actor, Method, Publication, Record};
-use crate::refusal::Refusal;
 use crate::spreadsheet::{self, Delimiter};
 
 /// One line of the trail.
@@ -118,15 +118,14 @@ impl Line {
 pub fn csv(lines: &[Line]) -> String {
     let mut text = format!("{HEADER}\r\n");
     for line in lines {
-        let cells = line.cells().map(|cell| quoted(&cell));
-        text.push_str(&cells.join(","));
+        text.push_str(&row(&line.cells(), b',', Quoting::Always));
         text.push_str("\r\n");
     }
     text
 }
 
 /// The same columns for a spreadsheet.
-pub(crate) fn excel_csv(lines: &[Line], delimiter: Delimiter) -> Result<Vec<u8>, Refusal> {
+pub(crate) fn excel_csv(lines: &[Line], delimiter: Delimiter) -> Vec<u8> {
     let rows = lines.iter().map(|line| {
         let [number, _, texts @ ..] = line.cells();
         [number, spreadsheet::time(line.at)]
@@ -135,13 +134,6 @@ pub(crate) fn excel_csv(lines: &[Line], delimiter: Delimiter) -> Result<Vec<u8>,
             .collect()
     });
     spreadsheet::write(HEADER.split(',').map(str::to_owned).collect(), rows, delimiter)
-}
-
-/// A cell in quotes. A text that a spreadsheet would take for a formula gets an apostrophe in front.
-fn quoted(cell: &str) -> String {
-    let is_formula = cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠']);
-    let apostrophe = if is_formula { "'" } else { "" };
-    format!("\"{apostrophe}{}\"", cell.replace('"', "\"\""))
 }
 
 #[cfg(test)]
@@ -159,7 +151,7 @@ mod tests {
             ("a,b\r\n=1", "\"a,b\r\n=1\""),
             ("", "\"\""),
         ] {
-            assert_eq!(quoted(cell), expected);
+            assert_eq!(row(&[cell.to_owned()], b',', Quoting::Always), expected);
         }
         assert_eq!(csv(&[]).trim_end().split(',').count(), 12);
     }

@@ -16,7 +16,6 @@ use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
-use crate::verify::read_document;
 
 /// `bowline schemas`.
 #[derive(Debug, Subcommand)]
@@ -169,9 +168,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     }
 }
 
-/// The JSON in a file, unchanged.
+/// A JSON file unchanged, or a YAML file as JSON.
 fn json_of(file: &std::path::Path) -> Result<Box<RawValue>, Failure> {
-    let text = read_document(file)?;
+    let text = bowline_files::Document::read(file)?.json()?;
     serde_json::from_str(&text)
         .map_err(|error| Failure::usage(format!("{} is not JSON: {error}", file.display())))
 }

@@ -12,8 +12,6 @@ mod receipt;
 mod state_proof;
 pub(crate) mod store;
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::Path;
 
 use bowline_types::Timestamp;
@@ -26,9 +24,6 @@ use crate::terminal::context::Context;
 #[cfg(feature = "anchor")]
 use crate::terminal::context::block_on;
 use crate::terminal::exit::{Failure, Outcome};
-
-/// Bytes that a proof, a receipt or an event may have.
-const DOCUMENT_BYTES_MAX: u64 = 64 << 20;
 
 /// The remedy for a document in a newer format.
 const UPGRADE: &str = "upgrade bowline and verify the file again; until then it is unverified";
@@ -78,31 +73,8 @@ fn is_stdin(path: &Path) -> bool {
 
 /// The whole text of a small file, or of standard input for `-`.
 pub(crate) fn read_document(path: &Path) -> Result<String, Failure> {
-    let refuse = |error: io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
-    let source: Box<dyn Read> =
-        if is_stdin(path) { Box::new(io::stdin()) } else { Box::new(File::open(path).map_err(refuse)?) };
-    let mut bytes = Vec::new();
-    source.take(DOCUMENT_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(refuse)?;
-    if bytes.len() as u64 > DOCUMENT_BYTES_MAX {
-        return Err(Failure::usage(format!("{} is larger than {DOCUMENT_BYTES_MAX} bytes", path.display())));
-    }
-    decode_text(bytes).ok_or_else(|| {
-        Failure::usage(format!("{} is not UTF-8 text", path.display())).next("save it as UTF-8")
-    })
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark as Windows PowerShell writes it.
-fn decode_text(bytes: Vec<u8>) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Option<Vec<u16>> = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
-        String::from_utf16(&units?).ok()
-    };
-    match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        _ => String::from_utf8(bytes).ok(),
-    }
+    bowline_files::read_text(path)
+        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
 }
 
 impl From<NewerFormat> for Failure {

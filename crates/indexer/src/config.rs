@@ -314,7 +314,7 @@ pub(crate) fn read_abi(abi: &Value) -> Result<JsonAbi, String> {
     let read = if text.trim_start().starts_with(['[', '{']) {
         text.to_owned()
     } else {
-        std::fs::read_to_string(text).map_err(|e| format!("{text} can't be read: {e}"))?
+        bowline_files::read_text(text.as_ref()).map_err(|e| format!("{text} can't be read: {e}"))?
     };
     parse(&json_value(&read).map_err(|e| e.to_string())?)
 }

@@ -228,7 +228,7 @@ fn parse_key(seed: &str, path: &Path) -> Result<SecretKey, DataError> {
 }
 
 fn read(path: &Path) -> Result<Option<String>, DataError> {
-    match fs::read_to_string(path) {
+    match bowline_files::read_text(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(cause) => Err(DataError::Io { path: path.to_owned(), cause }),

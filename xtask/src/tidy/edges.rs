@@ -19,6 +19,7 @@ struct Row {
 
 const CONFORMANCE: &str = "bowline-conformance";
 const DURABLE: &str = "bowline-durable";
+const FILES: &str = "bowline-files";
 const NEIGHBOURS: &str = "bowline-neighbours";
 const PROJECTION: &str = "bowline-projection";
 const ROUTE_MACROS: &str = "bowline-route-macros";
@@ -58,6 +59,7 @@ const LAYERS: &[Row] = &[
     Row { name: RUNTIME, layer: 0, may_use: &[TYPES] },
     Row { name: ROUTE_MACROS, layer: 0, may_use: &[] },
     Row { name: "bowline-workspace-hack", layer: 0, may_use: &[RUNTIME] },
+    Row { name: FILES, layer: 0, may_use: &[TYPES] },
     Row { name: DURABLE, layer: 0, may_use: &[] },
     Row { name: NEIGHBOURS, layer: 0, may_use: &[] },
     Row { name: STORE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
@@ -99,12 +101,12 @@ const LAYERS: &[Row] = &[
     Row {
         name: APPROVALS,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, DELIVERIES, ROUTE_MACROS],
+        may_use: &[TYPES, FILES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, DELIVERIES, ROUTE_MACROS],
     },
     Row {
         name: INDEXER,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART, ROUTE_MACROS],
+        may_use: &[TYPES, FILES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART, ROUTE_MACROS],
     },
     Row {
         name: CASPER,
@@ -155,6 +157,7 @@ const LAYERS: &[Row] = &[
         layer: 5,
         may_use: &[
             TYPES,
+            FILES,
             VES,
             RUNTIME,
             STORE,
@@ -183,6 +186,7 @@ const LAYERS: &[Row] = &[
         layer: 6,
         may_use: &[
             TYPES,
+            FILES,
             VES,
             RUNTIME,
             STORE,

@@ -180,7 +180,7 @@ async fn export(
         Format::Excel => (
             "text/csv; charset=utf-8",
             "approvals.csv",
-            excel_csv(&lines, query.delimiter.unwrap_or_default())?,
+            excel_csv(&lines, query.delimiter.unwrap_or_default()),
         ),
         Format::Json => {
             let text = serde_json::to_vec(&lines);

@@ -101,7 +101,7 @@ fn name_of(options: &Options) -> Result<AgentName, Failure> {
 
 /// The signature of a deployment, as hex.
 fn sign(file: &Path, name: &AgentName, code: &[u8], manifest: &Manifest) -> Result<String, Failure> {
-    let seed = std::fs::read_to_string(file).map_err(|error| unreadable(file, &error))?;
+    let seed = bowline_files::read_text(file).map_err(|error| unreadable(file, &error))?;
     let key = SecretKey::parse_hex(seed.trim()).map_err(|error| unreadable(file, &error))?;
     let hash = deployment_hash(name, code, manifest).map_err(|error| Failure::usage(error.to_string()))?;
     Ok(key.sign(hash.as_bytes()).to_string())

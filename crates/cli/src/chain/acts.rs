@@ -203,9 +203,7 @@ pub(super) async fn pause(context: &Context, options: PauseOptions, paused: bool
 
 pub(super) async fn bind(context: &Context, options: BindOptions) -> Outcome {
     let BindOptions { contract, binding: file, send } = options;
-    let text = read_file(&file, INPUT_BYTES_MAX)?;
-    let binding: Binding = serde_json::from_slice(&text)
-        .map_err(|error| Failure::usage(format!("{} is no binding: {error}", file.display())))?;
+    let binding: Binding = bowline_files::Document::read(&file)?.parse()?;
     let exit = perform(context, &send, Action::Bind { contract, binding }).await?;
     crate::terminal::output::talk(
         "note: a binding takes effect once both the owner and the bridge's key have submitted it",

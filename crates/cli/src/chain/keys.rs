@@ -124,7 +124,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<SecretKey>, Failure> {
         Ok(found) if found.len() > FILE_BYTES_MAX => {
             return Err(refuse("it is no key: 64 hex digits are one".to_owned()));
         }
-        Ok(_) => fs::read_to_string(path).map_err(|error| refuse(error.to_string()))?,
+        Ok(_) => bowline_files::read_text(path).map_err(|error| refuse(error.to_string()))?,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(refuse(error.to_string())),
     };

@@ -14,7 +14,6 @@ use crate::operate::serve::stop_signal;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
-use crate::verify::read_document;
 
 /// `bowline accumulate-simulator`.
 #[derive(Debug, Args)]
@@ -43,9 +42,8 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let Options { listen, block_ms, oracle, identities } = options;
     let identities: Vec<Identity> = match identities {
         None => Vec::new(),
-        Some(file) => serde_json::from_str(&read_document(&file)?).map_err(|error| {
-            Failure::usage(format!("{} is no list of identities: {error}", file.display()))
-                .next("`bowline help accumulate-simulator` has an example")
+        Some(file) => bowline_files::Document::read(&file)?.parse().map_err(|error| {
+            Failure::from(error).next("`bowline help accumulate-simulator` has an example")
         })?,
     };
     // Before it listens, so that no signal is lost.

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::Command;
 
+use bowline_files::decoding_reader;
 use bowline_types::json_value;
 use bowline_ves::canonicalize;
 use flate2::read::GzDecoder;
@@ -172,9 +173,9 @@ pub(super) fn file(path: &Path) -> Result<Source, Failure> {
     let standard_input = path.as_os_str() == "-";
     let refuse = |error: io::Error| Failure::usage(format!("{}: {error}", path.display()));
     let mut reader: Box<dyn BufRead> = if standard_input {
-        Box::new(io::stdin().lock())
+        Box::new(BufReader::new(decoding_reader(io::stdin())))
     } else {
-        Box::new(BufReader::new(File::open(path).map_err(refuse)?))
+        Box::new(BufReader::new(decoding_reader(File::open(path).map_err(refuse)?)))
     };
     let defaults = Defaults {
         event_type: "line.appended".to_owned(),
@@ -183,6 +184,7 @@ pub(super) fn file(path: &Path) -> Result<Source, Failure> {
         are_payloads: false,
     };
     let mut happenings = Vec::new();
+    let mut ignored = crate::line::append::lines::IgnoredMembers::default();
     let mut line = String::new();
     for number in 1.. {
         line.clear();
@@ -194,6 +196,7 @@ pub(super) fn file(path: &Path) -> Result<Source, Failure> {
         }
         let event = interpret(&line, number, &defaults)
             .map_err(|problem| Failure::usage(format!("{}: line {number}: {problem}", path.display())))?;
+        ignored.warn(number, &event);
         happenings.push(Happening {
             event_type: event.event_type,
             entity_type: event.entity_type,

@@ -45,7 +45,7 @@ const EVENT_TYPE: &str = "line.appended";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A line is one JSON value. An object that has event_type, entity_type, entity_id and payload gives those, and
-optionally event_id, created_at, command_id and base_version; its other fields are ignored. Any other value is the
+optionally event_id, created_at, command_id and base_version; its other fields are ignored with a warning. Any other value is the
 payload, with the types of the flags. Lines that carry event_id and created_at can be appended again safely: what is
 on the line already counts as replayed.
 
@@ -106,8 +106,16 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     };
     let batch = options.batch as usize;
     let (items, received) = mpsc::channel(2 * batch);
-    let reader =
-        Reader { stream, agent, defaults, items, buffered: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)) };
+    let name = options.file.map_or_else(|| "standard input".to_owned(), |file| file.display().to_string());
+    let reader = Reader {
+        stream,
+        agent,
+        defaults,
+        name,
+        ignored: std::cell::RefCell::default(),
+        items,
+        buffered: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)),
+    };
     reader.start(source)?;
     let sender = Sender { client: &client, batch, bar: &bar };
     send(context, stream, &sender, received, Origin::Lines).await

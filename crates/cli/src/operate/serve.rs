@@ -61,7 +61,7 @@ impl SettingsArgs {
     /// The settings with the data folder that the flags name.
     pub(crate) fn load(&self, context: &Context) -> Result<Config, Failure> {
         let mut config = Config::load(self.config.as_deref()).map_err(|error| {
-            Failure::usage(error.to_string())
+            Failure::usage(error.located(self.config.as_deref()))
                 .next("`bowline config dump` shows every setting with its default")
         })?;
         if let Some(data) = context.given_data() {

@@ -164,7 +164,7 @@ impl Context {
         if !is_loopback(url) {
             return Ok(None);
         }
-        let text = match fs::read_to_string(&path) {
+        let text = match bowline_files::read_text(&path) {
             Ok(text) => text,
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 return Ok(None);

@@ -51,6 +51,12 @@ pub(crate) struct Failure {
     pub(crate) code: Option<String>,
 }
 
+impl From<bowline_files::FileError> for Failure {
+    fn from(error: bowline_files::FileError) -> Self {
+        Self::usage(error.to_string())
+    }
+}
+
 impl Failure {
     pub(crate) fn new(exit: Exit, cause: impl Into<String>) -> Self {
         Self { exit, cause: cause.into(), next: None, code: None }

@@ -175,7 +175,7 @@ fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure> {
         if found.len() > FILE_BYTES_MAX {
             Err(ErrorKind::FileTooLarge.into())
         } else {
-            fs::read_to_string(path)
+            bowline_files::read_text(path)
         }
     }) {
         Ok(text) => text,

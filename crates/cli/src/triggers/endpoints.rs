@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::OrganizationArgs;
-use super::rules::{call_for_one, read_json};
+use super::rules::{call_for_one, located, with_file};
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -237,14 +237,18 @@ async fn show(context: &Context, one: One) -> Outcome {
 
 async fn create(context: &Context, options: CreateOptions) -> Outcome {
     let call = match &options.file {
-        Some(file) => Call::post(&PATH, &read_json(file)?)?.shown_as_file(file),
+        Some(file) => with_file(file, |body| Call::post(&PATH, body))?,
         None => {
             let config = json!({ "url": options.to });
             let written = json!({ "name": options.name, "event_types": options.events, "config": config });
             Call::post(&PATH, &written)?
         }
     };
-    let Some(text) = call_for_one(context, options.organization, call).await? else { return Ok(Exit::Done) };
+    let Some(text) =
+        call_for_one(context, options.organization, call).await.map_err(located(options.file.as_deref()))?
+    else {
+        return Ok(Exit::Done);
+    };
     print(context, &text)?;
     let made: Value = answers::parse(&text)?;
     let id = text_of(&made["data"]["id"]);
@@ -256,8 +260,10 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
 
 async fn update(context: &Context, UpdateOptions { one, file }: UpdateOptions) -> Outcome {
     let id = one.find(context).await?;
-    let call = Call::put(&One::path(&id, &[]), &read_json(&file)?)?.shown_as_file(&file);
-    let Some(text) = context.call(&one.organization.on(call)).await? else { return Ok(Exit::Done) };
+    let call = with_file(&file, |body| Call::put(&One::path(&id, &[]), body))?;
+    let Some(text) = context.call(&one.organization.on(call)).await.map_err(located(Some(&file)))? else {
+        return Ok(Exit::Done);
+    };
     print(context, &text)?;
     Ok(Exit::Done)
 }

@@ -8,11 +8,11 @@ mod show;
 mod trials;
 mod write;
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use bowline_client::{ApiError, Call};
-use bowline_types::{Code, json_value};
+use bowline_files::Document;
+use bowline_types::Code;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use uuid::Uuid;
@@ -32,9 +32,9 @@ pub(crate) enum Command {
     List(list::Options),
     /// Show one trigger with its conditions and actions
     Show(One),
-    /// Make a trigger from a JSON file
+    /// Make a trigger from a JSON or YAML file
     Create(write::CreateOptions),
-    /// Change the fields of a trigger that a JSON file names
+    /// Change the fields of a trigger that a JSON or YAML file names
     Update(write::UpdateOptions),
     /// Delete a trigger, its state, and its jobs that were never attempted
     Delete(write::DeleteOptions),
@@ -86,20 +86,27 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     }
 }
 
-/// A JSON file; `-` is standard input.
+/// A JSON or YAML file; `-` is standard input.
 pub(super) fn read_json(path: &Path) -> Result<Value, Failure> {
-    let refused = |error: &dyn std::fmt::Display| {
-        Failure::usage(format!("cannot use {}: {error}", path.display())).next(
-            "write JSON such as {\"name\":\"n\",\"registry\":\"reputation\",\"conditions\":[],\"actions\":[]}",
-        )
-    };
-    let mut text = String::new();
-    match path == Path::new("-") {
-        true => std::io::stdin().read_to_string(&mut text).map(drop),
-        false => std::fs::read_to_string(path).map(|read| text = read),
+    Ok(Document::read(path)?.value()?)
+}
+
+/// A request whose body is a file. `--curl` names the file only if curl can send it unchanged.
+pub(super) fn with_file(
+    path: &Path,
+    request: impl FnOnce(&Value) -> Result<Call, ApiError>,
+) -> Result<Call, Failure> {
+    let document = Document::read(path)?;
+    let call = request(&document.value()?)?;
+    Ok(if document.is_plain_json() { call.shown_as_file(path) } else { call })
+}
+
+/// Adds the line of the field that the server rejected. A pipe cannot be read again.
+pub(super) fn located(path: Option<&Path>) -> impl FnOnce(Failure) -> Failure {
+    move |failure| match path.filter(|path| path.is_file()).map(Document::read) {
+        Some(Ok(document)) => Failure { cause: document.locate(&failure.cause), ..failure },
+        _ => failure,
     }
-    .map_err(|error| refused(&error))?;
-    json_value(&text).map_err(|error| refused(&error))
 }
 
 /// Makes a call that needs an organization. An administrator's key has none, so the remembered tenant is used; it is
@@ -130,10 +137,10 @@ fn lacks_organization(error: &ApiError) -> bool {
     code == Code::MissingRequiredField.as_str() && error.names_field(ORGANIZATION)
 }
 
-/// The path of a JSON file.
+/// The path of a JSON or YAML file.
 #[derive(Debug, Args)]
 struct FileArgs {
-    /// A JSON file; - for standard input
+    /// A JSON or YAML file; - for standard input
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 }

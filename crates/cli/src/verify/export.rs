@@ -4,9 +4,10 @@
 //! event and its line.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read as _};
+use std::io::{self, BufRead, Cursor, Read as _};
 use std::path::{Path, PathBuf};
 
+use bowline_files::JsonLines;
 use bowline_types::AgentId;
 use bowline_ves::{
     AgentPublicKey, ExportError, ExportReport, SequencerKeyRecord, TrustedKeys, verify_export,
@@ -20,7 +21,6 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::{output, progress};
 
-const READ_BYTES: usize = 1 << 20;
 /// Bytes of the first line that are read for its keys; the verifier reads the whole line anyway.
 const HEADER_BYTES_MAX: u64 = 1 << 20;
 
@@ -92,11 +92,11 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
     };
     let (reader, bar): (Box<dyn BufRead>, _) = if is_stdin(&options.file) {
         let bar = progress::bytes(context.quiet(), None);
-        (Box::new(BufReader::with_capacity(READ_BYTES, bar.wrap_read(io::stdin()))), bar)
+        (Box::new(JsonLines::new(bar.wrap_read(io::stdin()))), bar)
     } else {
         let file = File::open(&options.file).map_err(refuse)?;
         let bar = progress::bytes(context.quiet(), file.metadata().ok().map(|found| found.len()));
-        (Box::new(BufReader::with_capacity(READ_BYTES, bar.wrap_read(file))), bar)
+        (Box::new(JsonLines::new(bar.wrap_read(file))), bar)
     };
     let (header, reader) = peek_header(reader).map_err(refuse)?;
     let mut events: u64 = 0;
@@ -265,18 +265,25 @@ fn error_json(error: &ExportError) -> Value {
 
 fn remedy(error: &ExportError) -> &'static str {
     match error {
-        ExportError::Truncated { .. } => "get the file again: it was cut off on the way",
-        ExportError::BadHeader { .. } => "see that the file was made by `bowline export`",
+        ExportError::Truncated { .. } => "the file is incomplete; copy or export it again",
+        ExportError::BadHeader { .. } => {
+            "use the file as `bowline export` wrote it, with one JSON value per line; a reformatted copy cannot be verified"
+        }
+        ExportError::BadLine { problem, .. } if problem.contains("UTF-8") => {
+            "the file was saved in another encoding; use the original, or convert it back to UTF-8"
+        }
+        ExportError::BadLine { .. } => {
+            "an editor may have wrapped or reformatted this line; use the file as `bowline export` wrote it"
+        }
+        ExportError::ContentHash { .. } => {
+            "every signature is valid, but the file was reformatted or an unsigned member changed; use the file as `bowline export` wrote it"
+        }
         ExportError::NewerFormat { .. } => super::UPGRADE,
         ExportError::BadKey { .. } => {
             "compare the key with the one that the sequencer or the agent publishes, over another channel"
         }
-        ExportError::Io { .. }
-        | ExportError::BadLine { .. }
-        | ExportError::BadEvent { .. }
-        | ExportError::BadCommitment { .. }
-        | ExportError::ContentHash { .. } => {
-            "get the file again from its source; if the same is wrong there, the source is not to be trusted"
+        ExportError::Io { .. } | ExportError::BadEvent { .. } | ExportError::BadCommitment { .. } => {
+            "verify a fresh copy from the source, because saving with another character set also alters content; if that fails too, the source is not to be trusted"
         }
     }
 }

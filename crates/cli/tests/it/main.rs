@@ -120,6 +120,7 @@ mod released_node;
 mod rights;
 mod roles;
 mod runbook;
+mod saved_files;
 mod schema_changes;
 mod schemas;
 mod separate;
@@ -175,6 +176,11 @@ mod of_cluster;
 mod of_compatibility;
 
 on_both! {
+    saved_files {
+        a_resaved_export_verifies_and_imports,
+        append_reports_what_it_drops_and_csv_has_no_formulas,
+        triggers_and_schemas_can_be_yaml,
+    }
     schema_changes {
         a_node_runs_on_the_expanded_schema_of_the_next_release,
     }
@@ -312,6 +318,9 @@ on_both! {
 }
 
 tests! { Sqlite:
+    saved_files {
+        settings_can_be_json_and_have_empty_sections,
+    }
     backup_history {
         a_rejected_restore_places_no_keys_and_a_differing_key_is_reported,
     }

@@ -50,7 +50,9 @@ impl Config {
         expand_within(&mut tables, "", &Process)?;
         let network = flags.network.clone().or_else(|| Process.get(NETWORK));
         let invalid = |problems: Vec<String>| {
-            let named = problems.into_iter().map(|problem| format!("{}: {problem}", file.display()));
+            let named = problems
+                .into_iter()
+                .map(|problem| super::load::locate(Some(file), format!("{}: {problem}", file.display())));
             ConfigError::Problems(named.collect())
         };
         let mut original = Original::read(&tables, network.as_deref()).map_err(invalid)?;
@@ -106,7 +108,12 @@ impl Config {
             Ok(known) => {
                 let keys = known.lines().map(str::trim).filter(|line| !line.is_empty());
                 let keys = keys.map(str::parse::<Account>).collect::<Result<Vec<_>, _>>();
-                keys.map_err(|problem| io::Error::other(format!("{}: {problem}", file.display())))?
+                keys.map_err(|problem| {
+                    io::Error::other(super::load::locate(
+                        Some(file),
+                        format!("{}: {problem}", file.display()),
+                    ))
+                })?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let found = sequencers_of(&self.chain).await.map_err(io::Error::other)?;

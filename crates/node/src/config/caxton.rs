@@ -94,7 +94,8 @@ impl Config {
         let problems: Vec<String> =
             leaves.iter().filter_map(|(name, value)| take(&mut draft, name, value)).collect();
         if !problems.is_empty() {
-            let named = problems.into_iter().map(|problem| format!("{place}{problem}"));
+            let named =
+                problems.into_iter().map(|problem| super::load::locate(file, format!("{place}{problem}")));
             return Err(ConfigError::Problems(named.collect()));
         }
         for (variable, setting) in OF_CLUSTERS {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use bowline_files::Document;
 use serde_json::{Map, Value};
 
 use super::environment::{ENVIRONMENT, Process, UNSERVED, cleaned, environment, is_for_us, remarks};
@@ -26,7 +27,7 @@ pub enum ConfigError {
         /// The system's reason.
         cause: std::io::Error,
     },
-    /// The file is not YAML or TOML, by its ending.
+    /// The file is not valid YAML, TOML or JSON.
     #[error("{path}: {problem}")]
     Syntax {
         /// The file.
@@ -71,6 +72,28 @@ pub enum ConfigError {
     /// Values that don't fit together.
     #[error("{}", .0.join("; "))]
     Problems(Vec<String>),
+}
+
+impl ConfigError {
+    /// The message, with the line of each invalid setting that is in `file`.
+    pub fn located(&self, file: Option<&Path>) -> String {
+        match self {
+            Self::Several(faults) => {
+                faults.iter().map(|fault| fault.located(file)).collect::<Vec<_>>().join("; ")
+            }
+            Self::Unknown { .. } => locate(file, self.to_string()),
+            Self::Value { from, .. } if from.is_empty() => locate(file, self.to_string()),
+            _ => self.to_string(),
+        }
+    }
+}
+
+/// Adds the line of the setting that a message names. A pipe cannot be read again.
+pub(super) fn locate(file: Option<&Path>, message: String) -> String {
+    match file.filter(|file| file.is_file()).map(Document::read) {
+        Some(Ok(document)) => document.locate(&message),
+        _ => message,
+    }
 }
 
 /// Where variables come from.
@@ -125,7 +148,7 @@ impl Config {
         let (usable, faults) = Self::examine(file, &Process);
         let faults = faults.into_iter().flat_map(|fault| match fault {
             ConfigError::Problems(problems) => problems,
-            fault => vec![fault.to_string()],
+            fault => vec![fault.located(file)],
         });
         faults.chain(usable.problems()).collect()
     }
@@ -198,15 +221,10 @@ impl Config {
 
 pub(super) fn parse(path: &Path) -> Result<Value, ConfigError> {
     let text =
-        std::fs::read_to_string(path).map_err(|cause| ConfigError::Read { path: path.to_owned(), cause })?;
+        bowline_files::read_text(path).map_err(|cause| ConfigError::Read { path: path.to_owned(), cause })?;
     let syntax = |problem: String| ConfigError::Syntax { path: path.to_owned(), problem };
-    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
-    let tree: Value = match extension.to_str() {
-        Some("yaml" | "yml") if text.trim().is_empty() => Value::Null,
-        Some("yaml" | "yml") => serde_saphyr::from_str(&text).map_err(|error| syntax(error.to_string()))?,
-        Some("toml") => toml::from_str(&text).map_err(|error| syntax(error.to_string()))?,
-        _ => return Err(syntax("the file's name ends in neither .yaml nor .toml".to_owned())),
-    };
+    let tree =
+        Document::new(path, text).with_legacy_scalars().value().map_err(|error| syntax(error.problem))?;
     match tree {
         Value::Object(_) => Ok(tree),
         Value::Null => Ok(Value::Object(Map::new())),
@@ -255,7 +273,9 @@ fn fit(
         map.retain(|key, value| {
             let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
             if let Some(default) = known.get(key) {
-                return fit(value, default, &path, source, faults);
+                // A section whose lines are all commented out keeps its defaults.
+                let is_empty_section = value.is_null() && default.is_object();
+                return !is_empty_section && fit(value, default, &path, source, faults);
             }
             faults.push(match refusal_of_setting(&path) {
                 Some(refusal) => ConfigError::NotBuilt { path, from: String::new(), refusal },

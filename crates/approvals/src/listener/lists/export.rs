@@ -235,6 +235,6 @@ impl Table {
             }
             row
         });
-        spreadsheet::write(self.header, rows, delimiter)
+        Ok(spreadsheet::write(self.header, rows, delimiter))
     }
 }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use bowline_client::Call;
+use bowline_files::csv::{self, Quoting};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::Timestamp;
 use clap::{Args, Subcommand};
@@ -117,11 +118,7 @@ async fn actions(site: &Site<'_>, filter: &Filter) -> Result<Vec<Value>, Failure
 
 /// Actions as CSV with a line of titles. A cell that a spreadsheet would take for a formula gets a quote in front.
 fn csv(actions: &[Value]) -> String {
-    let cell = |value: String| {
-        let guard = if value.starts_with(['=', '+', '-', '@']) { "'" } else { "" };
-        format!("\"{guard}{}\"", value.replace('"', "\"\""))
-    };
-    let row = |action: &Value| MEMBERS.map(|member| cell(text(&action[member]))).join(",");
+    let row = |action: &Value| csv::row(&MEMBERS.map(|member| text(&action[member])), b',', Quoting::Always);
     let rows = std::iter::once(MEMBERS.join(",")).chain(actions.iter().map(row));
     rows.map(|row| row + "\n").collect()
 }

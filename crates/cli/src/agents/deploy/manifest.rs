@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use bowline_agents::{Capability, Manifest};
-use bowline_types::parse_foreign;
+use bowline_files::{Document, parse_environment};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -83,14 +83,7 @@ pub(super) fn unreadable(file: &Path, problem: &dyn std::fmt::Display) -> Failur
 }
 
 pub(in crate::agents) fn read_manifest(file: &Path) -> Result<Manifest, Failure> {
-    let tree: Value = match file.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) {
-        true => {
-            let read = read_document(file)?;
-            parse_foreign(read.as_bytes()).map_err(|error| unreadable(file, &error))?
-        }
-        false => bowline_node::read_tables(file).map_err(|error| Failure::usage(error.to_string()))?,
-    };
-    serde_path_to_error::deserialize(tree).map_err(|error| unreadable(file, &error))
+    Ok(Document::read(file)?.with_legacy_scalars().parse::<Option<Manifest>>()?.unwrap_or_default())
 }
 
 fn expand_secrets(manifest: &mut Manifest) -> Result<(), Failure> {
@@ -105,46 +98,12 @@ fn expand_secrets(manifest: &mut Manifest) -> Result<(), Failure> {
 
 /// The variables of a file with `NAME=VALUE` lines.
 fn read_environment(file: &Path) -> Result<Vec<(String, String)>, Failure> {
-    let read = read_document(file)?;
-    let lines = (1..).zip(read.lines().map(str::trim));
-    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let pairs = lines.map(|(number, line)| {
-        let pair = split_variable(line).map(|(name, value)| (name.to_owned(), value.to_owned()));
-        pair.ok_or_else(|| unreadable(file, &format!("line {number} is not NAME=VALUE with matching quotes")))
-    });
-    pairs.collect()
-}
-
-/// Removes `export`, enclosing quotes and a comment. Unlike with dotenv libraries, `$`, `\` and inner spaces stay literal.
-fn split_variable(line: &str) -> Option<(&str, &str)> {
-    let (name, text) = line.split_once('=')?;
-    let name = name.trim_end();
-    let value = match text.trim_start().split_at_checked(1) {
-        Some((quote @ ("\"" | "'"), quoted)) => {
-            let (value, rest) = quoted.split_once(quote)?;
-            (rest.is_empty() || rest.trim_start().starts_with('#')).then_some(value)?
-        }
-        _ => text.split(" #").next()?.split("\t#").next()?.trim(),
-    };
-    Some((name.strip_prefix("export ").unwrap_or(name).trim_start(), value))
+    parse_environment(&read_document(file)?).map_err(|problem| unreadable(file, &problem))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_variable_loses_only_its_shell_syntax() {
-        for value in ["", "two words", "é", "pa$$word", r"C:\new", "#fff", "a=b", r#"{"a": 1}"#] {
-            for line in
-                [format!("A={value}"), format!("export A={value}\t# it's"), format!("A = '{value}' # it's")]
-            {
-                assert_eq!(split_variable(&line), Some(("A", value)), "{line}");
-            }
-        }
-        assert_eq!(split_variable(r#"A=" # ""#), Some(("A", " # ")));
-        assert_eq!(["A", "A='open", "A='a'b"].map(split_variable), [None; 3]);
-    }
 
     #[test]
     fn a_manifest_is_made_of_a_file_and_options_and_checked() {

@@ -16,7 +16,6 @@ use crate::agents::deploy::manifest::read_manifest;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
-use crate::verify::read_document;
 
 /// `bowline agent test`.
 #[derive(Debug, Args)]
@@ -73,19 +72,19 @@ fn read_scenarios(folder: &Path) -> Result<Vec<(String, Scenario)>, Failure> {
     for entry in fs::read_dir(folder).map_err(file_error(folder))? {
         let path = entry.map_err(file_error(folder))?.path();
         let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
-        if matches!(extension.to_str(), Some("yaml" | "yml" | "toml" | "jsonl" | "jsonc" | "json5")) {
-            return Err(Failure::usage(format!("{}: scenarios must be JSON files (*.json)", path.display()))
+        if matches!(extension.to_str(), Some("toml" | "jsonl" | "jsonc" | "json5")) {
+            return Err(Failure::usage(format!("{}: scenarios must be JSON or YAML files", path.display()))
                 .next("convert it, or move it to a subfolder if it is not a scenario"));
         }
-        if extension == "json" {
+        if bowline_files::Format::of_extension(&path).is_some() {
             let file = path.display().to_string();
-            let scenario = Scenario::parse(&read_document(&path)?)
+            let scenario = Scenario::parse(&bowline_files::Document::read(&path)?.json()?)
                 .map_err(|error| Failure::usage(format!("{file}: {error}")))?;
             scenarios.push((file, scenario));
         }
     }
     if scenarios.is_empty() {
-        return Err(Failure::usage(format!("{} has no scenarios (*.json)", folder.display())));
+        return Err(Failure::usage(format!("{} has no scenarios (*.json or *.yaml)", folder.display())));
     }
     scenarios.sort_by(|(left, _), (right, _)| left.cmp(right));
     Ok(scenarios)
@@ -101,6 +100,8 @@ mod tests {
         fs::write(folder.path().join("a.JSON"), r#"[{"restart":true}]"#).unwrap();
         assert_eq!(read_scenarios(folder.path()).unwrap().len(), 1);
         fs::write(folder.path().join("b.yaml"), "- restart: true").unwrap();
+        assert_eq!(read_scenarios(folder.path()).unwrap().len(), 2);
+        fs::write(folder.path().join("c.json5"), "[]").unwrap();
         assert!(read_scenarios(folder.path()).err().unwrap().cause.contains("must be JSON"));
     }
 }

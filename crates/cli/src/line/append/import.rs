@@ -4,7 +4,7 @@
 //! sends anything. Importing a file again is safe: events that are on the line count as replayed.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader};
+use std::io::BufRead as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,8 +24,6 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::{output, progress};
 use crate::verify::export;
-
-const READ_BYTES: usize = 1 << 20;
 
 /// `bowline import`.
 #[derive(Debug, Args)]
@@ -104,7 +102,7 @@ impl ExportReader {
     }
 
     fn read_all(&self, file: File) -> Result<(), Closed> {
-        let mut input = BufReader::with_capacity(READ_BYTES, file);
+        let mut input = bowline_files::JsonLines::new(file);
         let (mut text, mut offset) = (String::new(), 0);
         for line in 1.. {
             text.clear();

@@ -4,12 +4,14 @@
 //! all four fields of an event and one of the wrong type is an error.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::str::FromStr;
 
 use bowline_types::{CommandId, EventId};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+
+use crate::terminal::output;
 
 /// The fields that a payload line lacks.
 #[derive(Debug, Clone)]
@@ -33,6 +35,38 @@ pub(crate) struct LineEvent {
     pub(crate) payload: Box<str>,
     pub(crate) command_id: Option<CommandId>,
     pub(crate) base_version: Option<u64>,
+    /// The line's other members, which an event cannot hold.
+    ignored: Vec<String>,
+}
+
+const EVENT_MEMBERS: [&str; 8] = [
+    "event_type",
+    "entity_type",
+    "entity_id",
+    "payload",
+    "event_id",
+    "created_at",
+    "command_id",
+    "base_version",
+];
+/// Distinct names that get a warning.
+const WARNINGS_MAX: usize = 100;
+
+/// Warns once about each member that is not stored.
+#[derive(Debug, Default)]
+pub(crate) struct IgnoredMembers(HashSet<String>);
+
+impl IgnoredMembers {
+    pub(crate) fn warn(&mut self, line: u64, event: &LineEvent) {
+        for name in &event.ignored {
+            let name = output::shown(name, 100);
+            if self.0.len() < WARNINGS_MAX && self.0.insert(name.to_string()) {
+                output::talk(&format!(
+                    "warning: line {line}: `{name}` is not stored, here or in later lines; move it into `payload` to keep it"
+                ));
+            }
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -62,7 +96,10 @@ pub(crate) fn interpret(text: &str, number: u64, defaults: &Defaults) -> Result<
     if text.starts_with('{') {
         let shape: Shape<'_> = serde_json::from_str(text).map_err(not_json)?;
         if let Some(event) = shape.event()? {
-            return Ok(event);
+            let members: BTreeMap<String, &RawValue> = serde_json::from_str(text).map_err(not_json)?;
+            let ignored =
+                members.into_keys().filter(|name| !EVENT_MEMBERS.contains(&name.as_str())).collect();
+            return Ok(LineEvent { ignored, ..event });
         }
         if let Some(missing) = shape.missing().filter(|_| !defaults.are_payloads) {
             return Err(format!(
@@ -81,6 +118,7 @@ pub(crate) fn interpret(text: &str, number: u64, defaults: &Defaults) -> Result<
         entity_id,
         created_at: None,
         payload: text.into(),
+        ignored: Vec::new(),
         command_id: None,
         base_version: None,
     })
@@ -90,7 +128,12 @@ pub(crate) fn interpret(text: &str, number: u64, defaults: &Defaults) -> Result<
 fn not_json(error: serde_json::Error) -> String {
     let text = error.to_string();
     let problem = text.split(" at line ").next().unwrap_or(&text);
-    format!("not usable as JSON: {problem}, at column {}", error.column())
+    let hint = if error.is_eof() {
+        "; use one object per line (`jq -c . FILE`, or `jq -c '.[]' FILE` for an array)"
+    } else {
+        ""
+    };
+    format!("invalid JSON: {problem}, at column {}{hint}", error.column())
 }
 
 impl Shape<'_> {
@@ -118,6 +161,7 @@ impl Shape<'_> {
             entity_id: string("entity_id", entity_id)?,
             created_at: optional("created_at", self.created_at, string)?,
             payload: payload.get().into(),
+            ignored: Vec::new(),
             command_id: optional("command_id", self.command_id, id)?,
             base_version: optional("base_version", self.base_version, |name, raw| {
                 serde_json::from_str(raw.get()).map_err(|error| format!("{name}: {error}"))

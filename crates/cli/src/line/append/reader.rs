@@ -3,12 +3,14 @@
 //! Events and bytes bound the lead, so a slow server slows the reading and never fills the memory. The thread ends
 //! with the input, with the first line that can't be read, or when the receiver is dropped.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bowline_client::Call;
+use bowline_files::decoding_reader;
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::{AgentId, CommandId, EventId, StreamId};
 use bowline_ves::{Draft, Envelope, sign_envelope};
@@ -16,10 +18,11 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::lines::{Defaults, LineEvent, interpret};
+use super::lines::{Defaults, IgnoredMembers, LineEvent, interpret};
 use super::sender::RejectedLine;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::local::Agent;
+use crate::terminal::output;
 
 /// Bytes that a line may have: with its envelope it must fit a request body of 10 MiB.
 const LINE_BYTES_MAX: usize = 8 << 20;
@@ -47,7 +50,12 @@ impl Source {
     fn open(self) -> Result<(Open, u64), Failure> {
         let (path, repeat) = match self {
             Self::Stdin => {
-                return Ok((Box::new(|| Ok(Box::new(BufReader::with_capacity(READ_BYTES, io::stdin())))), 1));
+                return Ok((
+                    Box::new(|| {
+                        Ok(Box::new(BufReader::with_capacity(READ_BYTES, decoding_reader(io::stdin()))))
+                    }),
+                    1,
+                ));
             }
             Self::File { path, repeat, .. } => (path, repeat),
         };
@@ -56,7 +64,7 @@ impl Source {
         let mut first = Some(file);
         let open: Open = Box::new(move || {
             let file = first.take().map_or_else(|| File::open(&path), Ok)?;
-            Ok(Box::new(BufReader::with_capacity(READ_BYTES, file)))
+            Ok(Box::new(BufReader::with_capacity(READ_BYTES, decoding_reader(file))))
         });
         Ok((open, repeat))
     }
@@ -120,6 +128,9 @@ pub(super) struct Reader {
     pub(super) stream: StreamId,
     pub(super) agent: Agent,
     pub(super) defaults: Defaults,
+    /// The input in error messages.
+    pub(super) name: String,
+    pub(super) ignored: RefCell<IgnoredMembers>,
     pub(super) items: mpsc::Sender<Item>,
     pub(super) buffered: Arc<Semaphore>,
 }
@@ -181,12 +192,11 @@ impl Reader {
         offset: u64,
         fresh_ids: bool,
     ) -> Result<Option<Item>, Closed> {
-        let broken = |problem: String| Ok(Some(Item::Broken(unusable(line, &problem))));
+        let broken = |problem: String| Ok(Some(Item::Broken(unusable(&self.name, line, &problem))));
         let text = match std::str::from_utf8(bytes) {
-            // Some editors begin a file with a byte order mark.
-            Ok(text) if line == 1 => text.trim_start_matches('\u{feff}').trim(),
-            Ok(text) => text.trim(),
-            Err(error) => return broken(error.to_string()),
+            // Concatenated files have a byte order mark each.
+            Ok(text) => text.trim_start_matches('\u{feff}').trim(),
+            Err(_) => return broken("it is not UTF-8 text; save the file as UTF-8".to_owned()),
         };
         if text.is_empty() {
             return Ok(None);
@@ -198,6 +208,12 @@ impl Reader {
             Ok(event) => event,
             Err(problem) => return broken(problem),
         };
+        self.ignored.borrow_mut().warn(line, &event);
+        if line == 1 && !fresh_ids && text.starts_with('[') {
+            output::talk(
+                "warning: line 1 is an array and becomes a single event; for one event per element, use `jq -c '.[]' FILE`",
+            );
+        }
         if fresh_ids {
             event.event_id = None;
             event.command_id = event.command_id.map(|_| CommandId::random());
@@ -232,7 +248,7 @@ impl Reader {
     }
 
     fn broken(&self, line: u64, problem: String) -> Result<(), Closed> {
-        self.send(Item::Broken(unusable(line, &problem)))
+        self.send(Item::Broken(unusable(&self.name, line, &problem)))
     }
 
     fn send(&self, item: Item) -> Result<(), Closed> {
@@ -240,7 +256,7 @@ impl Reader {
     }
 }
 
-fn unusable(line: u64, problem: &str) -> Failure {
-    Failure::usage(format!("line {line}: {problem}"))
+fn unusable(name: &str, line: u64, problem: &str) -> Failure {
+    Failure::usage(format!("{name}: line {line}: {problem}"))
         .next("fix the line and append from there on; every line before it is reported above")
 }

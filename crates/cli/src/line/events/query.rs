@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bowline_client::answers::{self, Event, RawPage};
 use bowline_client::{Call, Client};
+use bowline_files::csv::{self, Quoting};
 use bowline_types::{EventId, FieldFilter, StreamId, Timestamp, block_seconds, chain_stream, json_value};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
@@ -259,11 +260,7 @@ fn text_of(payload: &Value, field: &str) -> Option<String> {
 
 /// A row by RFC 4180, without its end.
 fn csv_row<'c>(cells: impl Iterator<Item = &'c str>) -> String {
-    let quoted = |cell: &str| match cell.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", cell.replace('"', "\"\"")),
-        false => cell.to_owned(),
-    };
-    cells.map(quoted).collect::<Vec<_>>().join(",")
+    csv::row(&cells.map(str::to_owned).collect::<Vec<_>>(), b',', Quoting::Necessary)
 }
 
 #[cfg(test)]

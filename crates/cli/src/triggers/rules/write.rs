@@ -6,7 +6,7 @@ use bowline_client::{Call, answers};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{FileArgs, One, OrganizationArgs, PATH, call_for_one, read_json, show};
+use super::{FileArgs, One, OrganizationArgs, PATH, call_for_one, located, show, with_file};
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
@@ -49,8 +49,12 @@ pub(crate) struct DeleteOptions {
 }
 
 pub(super) async fn create(context: &Context, options: CreateOptions) -> Outcome {
-    let call = Call::post(&PATH, &read_json(&options.file.file)?)?.shown_as_file(&options.file.file);
-    let Some(text) = call_for_one(context, options.organization, call).await? else { return Ok(Exit::Done) };
+    let call = with_file(&options.file.file, |body| Call::post(&PATH, body))?;
+    let Some(text) =
+        call_for_one(context, options.organization, call).await.map_err(located(Some(&options.file.file)))?
+    else {
+        return Ok(Exit::Done);
+    };
     show::print(context, &text)?;
     let made: Value = answers::parse(&text)?;
     let id = show::cell(&made["data"]["id"]);
@@ -62,13 +66,14 @@ pub(super) async fn create(context: &Context, options: CreateOptions) -> Outcome
 
 pub(super) async fn update(context: &Context, options: UpdateOptions) -> Outcome {
     let id = options.one.id.to_string();
-    let mut call = Call::put(&One::path(&id, &[]), &read_json(&options.file.file)?)?;
-    call = call.shown_as_file(&options.file.file);
+    let mut call = with_file(&options.file.file, |body| Call::put(&One::path(&id, &[]), body))?;
     if let Some(revision) = options.if_revision {
         call = call.header("if-match", revision);
     }
     let call = options.one.organization.on(call);
-    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    let Some(text) = context.call(&call).await.map_err(located(Some(&options.file.file)))? else {
+        return Ok(Exit::Done);
+    };
     show::print(context, &text)?;
     let answer: Value = answers::parse(&text)?;
     let waiting = answer["data"]["waiting_deliveries"].as_u64().unwrap_or(0);

@@ -197,7 +197,7 @@ fn sign(site: &Site<'_>, options: &SignOptions) -> Outcome {
         create_file(&options.key, hex::encode(key.seed()).as_bytes())?;
         output::talk(&format!("created the signing key {}; keep it off the nodes", options.key.display()));
     }
-    let seed = std::fs::read_to_string(&options.key).map_err(|error| unusable(&error))?;
+    let seed = bowline_files::read_text(&options.key).map_err(|error| unusable(&error))?;
     let key = SecretKey::parse_hex(seed.trim()).map_err(|error| unusable(&error))?;
     let release = (options.release.as_str(), options.arch.as_deref().unwrap_or(std::env::consts::ARCH));
     let file = publish(&options.into, &options.binary, release, &key)

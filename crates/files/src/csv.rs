@@ -1,0 +1,50 @@
+//! Writes CSV (RFC 4180) in which no cell is a formula.
+//!
+//! Quoting does not stop a spreadsheet from evaluating `=1+1`, so such a cell gets a leading apostrophe. A plain negative number
+//! is not a formula and stays a number.
+
+use csv::{QuoteStyle, Terminator, WriterBuilder};
+
+/// Which cells are quoted. Each released export keeps its style.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Quoting {
+    /// Those that contain a delimiter, a quote or a line break.
+    Necessary,
+    /// All except numbers.
+    Text,
+    /// All.
+    Always,
+}
+
+/// One row without its line ending. `delimiter` is an ASCII character.
+pub fn row(cells: &[String], delimiter: u8, quoting: Quoting) -> String {
+    let style = match quoting {
+        Quoting::Necessary => QuoteStyle::Necessary,
+        Quoting::Text => QuoteStyle::NonNumeric,
+        Quoting::Always => QuoteStyle::Always,
+    };
+    let is_number = |cell: &str| {
+        quoting != Quoting::Always
+            && cell.replacen(',', ".", 1).parse::<serde_json::Number>().is_ok()
+            && cell.starts_with('-')
+    };
+    let guarded = cells
+        .iter()
+        .map(|cell| if is_formula(cell) && !is_number(cell) { format!("'{cell}") } else { cell.clone() });
+    let mut bytes = Vec::new();
+    let written = WriterBuilder::new()
+        .delimiter(delimiter)
+        .terminator(Terminator::CRLF)
+        .quote_style(style)
+        .from_writer(&mut bytes)
+        .write_record(guarded);
+    assert!(written.is_ok(), "writing a single record to memory cannot fail");
+    String::from_utf8_lossy(bytes.strip_suffix(b"\r\n").unwrap_or(&bytes)).into_owned()
+}
+
+/// Whether a spreadsheet might evaluate the text.
+pub fn is_formula(text: &str) -> bool {
+    text.starts_with(char::is_control)
+        || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+}

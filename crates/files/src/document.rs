@@ -1,0 +1,179 @@
+//! A JSON, YAML or TOML file as a tree of values.
+//!
+//! The extension selects the format. Without a known one, text that starts like JSON is JSON and anything else is YAML, so a
+//! mistake in JSON is never accepted as YAML.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+use bowline_types::LiteralValue;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::{position, read_text};
+
+/// The syntax of a document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Format {
+    /// JSON.
+    Json,
+    /// YAML.
+    Yaml,
+    /// TOML.
+    Toml,
+}
+
+/// A file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use {path}: {problem}")]
+#[non_exhaustive]
+pub struct FileError {
+    /// The file.
+    pub path: PathBuf,
+    /// The cause, with the field and the line where they are known.
+    pub problem: String,
+}
+
+/// A user's file. It has no `Debug`, because it may hold secrets.
+pub struct Document {
+    path: PathBuf,
+    text: String,
+    format: Format,
+    has_legacy_scalars: bool,
+}
+
+impl Format {
+    /// The format that a file's extension names, in any case.
+    pub fn of_extension(path: &Path) -> Option<Self> {
+        match path.extension()?.to_ascii_lowercase().to_str()? {
+            "json" => Some(Self::Json),
+            "yaml" | "yml" => Some(Self::Yaml),
+            "toml" => Some(Self::Toml),
+            _ => None,
+        }
+    }
+}
+
+impl Document {
+    /// Reads a file; `-` is standard input.
+    ///
+    /// # Errors
+    /// Those of [`read_text`].
+    pub fn read(path: &Path) -> Result<Self, FileError> {
+        let text = read_text(path)
+            .map_err(|error| FileError { path: path.to_owned(), problem: error.to_string() })?;
+        Ok(Self::new(path, text))
+    }
+
+    /// A document whose text has been read from `path`.
+    pub fn new(path: &Path, text: String) -> Self {
+        let guessed = if text.trim_start().starts_with(['{', '[']) { Format::Json } else { Format::Yaml };
+        Self {
+            path: path.to_owned(),
+            format: Format::of_extension(path).unwrap_or(guessed),
+            text,
+            has_legacy_scalars: false,
+        }
+    }
+
+    /// Reads YAML's `yes`, `off` and `007` as booleans and numbers, which released settings and manifests rely on.
+    #[must_use]
+    pub fn with_legacy_scalars(self) -> Self {
+        Self { has_legacy_scalars: true, ..self }
+    }
+
+    /// The content. An empty YAML file is null.
+    ///
+    /// # Errors
+    /// The syntax is invalid.
+    pub fn value(&self) -> Result<Value, FileError> {
+        let options = serde_saphyr::options! {
+            strict_booleans: !self.has_legacy_scalars,
+            leading_zero_numbers_as_strings: !self.has_legacy_scalars,
+            with_snippet: false,
+        };
+        let parsed = match self.format {
+            Format::Json => {
+                serde_json::from_str(&self.text).map_err(|error| format!("invalid JSON: {error}"))
+            }
+            Format::Yaml if self.text.trim().is_empty() => return Ok(Value::Null),
+            Format::Yaml => serde_saphyr::from_str_with_options(&self.text, options)
+                .map_err(|error| format!("invalid YAML: {error}")),
+            Format::Toml => toml::from_str(&self.text).map_err(|error| {
+                format!(
+                    "invalid TOML: {}{}",
+                    error.message(),
+                    at(position::of_toml_error(&self.text, &error))
+                )
+            }),
+        };
+        parsed.map(|LiteralValue(value)| value).map_err(|problem| self.error(problem))
+    }
+
+    /// The content as JSON. JSON stays as it was written, with every digit of its numbers.
+    ///
+    /// # Errors
+    /// The syntax is invalid.
+    pub fn json(&self) -> Result<String, FileError> {
+        if self.format != Format::Toml && serde_json::from_str::<serde::de::IgnoredAny>(&self.text).is_ok() {
+            return Ok(self.text.clone());
+        }
+        Ok(self.value()?.to_string())
+    }
+
+    /// The content as a `T`.
+    ///
+    /// # Errors
+    /// The syntax is invalid, or a field does not fit.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, FileError> {
+        let json = self.json()?;
+        bowline_types::check_json(json.as_bytes()).map_err(|error| self.error(error))?;
+        serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(&json)).map_err(|error| {
+            // The parser's position is one in the converted text.
+            let (field, message) = (error.path().to_string(), error.inner().to_string());
+            let problem = message.rsplit_once(" at line ").map_or(message.as_str(), |(problem, _)| problem);
+            match field.as_str() {
+                "." => self.error(problem),
+                _ => self.error(format!("{field}: {problem}{}", at(self.line_of(&field)))),
+            }
+        })
+    }
+
+    /// Appends the file and the line of the first field that `message` names as `` `name` ``, `name:` or `a.b[0]`.
+    pub fn locate(&self, message: &str) -> String {
+        let mut fields = message.split_whitespace().filter(|word| word.contains(['`', ':', '.', '[', '_']));
+        let file = self.path.display().to_string();
+        let line = fields.find_map(|word| {
+            Some(word.trim_matches(['`', ':', ';', ',', '(', ')']))
+                .filter(|word| *word != file)
+                .and_then(|word| self.line_of(word))
+        });
+        match line {
+            Some(line) if message.contains(&file) => format!("{message} (line {line})"),
+            Some(line) => format!("{message} ({file}, line {line})"),
+            None => message.to_owned(),
+        }
+    }
+
+    /// Whether the file on disk can be sent unchanged as a JSON body.
+    pub fn is_plain_json(&self) -> bool {
+        let is_unchanged = self.path.metadata().map_or(true, |file| file.len() == self.text.len() as u64);
+        self.format == Format::Json && is_unchanged
+    }
+
+    /// The line of a field such as `actions[0].url`, or of its nearest parent that is in the file.
+    fn line_of(&self, field: &str) -> Option<usize> {
+        let mut ancestors =
+            std::iter::successors(Some(field), |field| Some(field.rsplit_once(['.', '['])?.0));
+        ancestors.find_map(|field| position::line_of(&self.text, self.format, field))
+    }
+
+    fn error(&self, problem: impl Display) -> FileError {
+        FileError { path: self.path.clone(), problem: problem.to_string() }
+    }
+}
+
+fn at(line: Option<usize>) -> String {
+    line.map(|line| format!(" at line {line}")).unwrap_or_default()
+}

@@ -1,0 +1,62 @@
+//! Restores the original bytes of a JSON Lines file that an editor, Git or PowerShell has saved again.
+//!
+//! It changes only what lies between values: the encoding, line endings, trailing spaces and blank lines. A last line that breaks
+//! off stays unterminated, so that a truncated file is still recognized.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use serde::de::IgnoredAny;
+
+use crate::{TEXT_BYTES_MAX, decoding_reader};
+
+const BUFFER_BYTES: usize = 1 << 20;
+
+/// Yields UTF-8 with one value per line, each followed by one LF.
+pub struct JsonLines<'s> {
+    source: BufReader<Box<dyn Read + 's>>,
+    line: Vec<u8>,
+    consumed: usize,
+}
+
+impl<'s> JsonLines<'s> {
+    /// Holds one line of `source` in memory. A line beyond [`TEXT_BYTES_MAX`] passes in pieces.
+    pub fn new(source: impl Read + 's) -> Self {
+        Self {
+            source: BufReader::with_capacity(BUFFER_BYTES, Box::new(decoding_reader(source))),
+            line: Vec::new(),
+            consumed: 0,
+        }
+    }
+}
+
+impl BufRead for JsonLines<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.consumed == self.line.len() {
+            self.line.clear();
+            self.consumed = 0;
+            if self.source.by_ref().take(TEXT_BYTES_MAX).read_until(b'\n', &mut self.line)? == 0 {
+                break;
+            }
+            let length = self.line.trim_ascii_end().len();
+            if length == 0 {
+                self.line.clear();
+            } else if self.line.ends_with(b"\n") || serde_json::from_slice::<IgnoredAny>(&self.line).is_ok() {
+                self.line.truncate(length);
+                self.line.push(b'\n');
+            }
+        }
+        Ok(&self.line[self.consumed..])
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.consumed += bytes;
+    }
+}
+
+impl Read for JsonLines<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.fill_buf()?.read(buffer)?;
+        self.consume(bytes);
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,16 @@
+//! Reads files as people save them, and writes CSV that spreadsheets open safely.
+//!
+//! A byte order mark, UTF-16, CRLF, trailing blank lines and the case of an extension never change a result. Errors name the file,
+//! the line and the field, and never quote a whole line, which may hold a secret. This crate knows no file's schema.
+
+pub mod csv;
+mod document;
+mod environment;
+mod json_lines;
+mod position;
+mod text;
+
+pub use document::{Document, FileError, Format};
+pub use environment::parse_environment;
+pub use json_lines::JsonLines;
+pub use text::{TEXT_BYTES_MAX, decode, decoding_reader, read_text};

@@ -1,0 +1,105 @@
+//! Finds the line of a field in a document.
+//!
+//! The three parsers share no interface for positions, but each reports where an error occurred. The document is therefore
+//! parsed again with a visitor that fails at the wanted key.
+
+use std::cell::Cell;
+use std::fmt;
+
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+
+use crate::Format;
+
+/// The line, counted from 1, of a path such as `actions[0].url`. That of a list element is the line of its first key.
+pub(crate) fn line_of(text: &str, format: Format, path: &str) -> Option<usize> {
+    let is_found = Cell::new(false);
+    let search = Search { path: Some(path).filter(|path| !path.is_empty())?, is_found: &is_found };
+    let line = match format {
+        Format::Json => search.deserialize(&mut serde_json::Deserializer::from_str(text)).err()?.line(),
+        Format::Yaml => {
+            let error =
+                serde_saphyr::with_deserializer_from_str(text, |yaml| search.deserialize(yaml)).err()?;
+            usize::try_from(error.location()?.line()).ok()?
+        }
+        Format::Toml => {
+            of_toml_error(text, &search.deserialize(toml::Deserializer::parse(text).ok()?).err()?)?
+        }
+    };
+    is_found.get().then_some(line)
+}
+
+pub(crate) fn of_toml_error(text: &str, error: &toml::de::Error) -> Option<usize> {
+    Some(text.get(..error.span()?.start)?.split('\n').count())
+}
+
+/// Searches a value for the rest of the path.
+#[derive(Clone, Copy)]
+struct Search<'p> {
+    path: &'p str,
+    is_found: &'p Cell<bool>,
+}
+
+/// Compares a key with the path, and yields the search for its value.
+struct Key<'p>(Search<'p>);
+
+impl Search<'_> {
+    /// A key may itself contain dots.
+    fn below(self, step: &str) -> Option<Self> {
+        let rest =
+            self.path.strip_prefix(step).filter(|rest| rest.is_empty() || rest.starts_with(['.', '[']))?;
+        Some(Self { path: rest.trim_start_matches('.'), ..self })
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Search<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Search<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map or a list")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some(below) = map.next_key_seed(Key(self))? {
+            match below {
+                Some(search) => map.next_value_seed(search)?,
+                None => map.next_value().map(|IgnoredAny| ())?,
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        for index in 0_usize.. {
+            let element = match self.below(&format!("[{index}]")) {
+                Some(search) => list.next_element_seed(search)?,
+                None => list.next_element()?.map(|IgnoredAny| ()),
+            };
+            if element.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'de, 'p> DeserializeSeed<'de> for Key<'p> {
+    type Value = Option<Search<'p>>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        let (Self(search), key) = (self, <String as serde::Deserialize>::deserialize(deserializer)?);
+        if search.path.is_empty() || search.path == key {
+            search.is_found.set(true);
+            // The YAML parser gives this kind of error the position of the key.
+            return Err(D::Error::unknown_field(&key, &[]));
+        }
+        Ok(search.below(&key))
+    }
+}

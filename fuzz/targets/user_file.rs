@@ -1,0 +1,16 @@
+//! Users' files: environment files, JSON Lines and documents.
+//!
+//! No input may panic a reader, and no variable contains a line break.
+#![no_main]
+
+use bowline_files::{Document, JsonLines, decode, parse_environment};
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    assert!(std::io::copy(&mut JsonLines::new(bytes), &mut std::io::sink()).is_ok());
+    let Ok(text) = decode(bytes) else { return };
+    let variables = parse_environment(&text).unwrap_or_default();
+    assert!(variables.iter().all(|(_, value)| !value.contains(['\r', '\n'])));
+    for name in ["a.json", "a.yaml", "a.toml"] {
+        assert!(Document::new(name.as_ref(), text.clone()).locate("a.b[0].c").starts_with("a.b[0].c"));
+    }
+});
