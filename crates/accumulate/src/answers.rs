@@ -110,7 +110,7 @@ impl Answer {
         let ErrorObject { code, message } = match (self.error, self.result) {
             (Some(error), _) => error,
             (None, Some(result)) => return Ok(Ok(result)),
-            (None, None) => return Err("the answer has neither a result nor an error".to_owned()),
+            (None, None) => return Err("the response has neither a result nor an error".to_owned()),
         };
         let message = shortened(&message);
         match u16::try_from(PROTOCOL_ERROR.saturating_sub(code)).map(Status::new) {
@@ -223,15 +223,15 @@ pub struct TransactionRange {
 
 /// Deserializes the required field at a JSON pointer.
 pub(crate) fn read<T: DeserializeOwned>(value: &Value, pointer: &str) -> Result<T, String> {
-    let part = value.pointer(pointer).ok_or_else(|| format!("the answer lacks {pointer}"))?;
+    let part = value.pointer(pointer).ok_or_else(|| format!("the response is missing {pointer}"))?;
     T::deserialize(part)
-        .map_err(|problem| format!("{pointer} of the answer: {}", shortened(&problem.to_string())))
+        .map_err(|problem| format!("{pointer} in the response: {}", shortened(&problem.to_string())))
 }
 
 /// The parts of a listed transaction. Transactions of kinds that this crate does not know have a hash and a memo, too.
 pub(crate) fn listed(record: &Value) -> Result<ListedTransaction, String> {
     let entry: String = read(record, "/entry")?;
-    let hash = Hash::parse_hex(&entry).map_err(|problem| format!("an entry of the answer: {problem}"))?;
+    let hash = Hash::parse_hex(&entry).map_err(|problem| format!("an entry in the response: {problem}"))?;
     let transaction = record.pointer("/value/message/transaction").unwrap_or(&Value::Null);
     let texts = transaction.pointer("/body/entry/data").and_then(Value::as_array);
     let decoded = |text: &Value| text.as_str().and_then(|text| hex::decode(text).ok());

@@ -58,7 +58,7 @@ impl Client {
         });
         let (kind, found) = found.await?;
         found.ok_or_else(|| {
-            let message = format!("{page} is no key page but of type {kind}");
+            let message = format!("{page} is not a key page; its type is {kind}");
             ClientError::Refused(Refusal { status: Status::BAD_REQUEST, message })
         })
     }
@@ -100,7 +100,7 @@ impl Client {
         let query = |scope: Value| Call { method: "query", params: json!({"scope": scope}) };
         let calls = [query(scope(&signature.signer)), query(scope_of(&signature.transaction_hash).into())];
         let fate = self.ask(&calls, |answers| {
-            let [page, record] = answers.as_slice() else { return Err("an answer is missing".to_owned()) };
+            let [page, record] = answers.as_slice() else { return Err("a response is missing".to_owned()) };
             match (record, page) {
                 (Ok(record), _) => fate_of(record).map(Ok),
                 (Err(refusal), Ok(page)) if refusal.status == Status::NOT_FOUND => {
@@ -145,7 +145,7 @@ impl Client {
         let outcome = self.ask(&calls, |answers: &Answers| match answers.first() {
             Some(Ok(answer)) => read(answer).map(Ok),
             Some(Err(refusal)) => Ok(Err(refusal.clone())),
-            None => Err("an answer is missing".to_owned()),
+            None => Err("a response is missing".to_owned()),
         });
         outcome.await?.map_err(ClientError::from)
     }
@@ -154,9 +154,9 @@ impl Client {
 /// Whether each message of an envelope was accepted: the transaction and its signature are messages of their own.
 fn accepted(answer: &Value) -> Result<Result<(), Refusal>, String> {
     let submissions = Vec::<Submission>::deserialize(answer)
-        .map_err(|problem| format!("the answer is no list of submissions: {problem}"))?;
+        .map_err(|problem| format!("the response is not a list of submissions: {problem}"))?;
     if submissions.is_empty() {
-        return Err("the answer says nothing about the transaction".to_owned());
+        return Err("the response does not mention the transaction".to_owned());
     }
     let specific = submissions.iter().find_map(Submission::refusal);
     match specific.map_or_else(|| submissions.iter().try_for_each(Submission::outcome), Err) {

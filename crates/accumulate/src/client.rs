@@ -88,7 +88,7 @@ fn parse_address(address: &Secret) -> Result<Url, String> {
     if matches!(url.scheme(), "http" | "https") && url.has_host() {
         return Ok(url);
     }
-    Err(format!("it begins with `{}`, and not with http or https and a host", url.scheme()))
+    Err(format!("it begins with `{}`; expected http or https and a host", url.scheme()))
 }
 
 impl Client {
@@ -98,7 +98,7 @@ impl Client {
     /// No address is given, one is invalid, or TLS can't be set up; no address is quoted.
     pub fn new(addresses: &[Secret], limits: TimeLimits, clock: &Arc<dyn Clock>) -> Result<Self, String> {
         if addresses.is_empty() || addresses.len() > ENDPOINTS_MAX {
-            return Err(format!("{} endpoints are given, 1 to {ENDPOINTS_MAX} are taken", addresses.len()));
+            return Err(format!("{} endpoints were given; expected 1 to {ENDPOINTS_MAX}", addresses.len()));
         }
         // An error means that a provider is installed already.
         drop(rustls::crypto::ring::default_provider().install_default());
@@ -112,7 +112,7 @@ impl Client {
             let label = format!("accumulate-{number}:{name}");
             let breaker = CircuitBreaker::new(label, limits.breaker(), Arc::clone(clock));
             let builder = || http_client(&url);
-            let no_client = |problem: reqwest::Error| format!("no HTTP client: {problem}");
+            let no_client = |problem: reqwest::Error| format!("cannot create an HTTP client: {problem}");
             let client = builder().timeout(call_time_max).build().map_err(no_client)?;
             // Only HTTP/1.1 upgrades a connection to a WebSocket.
             let streams = builder().http1_only().connect_timeout(call_time_max).build().map_err(no_client)?;
@@ -215,18 +215,18 @@ impl Endpoint {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(without_address)? {
             if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(format!("the answer is longer than {ANSWER_BYTES_MAX} bytes"));
+                return Err(format!("the response exceeds {ANSWER_BYTES_MAX} bytes"));
             }
             body.extend_from_slice(&chunk);
         }
         // Parsed into values, eight megabytes of text can take hundreds of times as much memory.
         if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
-            return Err("the answer has too many values".to_owned());
+            return Err("the response has too many values".to_owned());
         }
         match parse_foreign::<Answer>(&body) {
             Ok(answer) => answer.outcome(),
             Err(_) if !response.status().is_success() => Err(format!("HTTP status {}", response.status())),
-            Err(problem) => Err(format!("the answer can't be read: {}", shortened(&problem.to_string()))),
+            Err(problem) => Err(format!("cannot read the response: {}", shortened(&problem.to_string()))),
         }
     }
 }
@@ -234,7 +234,7 @@ impl Endpoint {
 /// The innermost cause of a failed request.
 pub(crate) fn without_address(error: reqwest::Error) -> String {
     if error.is_timeout() {
-        return "no answer in time".to_owned();
+        return "the request timed out".to_owned();
     }
     let error = error.without_url();
     let mut cause: &dyn std::error::Error = &error;

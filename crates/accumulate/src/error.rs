@@ -6,7 +6,7 @@ use crate::status::Status;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// No endpoint gave a usable answer. The network may still execute the transaction.
-    #[error("no endpoint of the network answers: {causes}")]
+    #[error("no network endpoint responded: {causes}")]
     Unavailable {
         /// Each endpoint with its cause.
         causes: String,
@@ -20,7 +20,7 @@ pub enum ClientError {
 
 /// The network's refusal of a request or a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the network refused: {message} ({status})")]
+#[error("the network rejected the request: {message} ({status})")]
 pub struct Refusal {
     /// The kind of refusal; callers branch on this.
     pub status: Status,

@@ -37,7 +37,7 @@ impl Client {
                 match tokio::time::timeout(self.call_time_max, open(endpoint, path, account)).await {
                     Ok(Ok(blocks)) => return Ok(blocks),
                     Ok(Err(cause)) => causes.push(cause),
-                    Err(_) => causes.push("no answer in time".to_owned()),
+                    Err(_) => causes.push("the request timed out".to_owned()),
                 }
             }
         }
@@ -84,7 +84,7 @@ async fn open(endpoint: &Endpoint, path: &str, account: &AccountUrl) -> Result<B
     let is_accepted = response.status() == StatusCode::SWITCHING_PROTOCOLS
         && response.headers().get(header::SEC_WEBSOCKET_ACCEPT).is_some_and(|key| key == expected.as_str());
     if !is_accepted {
-        return Err(format!("it opens no stream (HTTP status {})", response.status()));
+        return Err(format!("it did not open a stream (HTTP status {})", response.status()));
     }
     let connection = response.upgrade().await.map_err(without_address)?;
     let config = WebSocketConfig::default().max_message_size(Some(MESSAGE_BYTES_MAX));

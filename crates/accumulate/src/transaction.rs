@@ -111,10 +111,10 @@ pub enum AuthOperation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
     /// It is too long.
-    #[error("the transaction has {0} bytes, and the network takes {TRANSACTION_BYTES_MAX}")]
+    #[error("the transaction is {0} bytes; the network's limit is {TRANSACTION_BYTES_MAX}")]
     TooLong(usize),
     /// Its body has the one length that the network refuses.
-    #[error("the transaction's body has {AMBIGUOUS_BYTES} bytes, the one length that the network refuses")]
+    #[error("the transaction body is exactly {AMBIGUOUS_BYTES} bytes, a length that the network rejects")]
     Ambiguous,
 }
 

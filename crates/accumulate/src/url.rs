@@ -23,7 +23,7 @@ pub struct AccountUrl(String);
 
 /// A text that is not the URL of an account.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{given:?} is not the URL of an account: {problem}")]
+#[error("{given:?} is not a valid account URL: {problem}")]
 pub struct ParseUrlError {
     given: String,
     problem: &'static str,
@@ -70,7 +70,7 @@ impl FromStr for AccountUrl {
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~+".contains(&byte);
         if !rest.split('/').all(|name| !name.is_empty() && name.bytes().all(is_plain)) {
-            return Err(refuse("between its slashes are names of letters, digits and -_.~+"));
+            return Err(refuse("each segment must consist of letters, digits and -_.~+"));
         }
         Ok(Self(format!("{SCHEME}{rest}")))
     }

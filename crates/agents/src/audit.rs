@@ -72,15 +72,18 @@ fn judge(stream: StreamId, number: u64, event: &StoredEvent) -> Option<Fault> {
         found,
     };
     if envelope.source_agent_id != AgentId::new(AGENTS.uuid()) {
-        return Some(fault("an event of the node", format!("one of agent {}", envelope.source_agent_id)));
+        return Some(fault(
+            "an event from the node",
+            format!("an event from agent {}", envelope.source_agent_id),
+        ));
     }
     if envelope.event_type != MESSAGE {
         return None;
     }
     match content_fits(envelope.payload.text()) {
         Ok(true) => None,
-        Ok(false) => Some(fault("the content that has the event's hash", "another content".to_owned())),
-        Err(error) => Some(fault("a message as the node writes it", error.to_string())),
+        Ok(false) => Some(fault("content that matches the event's hash", "different content".to_owned())),
+        Err(error) => Some(fault("a well-formed message", error.to_string())),
     }
 }
 

@@ -69,9 +69,11 @@ impl AgentChapters {
                 Some(hop.at),
                 format!("`{receiver}` handled it in {} ms", hop.handled.as_millis()),
             ),
-            Outcome::Answered => Chapter::done(NAME, Some(hop.at), format!("{receiver} got it as an answer")),
+            Outcome::Answered => {
+                Chapter::done(NAME, Some(hop.at), format!("{receiver} received it as a reply"))
+            }
             Outcome::Failed(_, problem) => {
-                Chapter::wrong(NAME, Some(hop.at), format!("`{receiver}` failed on it: {problem}"))
+                Chapter::wrong(NAME, Some(hop.at), format!("`{receiver}` failed to handle it: {problem}"))
             }
             Outcome::Dead(_, problem) => {
                 Chapter::wrong(NAME, Some(hop.at), format!("`{receiver}` never handled it: {problem}"))
@@ -86,10 +88,10 @@ impl AgentChapters {
         let figures = self.0.figures();
         let percent = figures.breaker.admitted_percent;
         let chapter = match (figures.is_stopped, percent) {
-            (true, _) => Chapter::wrong(NAME, None, "all agents of this node are stopped"),
-            (false, 100) => Chapter::done(NAME, None, "the agents of this node handle their messages"),
+            (true, _) => Chapter::wrong(NAME, None, "all agents on this node are stopped"),
+            (false, 100) => Chapter::done(NAME, None, "the agents on this node are handling messages"),
             (false, _) => {
-                let told = format!("the breaker of this node lets {percent} % of the messages pass");
+                let told = format!("this node's circuit breaker admits {percent}% of messages");
                 Chapter::pending(NAME, told)
             }
         };

@@ -65,13 +65,13 @@ struct Troubled {
 
 /// Every check, in the order in which an operator would go.
 pub(crate) const CHECKS: &[Check<Fact<AgentFacts>>] = &[
-    Check { name: "agents_flow", about: "nothing holds the agents' messages back", judge: flow },
-    Check { name: "agents_store", about: "the agents' store can be written", judge: store },
-    Check { name: "agents_mailboxes", about: "messages don't pile up", judge: mailboxes },
-    Check { name: "agents_failures", about: "no agent fails again and again", judge: failures },
-    Check { name: "agents_slow", about: "agents answer soon", judge: slow },
-    Check { name: "agents_memory", about: "agents and their node have memory left", judge: memory },
-    Check { name: "agents_letters", about: "no message was given up", judge: letters },
+    Check { name: "agents_flow", about: "agent message delivery is not blocked", judge: flow },
+    Check { name: "agents_store", about: "the agents' store is writable", judge: store },
+    Check { name: "agents_mailboxes", about: "mailboxes have no backlog", judge: mailboxes },
+    Check { name: "agents_failures", about: "no agent is failing repeatedly", judge: failures },
+    Check { name: "agents_slow", about: "agents respond promptly", judge: slow },
+    Check { name: "agents_memory", about: "agents and their node have enough memory", judge: memory },
+    Check { name: "agents_letters", about: "no messages are dead-lettered", judge: letters },
 ];
 
 /// The checks' thresholds, with the unit in the name.
@@ -101,10 +101,10 @@ fn mib(bytes: u64) -> String {
 fn flow(facts: &Fact<AgentFacts>) -> Finding {
     judged(facts, |facts| {
         let finding = if facts.is_stopped {
-            Finding::fail("all agents are stopped in an emergency", "bowline agent emergency-stop --lift")
+            Finding::fail("an emergency stop has halted all agents", "bowline agent emergency-stop --lift")
         } else if facts.breaker.state == "open" {
             Finding::fail(
-                "the circuit breaker is open, and messages wait",
+                "the circuit breaker is open, so messages stay queued",
                 "find the cause with `bowline agent list`, then `bowline agent breaker closed --ramp 10m`",
             )
         } else if !facts.overdue.is_empty() {
@@ -114,13 +114,13 @@ fn flow(facts: &Fact<AgentFacts>) -> Finding {
             )
         } else if facts.breaker.state != "closed" {
             Finding::warn(
-                "the circuit breaker is on its way back",
-                "wait; `bowline agent node` shows how far it is",
+                "the circuit breaker is ramping up traffic",
+                "wait; `bowline agent node` shows its progress",
             )
         } else if facts.is_draining {
-            Finding::warn("the node takes no messages of clients", "wait until its mailboxes are empty")
+            Finding::warn("the node is not accepting client messages", "wait until its mailboxes are empty")
         } else {
-            Finding::ok("messages flow")
+            Finding::ok("messages are being delivered")
         };
         finding.with("admitted", format!("{} %", facts.breaker.admitted_percent)).held_against(
             "agents",
@@ -136,10 +136,10 @@ fn store(facts: &Fact<AgentFacts>) -> Finding {
             "the agents' store has damaged records; the log names their tables",
             "check the disk and restore a backup; or restart the node and resume the stopped agents to accept the loss",
         ),
-        None => Finding::ok("the agents' store can be written"),
+        None => Finding::ok("the agents' store is writable"),
         Some(problem) => Finding::fail(
-            format!("nothing can be written: {problem}"),
-            "make room on the disk of the data folder: durable messages go on by themselves, unless a sync failed",
+            format!("writes are failing: {problem}"),
+            "free disk space for the data folder; durable delivery resumes automatically unless a sync failed",
         ),
     })
 }
@@ -149,24 +149,24 @@ fn mailboxes(facts: &Fact<AgentFacts>) -> Finding {
         let Mailboxes { messages, bytes, bytes_max } = facts.mailboxes;
         let finding = if is_used_up(bytes, bytes_max) {
             Finding::fail(
-                "the memory of all mailboxes is nearly used up",
+                "mailbox memory is nearly exhausted",
                 "suspend the sources of messages with `bowline agent suspend NAME`, or raise agents.mailboxes_mib",
             )
         } else if messages > threshold::MESSAGES {
             Finding::warn(
-                "messages pile up",
-                "`bowline agent slow` names the agents that hold them up; give those more instances with `bowline agent deploy --replicas`",
+                "messages are backing up",
+                "find the slow agents with `bowline agent slow`, then add instances with `bowline agent deploy --replicas`",
             )
         } else if let Some(full) = facts.with("mailbox").next() {
             Finding::warn(
                 format!("{}: {}", full.agent, full.told),
                 format!(
-                    "give it more instances (`bowline agent deploy --replicas`), or see `bowline agent show {}`",
+                    "add instances (`bowline agent deploy --replicas`), or see `bowline agent show {}`",
                     full.agent
                 ),
             )
         } else {
-            Finding::ok("mailboxes have room")
+            Finding::ok("mailboxes have free capacity")
         };
         finding.held_against("messages", messages, threshold::MESSAGES).held_against(
             "memory",
@@ -193,21 +193,22 @@ fn failures(facts: &Fact<AgentFacts>) -> Finding {
         let finding = if let Some(failed) = facts.with("failed").next() {
             let agent = &failed.agent;
             Finding::fail(
-                format!("{agent} failed too often and takes no messages"),
+                format!("{agent} failed too often and is rejecting messages"),
                 format!(
-                    "find the cause with `bowline agent logs {agent}`, then `bowline agent restart {agent}`, or `rollback` to the version before"
+                    "find the cause with `bowline agent logs {agent}`, then `bowline agent restart {agent}`, or \
+                     `rollback` to the previous version"
                 ),
             )
         } else if let Some(crashing) = facts.with("crashing").next() {
             let agent = &crashing.agent;
             Finding::warn(
-                format!("{agent} crashes again and again"),
+                format!("{agent} is crashing repeatedly"),
                 format!(
-                    "find the cause with `bowline agent logs {agent}`; `bowline agent rollback {agent}` brings the version before back"
+                    "find the cause with `bowline agent logs {agent}`; `bowline agent rollback {agent}` restores the previous version"
                 ),
             )
         } else {
-            Finding::ok("no agent fails again and again")
+            Finding::ok("no agent is failing repeatedly")
         };
         facts.told(facts.told(finding, "failed"), "crashing")
     })
@@ -216,11 +217,11 @@ fn failures(facts: &Fact<AgentFacts>) -> Finding {
 fn slow(facts: &Fact<AgentFacts>) -> Finding {
     judged(facts, |facts| {
         let finding = match facts.with("slow").next() {
-            None => Finding::ok("agents answer soon"),
+            None => Finding::ok("agents respond promptly"),
             Some(slow) => Finding::warn(
-                format!("{} takes long", slow.agent),
+                format!("{} is slow", slow.agent),
                 format!(
-                    "`bowline agent profile {0}` shows what for; `bowline agent suspend {0}` lets it wait",
+                    "`bowline agent profile {0}` shows where it spends time; `bowline agent suspend {0}` suspends it",
                     slow.agent
                 ),
             ),
@@ -234,27 +235,28 @@ fn memory(facts: &Fact<AgentFacts>) -> Finding {
         let Memory { used_bytes, limit_bytes } = facts.memory;
         let finding = if is_used_up(used_bytes, limit_bytes) {
             Finding::fail(
-                "the node's memory is nearly used up",
-                "bowline agent collect --aggressive; then suspend what can wait: `bowline agent suspend --priority low`",
+                "the node is nearly out of memory",
+                "bowline agent collect --aggressive; then suspend low-priority agents: `bowline agent suspend --priority low`",
             )
         } else if let Some(full) = facts.with("memory").next() {
             Finding::warn(
-                format!("{} has nearly used up its memory", full.agent),
+                format!("{} is near its memory limit", full.agent),
                 format!(
                     "`bowline agent restart {}` frees all but its state; raise `resources.memory_mib` in its manifest",
                     full.agent
                 ),
             )
         } else {
-            Finding::ok("there is memory left")
+            Finding::ok("enough memory is available")
         };
         facts.told(finding, "memory").held_against("memory", mib(used_bytes), mib(limit_bytes))
     })
 }
 
 fn letters(facts: &Fact<AgentFacts>) -> Finding {
-    judged(facts, |facts| match facts.letters {
-        0 => Finding::ok("no message was given up"),
+    judged(facts, |facts| {
+        match facts.letters {
+        0 => Finding::ok("no messages are dead-lettered"),
         letters if facts.store.letters_evicted > 0 => Finding::fail(
             "dead letters were evicted at the limit",
             "replay or delete the rest with `bowline agent letters`, and raise agents.letters_max",
@@ -262,10 +264,11 @@ fn letters(facts: &Fact<AgentFacts>) -> Finding {
         .with("letters", letters)
         .with("evicted", facts.store.letters_evicted),
         letters => Finding::warn(
-            "messages were given up",
-            "`bowline agent letters list` says why; send them again with `bowline agent letters retry --all`",
+            "messages were dead-lettered",
+            "`bowline agent letters list` shows the reasons; retry them with `bowline agent letters retry --all`",
         )
         .with("letters", letters),
+    }
     })
 }
 

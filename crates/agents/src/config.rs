@@ -13,47 +13,46 @@ const AGENTS_MAX: u32 = 14_000;
 /// Characters of the node's name.
 const NODE_CHARS_MAX: usize = 64;
 
-/// Settings of agents.
+/// Hosted agent settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// Whether this node hosts agents.
     pub enabled: bool,
-    /// The node's name in answers and tables.
+    /// The node's name in responses and tables.
     pub node: String,
-    /// Threads that execute agents. If 0, there is one more than processors, and at least 4. Of 4 or more, an
-    /// organization never has all.
+    /// Number of threads that execute agents. 0 means the number of CPUs plus one, and at least 4. With 4 or more, no organization
+    /// can occupy all of them.
     pub workers: usize,
-    /// The most agents that this node may have, up to 14,000.
+    /// Maximum number of agents on this node, up to 14,000.
     pub agents_max: u32,
-    /// The most agents that one organization may have on this node.
+    /// Maximum number of agents per organization on this node.
     pub per_tenant_max: u32,
-    /// MiB of messages in all mailboxes; further ones are refused. One organization may hold twice as much as is free,
-    /// or six times with durable messages between its agents.
+    /// Total mailbox capacity in MiB; further messages are rejected. One organization may use twice the remaining free space, or six
+    /// times for durable messages between its agents.
     pub mailboxes_mib: u64,
-    /// MiB of compiled modules that stay in memory.
+    /// Size of the in-memory cache of compiled modules, in MiB.
     pub modules_mib: u64,
-    /// Seconds without a message after which an agent that exports its state leaves the memory; never if 0.
+    /// Idle time in seconds after which an agent that exports its state is unloaded from memory. 0 disables unloading.
     pub idle_secs: u64,
-    /// The longest chain of messages in which each causes the next; a longer one is cut as endless. It does not limit
-    /// how many messages one message causes.
+    /// Maximum length of a chain in which each message causes the next; a longer chain is stopped as an infinite loop. This does not
+    /// limit fan-out.
     pub chain_max: u32,
-    /// Dead letters that are kept; beyond that, the organization with the most loses its oldest.
+    /// Maximum number of dead letters. At the limit, the organization with the most loses its oldest.
     pub letters_max: u64,
-    /// Hops of messages that `bowline message trace` can look back on.
+    /// Number of message hops retained for `bowline message trace`.
     pub trace_hops_max: usize,
-    /// Seconds for which a conversation is remembered after its last message.
+    /// Seconds to retain a conversation after its last message.
     pub conversation_secs: u64,
-    /// Days for which the id of a durable message is remembered, so that it counts once.
+    /// Days to retain the ID of a durable message for deduplication.
     pub remember_days: u64,
-    /// Whether a deployment needs the signature of one of `deployers`.
+    /// Whether deployments must be signed by a key in `deployers`.
     pub require_signed: bool,
     /// Public keys that may sign deployments, each 64 hex digits.
     pub deployers: Vec<String>,
-    /// Private networks in which tools may be, such as `10.0.0.0/8`.
+    /// Private networks that tool calls may reach, such as `10.0.0.0/8`.
     pub tools_allow: Vec<String>,
-    /// The address of a listener for metrics, with port 9090 by convention. Without it, the node's own address serves
-    /// them.
+    /// Address of the metrics listener, conventionally port 9090. If unset, metrics are served on the node's main address.
     pub metrics_address: Option<SocketAddr>,
 }
 
@@ -88,14 +87,14 @@ impl Config {
         let is_name =
             |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
         if !(1..=NODE_CHARS_MAX).contains(&self.node.len()) || !is_name(&self.node) {
-            let rule = "take 1 to 64 letters, digits, `.`, `_` and `-`";
+            let rule = "expected 1 to 64 letters, digits, `.`, `_` or `-`";
             problems.push(format!("agents.node is `{}`: {rule}", self.node));
         }
         if !(1..=AGENTS_MAX).contains(&self.agents_max) {
-            problems.push(format!("agents.agents_max is {}: take 1 to {AGENTS_MAX}", self.agents_max));
+            problems.push(format!("agents.agents_max is {}: expected 1 to {AGENTS_MAX}", self.agents_max));
         }
         if self.mailboxes_mib == 0 {
-            problems.push("agents.mailboxes_mib is 0: no message could be taken".to_owned());
+            problems.push("agents.mailboxes_mib is 0: no message could be accepted".to_owned());
         }
         if self.chain_max == 0 {
             problems.push("agents.chain_max is 0: no agent could send a message".to_owned());
@@ -103,7 +102,9 @@ impl Config {
         for key in &self.deployers {
             let bytes = hex::decode(key).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
             if bytes.is_none_or(|bytes| bowline_ves::AgentPublicKey::from_bytes(&bytes).is_err()) {
-                problems.push(format!("agents.deployers: `{key}` is no public key of 64 hex digits"));
+                problems.push(format!(
+                    "agents.deployers: `{key}` is not a valid public key; expected 64 hex digits"
+                ));
             }
         }
         if self.require_signed && self.deployers.is_empty() {

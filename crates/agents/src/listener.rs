@@ -80,7 +80,7 @@ async fn render(State(open): State<Open>) -> Response {
 async fn health(State(open): State<Open>) -> Response {
     let figures = open.host.figures();
     let reason = match open.host.store().is_stuck() {
-        Some(_) => Some("nothing can be written; the node's log says why"),
+        Some(_) => Some("writes are failing; see the node's log"),
         None => figures.is_stopped.then_some("an emergency stop is in force"),
     };
     let (status, word) = match reason {

@@ -228,10 +228,10 @@ fn declare() {
         }
     }
     for (names, help) in [
-        (&ROUTING_SECONDS[..], "Time to check a message and to find its receivers"),
-        (&HANDLING_SECONDS[..], "Time of agents' calls"),
-        (&START_SECONDS[..], "Time until a new instance could take its first message"),
-        (&WRITE_SECONDS[..], "Time of writes to the disk"),
+        (&ROUTING_SECONDS[..], "Time to validate a message and resolve its recipients"),
+        (&HANDLING_SECONDS[..], "Agent call duration"),
+        (&START_SECONDS[..], "Time until a new instance is ready for its first message"),
+        (&WRITE_SECONDS[..], "Disk write duration"),
     ] {
         for name in names {
             describe_histogram!(*name, Unit::Seconds, help);

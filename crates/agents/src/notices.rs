@@ -57,7 +57,7 @@ enum Delay {
     Line(#[from] StoreError),
     #[error(transparent)]
     Disk(#[from] StoreFault),
-    #[error("the process stops: {0}")]
+    #[error("the process is stopping: {0}")]
     Stop(#[from] tokio::task::JoinError),
 }
 
@@ -265,7 +265,7 @@ impl Notices {
             }
             return Ok(refusals);
         }
-        Err(StoreError::Unavailable("agents' keys change all the time".to_owned()))
+        Err(StoreError::Unavailable("agent keys keep changing concurrently".to_owned()))
     }
 }
 

@@ -108,8 +108,7 @@ impl Part for AgentPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        let about =
-            "WASM agents: deployed, watched and stopped, and the messages between them and their clients.";
+        let about = "Deploy, monitor and stop WASM agents, and exchange messages with them.";
         Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged(NAME, about))
     }
 
@@ -123,7 +122,7 @@ impl Part for AgentPart {
         }
         let node = look.answers.node(&["api", "v1", "agent-node"]).await;
         let facts = node.and_then(|node| {
-            serde_json::from_value(node).map_err(|error| format!("its answer is not understood: {error}"))
+            serde_json::from_value(node).map_err(|error| format!("cannot parse the response: {error}"))
         });
         bowline_part::run(CHECKS, &facts, look)
     }
@@ -158,9 +157,10 @@ impl Part for AgentPart {
         Ok(match (is_there, self.config.enabled) {
             (true, _) => Archived::Copied,
             (false, true) => Archived::Absent(
-                "they are not in this data folder: back up the one of the process that hosts them".to_owned(),
+                "they are not in this data folder; back up the data folder of the process that hosts them"
+                    .to_owned(),
             ),
-            (false, false) => Archived::Absent("they are switched off, and there are none".to_owned()),
+            (false, false) => Archived::Absent("agents are disabled and none exist".to_owned()),
         })
     }
 
@@ -182,8 +182,9 @@ impl Part for AgentPart {
             stream: None,
             sequence_number: None,
             subject: String::new(),
-            expected: "the files of the agents".to_owned(),
-            found: "the store has events of hosted agents, and the backup has none of their files".to_owned(),
+            expected: "the agents' files".to_owned(),
+            found: "the store has events from hosted agents, but the backup has none of their files"
+                .to_owned(),
         }])
     }
 
@@ -281,8 +282,7 @@ impl FactSource for Figures {
     fn stopped(&self) -> Vec<String> {
         let stop = self.0.figures().is_stopped;
         let stop = stop.then(|| "agents: an emergency stop is in force".to_owned());
-        let stuck =
-            self.0.store().is_stuck().map(|problem| format!("agents: nothing can be written: {problem}"));
+        let stuck = self.0.store().is_stuck().map(|problem| format!("agents: writes are failing: {problem}"));
         stop.into_iter().chain(stuck).collect()
     }
 }

@@ -12,46 +12,46 @@ use utoipa::ToSchema;
 use crate::host::Agent;
 use crate::traces::{Call, Traces};
 
-/// An agent's calls of the last seconds.
+/// A profile of an agent's recent calls.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
 #[schema(as = AgentProfile)]
 pub(crate) struct Profile {
     /// The agent's name.
     agent: String,
-    /// Seconds that were asked for.
+    /// The requested window in seconds.
     secs: u64,
-    /// All calls for messages.
+    /// Statistics for all message handler calls.
     #[serde(flatten)]
     all: CallStats,
-    /// The calls by their messages' performatives.
+    /// Call statistics by performative.
     by_performative: BTreeMap<String, CallStats>,
-    /// Bytes of memory that it has now.
+    /// Current memory usage in bytes.
     memory_bytes: u64,
-    /// The most bytes of memory that it had since the process started.
+    /// Peak memory usage in bytes since the process started.
     memory_peak_bytes: u64,
 }
 
-/// Calls for messages.
+/// Statistics for message handler calls.
 #[derive(Debug, Default, PartialEq, Serialize, ToSchema)]
 #[schema(as = AgentCallStats)]
 struct CallStats {
-    /// How many.
+    /// Number of calls.
     calls: u64,
-    /// Those that failed.
+    /// Number of failed calls.
     failed: u64,
-    /// Milliseconds of all of them.
+    /// Total duration in milliseconds.
     total_ms: f64,
-    /// Milliseconds of one on average.
+    /// Mean duration in milliseconds.
     average_ms: f64,
-    /// Milliseconds that half of them stay within.
+    /// Median duration in milliseconds.
     p50_ms: f64,
-    /// Milliseconds that 99 of 100 stay within.
+    /// The p99 duration in milliseconds.
     p99_ms: f64,
-    /// Milliseconds that a message waited on average.
+    /// Mean time in the mailbox, in milliseconds.
     queued_ms: f64,
-    /// Gas of all of them.
+    /// Total gas used.
     gas_used: u64,
-    /// Calls of the host that they made.
+    /// Number of host calls.
     host_calls: u64,
 }
 

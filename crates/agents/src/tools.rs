@@ -152,7 +152,7 @@ impl Tools {
     /// Tells an agent that the process ended before the tool answered. Returns at once.
     pub(crate) fn interrupted(&self, agent: Arc<Agent>, call: ToolCallRecord) {
         let ToolCallRecord { id, tool, cause, .. } = call;
-        let problem = "the node ended before the tool answered".to_owned();
+        let problem = "the node terminated before the tool responded".to_owned();
         let (tools, unknown) = (self.clone(), ToolError { outcome: ToolOutcome::Unknown, problem });
         let work =
             async move { tools.answer(PendingToolCall { agent, cause, id, tool }, Err(unknown)).await };
@@ -228,7 +228,7 @@ impl Tools {
         tokio::select! {
             result = self.0.client.call_with(request, options) => result,
             () = self.0.abort.cancelled() => {
-                let problem = "the node stopped before the tool answered".to_owned();
+                let problem = "the node stopped before the tool responded".to_owned();
                 Err(ToolError { outcome: ToolOutcome::Unknown, problem })
             }
         }

@@ -48,16 +48,17 @@ impl AnchorChapters {
             return Ok(had_no_effect(&void));
         }
         Ok(match self.anchors.is_configured() {
-            true => Chapter::pending(NAME, "its commitment waits to be sent to the chain"),
-            false => {
-                Chapter::pending(NAME, "its commitment is on no chain: this node is not set up to anchor")
-            }
+            true => Chapter::pending(NAME, "its commitment is waiting to be sent to the chain"),
+            false => Chapter::pending(
+                NAME,
+                "its commitment is not anchored: anchoring is not configured on this node",
+            ),
         })
     }
 
     async fn under_way(&self, send: &AnchorSend) -> Chapter {
         let Some(mined) = send.mined else {
-            let told = "its commitment was sent to the chain, and no block has it yet";
+            let told = "its commitment was sent to the chain but is not mined yet";
             let newest = send.transactions.last().map(|transaction| transaction.tx_hash);
             return with_hash(Chapter::pending(NAME, told).with("chain_id", send.target.chain_id), newest);
         };
@@ -66,12 +67,13 @@ impl AnchorChapters {
         let block = mined.block_number;
         let chapter = match head.and_then(|head| head.checked_sub(block)) {
             Some(count) => {
-                let told = format!(
-                    "its commitment is in block {block}, with {count} of {needed} blocks on top of it"
-                );
+                let told =
+                    format!("its commitment is in block {block}, with {count} of {needed} confirmations");
                 Chapter::pending(NAME, told).with("confirmations", count)
             }
-            None => Chapter::pending(NAME, format!("its commitment is in block {block}, and not final yet")),
+            None => {
+                Chapter::pending(NAME, format!("its commitment is in block {block}, but is not final yet"))
+            }
         };
         place(chapter, send.target.chain_id, mined).with("confirmations_needed", needed)
     }
@@ -117,7 +119,7 @@ fn set_aside(block: &AnchorBlock) -> Chapter {
 
 fn had_no_effect(void: &AnchorSend) -> Chapter {
     let reason = void.reason.as_deref().unwrap_or("the reason is unknown");
-    let told = format!("its last transaction had no effect, and another one will be made: {reason}");
+    let told = format!("its last transaction had no effect, and another will be sent: {reason}");
     let newest = void.transactions.last().map(|transaction| transaction.tx_hash);
     with_hash(Chapter::wrong(NAME, void.settled_at, told).with("chain_id", void.target.chain_id), newest)
 }

@@ -11,44 +11,44 @@ use bowline_evm::{TimeLimits, endpoint_addresses};
 
 const GWEI: u128 = 1_000_000_000;
 
-/// Settings of the anchors.
+/// Anchoring settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Addresses of the chain's JSON-RPC endpoints, with commas between them; asked in this order, each if the
-    /// ones before it do not answer. They may hold keys, so they are never shown.
+    /// Comma-separated URLs of the chain's JSON-RPC endpoints, tried in order until one responds. They may contain keys, so they are
+    /// never shown.
     pub rpc_url: Option<Secret>,
     /// The contract.
     pub contract: Option<String>,
     /// The private key of the account that commits, 32 bytes in hex.
     pub private_key: Option<Secret>,
-    /// The chain's id; nothing is sent to a chain with another one.
+    /// The chain ID; nothing is sent to a chain with a different ID.
     pub chain_id: u64,
-    /// Seconds that a commitment waits at most before it is sent.
+    /// Maximum seconds that a commitment waits before it is sent.
     pub interval_secs: u64,
-    /// Pending commitments that are sent without waiting.
+    /// The number of pending commitments that triggers an immediate send.
     pub batch_threshold: u64,
-    /// Commitments in one transaction at most.
+    /// Maximum commitments per transaction.
     pub transaction_commitments_max: usize,
-    /// Blocks on top of a transaction's block that make it final.
+    /// Confirmations (blocks after the transaction's block) required for finality.
     pub finality_confirmations: u64,
-    /// Seconds between two looks at what is not final yet.
+    /// Seconds between finality checks.
     pub finality_poll_secs: u64,
-    /// Seconds between two comparisons of all that is marked as anchored with the chain.
+    /// Seconds between checks of all anchored commitments against the chain.
     pub reconcile_secs: u64,
-    /// Gwei a unit of gas that a transaction may cost at most; while the chain asks for more, nothing is sent.
+    /// Maximum fee in gwei per gas; nothing is sent while the chain's price is higher.
     pub fee_gwei_max: u64,
-    /// Gas of one transaction at most.
+    /// Maximum gas per transaction.
     pub gas_max: u64,
-    /// Seconds after which a transaction that no block has taken is replaced by one that pays more.
+    /// Seconds after which an unmined transaction is replaced with a higher fee.
     pub replace_after_secs: u64,
-    /// Seconds that an endpoint may take to answer.
+    /// RPC timeout in seconds.
     pub call_secs_max: u64,
-    /// Seconds that an endpoint which failed is left alone at first; five times as long at most.
+    /// Initial backoff for a failed endpoint, in seconds; it grows to at most five times this value.
     pub breaker_open_secs: u64,
-    /// Seconds after which the work of a process that died is taken over.
+    /// Seconds before another process takes over from one that died.
     pub lease_secs: u64,
-    /// Milliseconds between two looks at a transaction that is in no block, and at whether anything is due.
+    /// Milliseconds between polls of unmined transactions and of commitments that are due.
     pub poll_ms: u64,
 }
 
@@ -101,7 +101,9 @@ impl Config {
         let mut problems = Vec::new();
         if !missing.is_empty() && missing.len() < names.len() {
             let missing = missing.join(" and ");
-            problems.push(format!("anchoring needs {missing} too: set all three, or none to anchor nothing"));
+            problems.push(format!(
+                "anchoring also requires {missing}: set all three, or none to disable anchoring"
+            ));
         }
         if let Err(error) = self.chain() {
             problems.push(error);
@@ -134,7 +136,8 @@ impl Config {
             }
         }
         if self.chain_id == 0 || i64::try_from(self.chain_id).is_err() {
-            problems.push(format!("anchor.chain_id (L2_CHAIN_ID): no chain has the id {}", self.chain_id));
+            problems
+                .push(format!("anchor.chain_id (L2_CHAIN_ID): {} is not a valid chain ID", self.chain_id));
         }
         problems
     }

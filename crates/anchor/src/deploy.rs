@@ -49,7 +49,7 @@ pub enum DeployError {
         found: u64,
     },
     /// Nothing was sent.
-    #[error("the chain's blocks have no base fee (EIP-1559), which this needs: nothing was sent")]
+    #[error("the chain's blocks have no base fee (EIP-1559), which is required: nothing was sent")]
     NoBaseFee,
     /// Nothing was sent.
     #[error("{0}: nothing was sent")]
@@ -65,10 +65,10 @@ pub enum DeployError {
         needs: String,
     },
     /// Nothing was sent.
-    #[error("the transaction could not be made: {0}")]
+    #[error("the transaction could not be built: {0}")]
     Unsignable(String),
     /// Handing it over failed: the chain may have it all the same.
-    #[error("transaction {tx_hash} was handed over, and the answer was: {error}")]
+    #[error("transaction {tx_hash} was submitted, and the response was: {error}")]
     Broadcast {
         /// The transaction.
         tx_hash: EvmHash,
@@ -76,7 +76,7 @@ pub enum DeployError {
         error: RpcError,
     },
     /// The transaction may still be mined.
-    #[error("transaction {tx_hash} was sent and is in no block after {secs} s{because}")]
+    #[error("transaction {tx_hash} was sent but not mined within {secs} s{because}")]
     NotMined {
         /// The transaction.
         tx_hash: EvmHash,
@@ -89,7 +89,7 @@ pub enum DeployError {
     #[error("transaction {0} was reverted: there is no contract")]
     Reverted(EvmHash),
     /// The transaction created another contract than the requested one.
-    #[error("transaction {tx_hash} made {problem}")]
+    #[error("transaction {tx_hash} created {problem}")]
     NotAsAsked {
         /// The transaction.
         tx_hash: EvmHash,
@@ -97,7 +97,7 @@ pub enum DeployError {
         problem: String,
     },
     /// Nothing was sent.
-    #[error("the chain can't be asked: {0}")]
+    #[error("cannot query the chain: {0}")]
     Rpc(#[from] RpcError),
 }
 
@@ -285,10 +285,10 @@ impl Sent {
     async fn check(&self, rpc: &Rpc, contract: EvmAddress) -> Result<(), String> {
         let Deployment { chain_id, committer, .. } = self.deployment;
         let target = AnchorTarget { chain_id, contract };
-        let text = |error: RegistryError| format!("{contract}, and that can't be checked: {error}");
+        let text = |error: RegistryError| format!("{contract}, which could not be verified: {error}");
         let registry = Registry::find(rpc.clone(), target).await.map_err(text)?;
         if registry.kind() != Kind::Bowline {
-            return Err(format!("{contract}, which is no BowlineAnchor"));
+            return Err(format!("{contract}, which is not a BowlineAnchor"));
         }
         match registry.allows(committer).await.map_err(text)? {
             true => Ok(()),

@@ -28,10 +28,10 @@ pub enum AnchorError {
         fix: String,
     },
     /// This node anchors by itself: an anchoring service elsewhere would get in its way.
-    #[error("ANCHORS_ITSELF: this node anchors by itself and takes no reports of others")]
+    #[error("ANCHORS_ITSELF: this node does its own anchoring and does not accept external reports")]
     AnchorsItself,
     /// Another process anchors, and has to do this.
-    #[error("another process anchors for this store; ask that node, or wait until it has stopped")]
+    #[error("another process anchors for this store; use that node, or wait until it has stopped")]
     NotHolder,
     /// The chain or the contract.
     #[error(transparent)]
@@ -63,7 +63,7 @@ impl AnchorError {
                 Some((setback.code.as_str().to_owned(), setback.fix.to_owned()))
             }
             Self::AnchorsItself => {
-                let fix = "take L2_RPC_URL from the node's settings if another service is to anchor";
+                let fix = "remove L2_RPC_URL from the node's settings to use an external anchoring service";
                 Some(("ANCHORS_ITSELF".to_owned(), fix.to_owned()))
             }
             Self::NotConfigured | Self::NoCommitment(_) | Self::NotHolder | Self::Store(_) => None,

@@ -15,7 +15,7 @@ pub(crate) struct Fees {
 
 /// The cap is lower than what the chain asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the chain asks for {needed} wei a unit of gas, the cap is {cap}")]
+#[error("the chain requires {needed} wei per gas, but the cap is {cap}")]
 pub(crate) struct AboveCap {
     pub(crate) needed: u128,
     pub(crate) cap: u128,

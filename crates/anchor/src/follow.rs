@@ -63,10 +63,10 @@ impl AnchorTerm {
             }
         }
         let (Some(nonce), Some(newest)) = (send.nonce, send.transactions.last()) else {
-            return self.void(send, "it holds no transaction").await;
+            return self.void(send, "it has no transaction").await;
         };
         if send.sender != self.sender() {
-            let why = format!("it is of {}, whose key is not the configured one any more", send.sender);
+            let why = format!("it was sent by {}, whose key is no longer configured", send.sender);
             return self.void(send, &why).await;
         }
         if nonces_used > nonce {
@@ -77,7 +77,7 @@ impl AnchorTerm {
         let is_old = seconds_between(newest.recorded_at, self.clock().now()) >= replace_after;
         if is_old && is_lowest && nonces_used < nonce {
             // A reorganization dropped a transaction with a lower nonce, which was never mined again.
-            return self.void(send, &format!("the chain waits for the nonce {nonces_used} first")).await;
+            return self.void(send, &format!("the chain expects nonce {nonces_used} first")).await;
         }
         if !self.rpc().knows(newest.tx_hash).await? {
             counter!(TRANSACTIONS, "event" => "rebroadcast").increment(1);
@@ -109,10 +109,10 @@ impl AnchorTerm {
             self.reverts.fetch_add(1, Ordering::Relaxed);
             let said = self.rpc().estimate_gas(self.sender(), Some(send.target.contract), &send.call).await;
             let refusal = said.err().and_then(|error| registry.refusal(&error));
-            let why = refusal.map_or("the chain does not say why".to_owned(), |refusal| refusal.message);
+            let why = refusal.map_or("the chain gave no reason".to_owned(), |refusal| refusal.message);
             let tx_hash = receipt.tx_hash();
             self.void(send, &format!("{tx_hash} was reverted: {why}")).await?;
-            let fix = "the commitments are tried again; see `bowline anchors status` if it happens again";
+            let fix = "the commitments will be retried; see `bowline anchors status` if it happens again";
             return Err(Setback::new(SetbackCode::Reverted, format!("{tx_hash} was reverted: {why}"), fix));
         }
         let mined = MinedAt {
@@ -187,7 +187,7 @@ impl AnchorTerm {
     async fn reopen(&self, send: &AnchorSend) -> Result<SendState, Setback> {
         counter!(TRANSACTIONS, "event" => "reorged").increment(1);
         let Some(newest) = send.transactions.last() else {
-            return self.void(send, "the chain has taken back the block that held it").await;
+            return self.void(send, "its block was removed by a reorg").await;
         };
         tracing::warn!(component = "anchor", send_id = %send.send_id, tx_hash = %newest.tx_hash, "Anchor's block was taken back by the chain");
         self.change(send, SendChange::Reopened).await?;
@@ -227,7 +227,7 @@ impl AnchorTerm {
             BroadcastRefusal::Underpriced => self.replace(send, transaction).await,
             BroadcastRefusal::Funds => Err(insufficient_funds(self.sender(), message)),
             BroadcastRefusal::Other => {
-                let fix = "look at the endpoint's own log: it does not take the transaction";
+                let fix = "check the endpoint's log: it rejects the transaction";
                 Err(Setback::new(SetbackCode::SendRefused, error.to_string(), fix))
             }
         }
@@ -263,7 +263,7 @@ impl AnchorTerm {
     pub(crate) async fn prices(&self) -> Result<(u128, u128), Setback> {
         let latest = self.rpc().latest().await?;
         let Some(base_fee) = latest.base_fee() else {
-            let fix = "use a chain with EIP-1559; others are not served";
+            let fix = "use a chain with EIP-1559; others are not supported";
             return Err(Setback::new(SetbackCode::NoBaseFee, "the chain's blocks have no base fee", fix));
         };
         Ok((base_fee, self.rpc().tip().await?))
@@ -280,7 +280,7 @@ pub(crate) fn insufficient_funds(sender: bowline_types::EvmAddress, problem: &st
     Setback::new(
         SetbackCode::InsufficientFunds,
         message,
-        "send funds to the account; anchoring goes on by itself",
+        "send funds to the account; anchoring resumes automatically",
     )
 }
 

@@ -156,7 +156,7 @@ impl Handle {
         let Inner { config, store, tables, clock, .. } = &*self.0;
         let chain = tokio::time::timeout(STATUS_TIME_MAX, self.chain_state()).await;
         let chain =
-            chain.unwrap_or_else(|_| Err(format!("no answer within {} s", STATUS_TIME_MAX.as_secs())));
+            chain.unwrap_or_else(|_| Err(format!("no response within {} s", STATUS_TIME_MAX.as_secs())));
         let configured = self.0.configured();
         let chosen = tables.anchor_target().await?;
         let backlog = tables.anchor_backlog().await?;
@@ -265,8 +265,7 @@ impl Handle {
         let stream = found.record.commitment.stream;
         let blocks = self.0.tables.anchor_blocks(NAMED_MAX).await?;
         if let Some(block) = blocks.into_iter().find(|block| block.stream == stream) {
-            let fix =
-                "see `bowline anchors status`; `bowline anchors retry` tries the stream again".to_owned();
+            let fix = "see `bowline anchors status`; `bowline anchors retry` retries the stream".to_owned();
             return Err(AnchorError::Refused { code: block.code, message: block.message, fix });
         }
         // A problem from before the request may be solved: only a round that began after `asked` counts.
@@ -308,7 +307,7 @@ impl Handle {
         let sender = chain.wallet.address();
         if !Registry::find(rpc.clone(), target).await?.allows(sender).await? {
             let message = format!("{sender} may not commit to the contract {}", target.contract);
-            let fix = "let the contract's owner call setCommitter for the account first".to_owned();
+            let fix = "ask the contract's owner to call setCommitter for the account first".to_owned();
             return Err(AnchorError::Refused {
                 code: SetbackCode::NotCommitter.as_str().to_owned(),
                 message,

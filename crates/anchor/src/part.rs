@@ -44,7 +44,7 @@ impl Part for AnchorPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        let about = "Put commitments on an independent chain, and compare them with it.";
+        let about = "Anchor commitments on an independent chain and verify them against it.";
         Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged("anchor", about))
     }
 
@@ -58,7 +58,7 @@ impl Part for AnchorPart {
         }
         let answer = look.answers.node(&["api", "v1", "anchors", "status"]).await;
         let status = answer.and_then(|answer| {
-            serde_json::from_value(answer).map_err(|error| format!("it is not understood: {error}"))
+            serde_json::from_value(answer).map_err(|error| format!("it cannot be parsed: {error}"))
         });
         bowline_part::run(CHECKS, &AnchorFacts { status, now: look.now }, look)
     }
@@ -93,9 +93,9 @@ impl Part for AnchorPart {
 /// A commitment whose mark and sends tell different things, in the words of an audit.
 fn fault(found: AnchorBreak) -> Fault {
     let (expected, there) = match (found.is_marked, found.place) {
-        (true, _) => ("an anchored send that gave the mark", "none that gave it"),
-        (false, Some(_)) => ("the mark of an anchored send", "no mark"),
-        (false, None) => ("the commitment of an anchored send", "none"),
+        (true, _) => ("a final transaction that marked it as anchored", "no such transaction"),
+        (false, Some(_)) => ("an anchor mark for a final transaction", "no mark"),
+        (false, None) => ("the commitment of a final transaction", "none"),
     };
     Fault {
         kind: NAME,

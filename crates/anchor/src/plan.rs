@@ -120,7 +120,7 @@ impl AnchorTerm {
             Some(_) => Ok(Judged::Wait),
             None => {
                 let message = format!(
-                    "the contract knows the stream up to commitment {} of its chain, and what follows up to {} is \
+                    "the contract has the stream up to commitment {} of its chain, but later commitments up to {} are \
                      marked as anchored elsewhere",
                     head.length,
                     first.chain.position - 1
@@ -147,7 +147,7 @@ impl AnchorTerm {
             (Some(_), None) if is_behind => return Ok(Judged::Wait),
             (Some(_), _) => {}
         }
-        let reason = "the chain does not have it any more";
+        let reason = "it is no longer on the chain";
         let now = self.clock().now();
         let count = self.tables().unmark_anchors(&self.lease, stream, positions, reason, now).await?;
         counter!(COMMITMENTS, "outcome" => "unmarked").increment(count);
@@ -215,8 +215,9 @@ impl AnchorTerm {
     async fn block_fork(&self, page: &[CommitmentRecord], head: OnChainHead) -> Result<Judged, Setback> {
         let Some(first) = page.first() else { return Ok(Judged::Wait) };
         let message = format!(
-            "the chain has another history of the stream: its commitment {} there has the state root {}, here it has not. \
-             Was the store put back in time, or does another store anchor the same stream?",
+            "the chain has a conflicting history for the stream: commitment {} has state root {} on the chain, which \
+             differs from the local one. Was the store restored to an earlier state, or does another store anchor the \
+             same stream?",
             head.length, head.state_root
         );
         self.block(first, SetbackCode::Forked, message).await?;

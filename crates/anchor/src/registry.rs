@@ -38,7 +38,7 @@ pub enum RegistryError {
     #[error("the contract at {0} is neither a BowlineAnchor nor one with the original's interface")]
     Unknown(EvmAddress),
     /// It answered something that its interface does not allow.
-    #[error("the contract at {contract} answered what `{function}` can't: {problem}")]
+    #[error("the contract at {contract} returned an invalid result for `{function}`: {problem}")]
     Garbled {
         /// The contract.
         contract: EvmAddress,
@@ -270,7 +270,7 @@ impl Registry {
         if found == asked {
             return Ok(());
         }
-        let problem = format!("{found} answers to {asked} questions");
+        let problem = format!("{found} results for {asked} queries");
         Err(RegistryError::Garbled { contract: self.target.contract, function, problem })
     }
 }
@@ -287,7 +287,7 @@ fn explain(data: &Bytes, message: &str) -> Refusal {
             }
             BowlineAnchorErrors::NotContiguous(e) => (
                 SetbackCode::NotContiguous,
-                format!("the chain expects the stream to go on at {}, not at {}", e.expected, e.given),
+                format!("the chain expects the stream to continue at {}, not at {}", e.expected, e.given),
             ),
             BowlineAnchorErrors::NotChained(e) => (
                 SetbackCode::NotChained,

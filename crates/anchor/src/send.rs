@@ -47,7 +47,8 @@ impl AnchorTerm {
                 return Ok(Round::Again);
             }
             if chosen.len() == 1 {
-                let message = format!("one commitment takes more gas than {}", self.shared.config.gas_max);
+                let message =
+                    format!("a single commitment needs more than {} gas", self.shared.config.gas_max);
                 return Err(Setback::new(
                     SetbackCode::GasAboveCap,
                     message,
@@ -78,10 +79,10 @@ impl AnchorTerm {
         let live = self.tables().live_sends().await?;
         if live.iter().any(|send| send.sender == self.sender() && send.nonce >= Some(nonce)) {
             // A reorganization has taken something back that counts as mined: it comes first.
-            let fix = "nothing: what the chain took back is sent again first";
+            let fix = "no action needed: reorged transactions are resent first";
             return Err(Setback::new(
                 SetbackCode::ChainMoved,
-                format!("the chain knows only {nonce} transactions"),
+                format!("the chain has only {nonce} transactions from the account"),
                 fix,
             ));
         }

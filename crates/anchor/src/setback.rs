@@ -29,7 +29,7 @@ impl From<StoreError> for Setback {
             StoreError::LeaseLost(_) => SetbackCode::LeaseLost,
             _ => SetbackCode::Store,
         };
-        Self::new(code, error.to_string(), "see `bowline doctor`: the store has to work first")
+        Self::new(code, error.to_string(), "fix the store first; see `bowline doctor`")
     }
 }
 
@@ -39,17 +39,17 @@ impl From<RpcError> for Setback {
         match error {
             RpcError::Away { retry_ms, .. } => {
                 let fix =
-                    "check L2_RPC_URL and the node behind it; anchoring goes on by itself once one answers";
+                    "check L2_RPC_URL and the node behind it; anchoring resumes once an endpoint responds";
                 Self { retry_ms, ..Self::new(SetbackCode::RpcUnavailable, message, fix) }
             }
             RpcError::OtherChain { .. } => {
-                let fix = "set L2_CHAIN_ID to the chain that is meant, or L2_RPC_URL to an endpoint of it";
+                let fix = "set L2_CHAIN_ID to the intended chain, or L2_RPC_URL to one of its endpoints";
                 Self::new(SetbackCode::ChainMismatch, message, fix)
             }
             RpcError::Refused { .. } | RpcError::TooWide { .. } => Self::new(
                 SetbackCode::RpcRefused,
                 message,
-                "look at the endpoint's own log: it refuses an ordinary call",
+                "check the endpoint's log: it rejects a standard call",
             ),
         }
     }
@@ -63,12 +63,12 @@ impl From<RegistryError> for Setback {
             RegistryError::NoContract(_) => Self::new(
                 SetbackCode::NoContract,
                 message,
-                "set SET_REGISTRY_ADDRESS to the contract, or make one with `bowline anchors deploy-contract`",
+                "set SET_REGISTRY_ADDRESS to the contract, or deploy one with `bowline anchors deploy-contract`",
             ),
             RegistryError::Unknown(_) | RegistryError::Garbled { .. } => Self::new(
                 SetbackCode::UnknownContract,
                 message,
-                "set SET_REGISTRY_ADDRESS to the contract that anchors go to",
+                "set SET_REGISTRY_ADDRESS to the anchor contract",
             ),
         }
     }
@@ -76,7 +76,7 @@ impl From<RegistryError> for Setback {
 
 impl From<AboveCap> for Setback {
     fn from(error: AboveCap) -> Self {
-        let fix = "wait until the chain is cheaper, or raise anchor.fee_gwei_max (ANCHOR_FEE_GWEI_MAX)";
+        let fix = "wait until gas is cheaper, or raise anchor.fee_gwei_max (ANCHOR_FEE_GWEI_MAX)";
         Self::new(SetbackCode::FeeAboveCap, error.to_string(), fix)
     }
 }
@@ -85,9 +85,9 @@ impl From<Refusal> for Setback {
     fn from(refusal: Refusal) -> Self {
         let fix = match refusal.code {
             SetbackCode::NotCommitter => {
-                "let the contract's owner call setCommitter for the account, or set SEQUENCER_PRIVATE_KEY to one that may"
+                "ask the contract's owner to call setCommitter for the account, or set SEQUENCER_PRIVATE_KEY to a committer's key"
             }
-            _ => "see `bowline anchors status`, and compare with the chain by `bowline anchors check`",
+            _ => "see `bowline anchors status`, and compare with the chain using `bowline anchors check`",
         };
         Self::new(refusal.code, refusal.message, fix)
     }

@@ -13,17 +13,17 @@ use crate::registry::Kind;
 use crate::tables::SendState;
 use bowline_evm::EndpointState;
 
-/// The present problem of all anchoring.
+/// A problem that currently affects all anchoring.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AnchoringTrouble)]
 pub struct Trouble {
-    /// A stable word, such as `INSUFFICIENT_FUNDS`.
+    /// A stable code, such as `INSUFFICIENT_FUNDS`.
     pub code: String,
-    /// The cause, for people.
+    /// A human-readable cause.
     pub message: String,
-    /// The command or setting that ends the problem.
+    /// The command or setting that fixes the problem.
     pub fix: String,
-    /// Since when.
+    /// When the problem started.
     #[schema(value_type = String, format = "date-time")]
     pub since: Timestamp,
 }
@@ -35,14 +35,14 @@ pub struct Blocked {
     /// The stream.
     #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
-    /// The commitment that was refused.
+    /// The rejected commitment.
     #[schema(value_type = String, format = "uuid")]
     pub batch_id: BatchId,
-    /// A stable word, such as `FORKED`.
+    /// A stable code, such as `FORKED`.
     pub code: String,
-    /// The cause, for people.
+    /// A human-readable cause.
     pub message: String,
-    /// Since when.
+    /// When the problem started.
     #[schema(value_type = String, format = "date-time")]
     pub since: Timestamp,
 }
@@ -51,12 +51,12 @@ pub struct Blocked {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AnchorUnderWay)]
 pub struct UnderWay {
-    /// The send.
+    /// The anchoring attempt.
     pub send_id: Uuid,
-    /// Where it is: open or mined.
+    /// The state: open or mined.
     #[schema(value_type = String)]
     pub state: SendState,
-    /// The account's nonce that it holds.
+    /// The account nonce that it uses.
     pub nonce: Option<u64>,
     /// Its newest transaction, or the one that was mined.
     #[schema(value_type = Option<String>)]
@@ -70,7 +70,7 @@ pub struct UnderWay {
     pub created_at: Timestamp,
     /// Its block.
     pub block_number: Option<u64>,
-    /// Blocks on top of that one, if the chain could be asked.
+    /// The number of confirmations, if the chain could be queried.
     pub confirmations: Option<u64>,
 }
 
@@ -80,14 +80,14 @@ pub struct UnderWay {
 pub struct Holder {
     /// The process's id in the lease.
     pub holder: Uuid,
-    /// Whether it is the process that answers.
+    /// Whether it is the process that served this request.
     pub is_this_process: bool,
-    /// Until when it holds the lease unless it renews it.
+    /// When the lease expires unless renewed.
     #[schema(value_type = String, format = "date-time")]
     pub expires_at: Timestamp,
 }
 
-/// The chain's present state.
+/// The chain's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AnchoringChain)]
 pub struct ChainState {
@@ -98,7 +98,7 @@ pub struct ChainState {
     /// That block's time.
     #[schema(value_type = String, format = "date-time")]
     pub block_time: Timestamp,
-    /// The base fee, wei a unit of gas.
+    /// The base fee, in wei per gas.
     pub base_fee_wei: Option<String>,
     /// The kind of the contract; none if it is unknown.
     #[schema(value_type = Option<String>)]
@@ -111,78 +111,78 @@ pub struct ChainState {
     pub balance_wei: String,
 }
 
-/// How anchoring is doing.
+/// The anchoring status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AnchoringStatus)]
 pub struct Status {
     /// Whether this node is set up to anchor.
     pub configured: bool,
-    /// The chain that it is to anchor to.
+    /// The configured chain.
     pub chain_id: Option<u64>,
-    /// The contract there.
+    /// The contract on that chain.
     #[schema(value_type = Option<String>)]
     pub contract: Option<EvmAddress>,
     /// The account that commits.
     #[schema(value_type = Option<String>)]
     pub sender: Option<EvmAddress>,
-    /// The chain that the store's anchors go to, once it was chosen.
+    /// The chain that the store anchors to, once chosen.
     pub chosen_chain_id: Option<u64>,
-    /// The contract there.
+    /// The contract on that chain.
     #[schema(value_type = Option<String>)]
     pub chosen_contract: Option<EvmAddress>,
     /// The endpoints and their circuit breakers.
     #[schema(value_type = Vec<schemas::Endpoint>)]
     pub endpoints: Vec<EndpointState>,
-    /// The chain's state, or the reason why it can't be asked: `{"problem":"…"}` in JSON.
+    /// The chain's state, or `{"problem":"…"}` if it cannot be queried.
     #[serde(with = "answered")]
     #[schema(value_type = answered::Answered)]
     pub chain: Result<ChainState, String>,
-    /// The process that anchors; none if none ever did.
+    /// The anchoring process, if there has ever been one.
     pub holder: Option<Holder>,
-    /// Commitments that are on no chain and in no transaction.
+    /// Commitments that are neither anchored nor in a transaction.
     pub pending: u64,
     /// Commitments in transactions that are not final.
     pub under_way: u64,
     /// Commitments that are final.
     pub anchored: u64,
-    /// Seconds since the oldest commitment was made that is not final.
+    /// The age of the oldest non-final commitment, in seconds.
     pub oldest_secs: Option<u64>,
     /// Transactions that are not final, by nonce; the first 100.
     pub transactions: Vec<UnderWay>,
     /// Streams that are set aside; the first 100.
     pub blocked: Vec<Blocked>,
-    /// The present problem of all anchoring, as far as this process knows.
+    /// A problem that currently affects all anchoring, if this process knows of one.
     pub trouble: Option<Trouble>,
-    /// Seconds that a commitment waits at most before it is sent.
+    /// Maximum seconds that a commitment waits before it is sent.
     pub interval_secs: u64,
-    /// Blocks on top that make a transaction final.
+    /// Confirmations required for finality.
     pub finality_confirmations: u64,
-    /// Seconds after which a transaction that no block takes is replaced.
+    /// Seconds after which an unmined transaction is replaced.
     pub replace_after_secs: u64,
-    /// Wei a unit of gas that a transaction may cost.
+    /// The fee cap, in wei per gas.
     pub fee_cap_wei: String,
 }
 
-/// The status as a credential may see it.
+/// The status visible to a credential.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum VisibleStatus {
-    /// An administrator of every tenant: all of it.
+    /// The full status, for an administrator of all tenants.
     Node(Box<Status>),
-    /// An administrator of one tenant: nothing of the others.
+    /// One tenant's status, for an administrator of that tenant.
     Tenant(TenantStatus),
 }
 
-/// Where anchors go, and which of a tenant's streams are set aside.
+/// The anchor destination, and the tenant's streams that are set aside.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TenantAnchoringStatus)]
 pub struct TenantStatus {
     /// Whether this node is set up to anchor.
     pub configured: bool,
-    /// The chain that it is to anchor to.
+    /// The configured chain.
     pub chain_id: Option<u64>,
-    /// The contract there.
+    /// The contract on that chain.
     #[schema(value_type = Option<String>)]
     pub contract: Option<EvmAddress>,
     /// Streams that are set aside; the first 100.

@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 const SHOW_PERIOD: Duration = Duration::from_secs(5);
 
 /// The fix if the settings and the store name different contracts.
-const SWITCH: &str = "set SET_REGISTRY_ADDRESS and L2_CHAIN_ID back, or let `bowline anchors switch` anchor everything anew there";
+const SWITCH: &str = "restore SET_REGISTRY_ADDRESS and L2_CHAIN_ID, or run `bowline anchors switch` to re-anchor everything in the new contract";
 
 /// Whether a round left more to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -180,7 +180,7 @@ impl AnchorTerm {
         let registry = Registry::find(self.rpc().clone(), target).await?;
         if !registry.allows(self.sender()).await? {
             let message = format!("{} may not commit to the contract {}", self.sender(), target.contract);
-            let fix = "let the contract's owner call setCommitter for the account, or set SEQUENCER_PRIVATE_KEY to one that may";
+            let fix = "ask the contract's owner to call setCommitter for the account, or set SEQUENCER_PRIVATE_KEY to a committer's key";
             return Err(Setback::new(SetbackCode::NotCommitter, message, fix));
         }
         self.agree_on(target).await?;
@@ -195,7 +195,7 @@ impl AnchorTerm {
             Some(chosen) if chosen == target => Ok(()),
             // The choice would drop the marks that an external anchoring service reported.
             None if self.tables().anchor_backlog().await?.anchored > 0 => {
-                let message = "commitments are marked as anchored by a service elsewhere".to_owned();
+                let message = "commitments are marked as anchored by an external service".to_owned();
                 Err(Setback::new(SetbackCode::TargetChanged, message, SWITCH))
             }
             None => {
@@ -203,7 +203,7 @@ impl AnchorTerm {
             }
             Some(chosen) => {
                 let message = format!(
-                    "the store's anchors go to {} on chain {}, the settings say {} on chain {}",
+                    "the store anchors to {} on chain {}, but the settings specify {} on chain {}",
                     chosen.contract, chosen.chain_id, target.contract, target.chain_id
                 );
                 Err(Setback::new(SetbackCode::TargetChanged, message, SWITCH))

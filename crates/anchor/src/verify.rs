@@ -33,7 +33,7 @@ pub struct Source {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     /// There is nothing to compare.
-    #[error("the export holds no commitment: there is nothing that a chain could know")]
+    #[error("the export contains no commitment to verify against a chain")]
     NoCommitments,
     /// The endpoint serves another chain.
     #[error("the chain has the id {found}, not {expected}")]
@@ -44,7 +44,7 @@ pub enum VerifyError {
         found: u64,
     },
     /// The block that the answers are about is gone.
-    #[error("the chain replaced its block {0} while it was asked")]
+    #[error("block {0} was reorged during the query")]
     Moved(u64),
     /// The chain or the contract.
     #[error(transparent)]
@@ -272,14 +272,17 @@ impl Asker<'_> {
 
     fn why_missing(&self, commitment: &Commitment) -> String {
         match self.head {
-            None => "the contract does not know this Merkle root under this id".to_owned(),
-            Some(head) if head.length == 0 => "the contract knows nothing of this stream".to_owned(),
+            None => "the contract does not have this Merkle root under this ID".to_owned(),
+            Some(head) if head.length == 0 => "the contract has no record of this stream".to_owned(),
             Some(head) if commitment.corrects.is_none() && commitment.sequence_start <= head.end => format!(
-                "the chain has another history of the stream: something else is committed there up to event {}",
+                "the chain has a conflicting history for the stream: different data is committed up to event {}",
                 head.end
             ),
             Some(head) => {
-                format!("the contract has the stream up to event {} only, and not this one", head.end)
+                format!(
+                    "the contract has the stream up to event {} only, which excludes this commitment",
+                    head.end
+                )
             }
         }
     }

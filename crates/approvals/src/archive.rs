@@ -9,13 +9,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-/// The object store of documents. Without a location they are kept in the database.
+/// The object store for documents. If no location is set, documents are stored in the database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DocumentsConfig {
     /// `s3://BUCKET/PREFIX`; credentials come from the `AWS_…` variables.
     pub location: Option<String>,
-    /// The address of an S3-compatible server that is not Amazon's.
+    /// The endpoint of an S3-compatible service other than Amazon S3.
     pub endpoint: Option<String>,
     /// The bucket's region.
     pub region: Option<String>,

@@ -49,17 +49,17 @@ pub struct Caller {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AllowedTransition {
-    /// The state that it leads to.
+    /// The target state.
     pub(crate) to_state: u8,
-    /// Its name for people.
+    /// The display name.
     name: String,
-    /// The name of that state.
+    /// The name of the target state.
     state_name: Option<String>,
-    /// How the approval ends there; null if it goes on.
+    /// The outcome in the target state; null if that state is not terminal.
     pub(crate) outcome: Option<Outcome>,
-    /// What taking it means.
+    /// The transition's intent.
     pub(crate) intent: Intent,
-    /// The number of people who must decide for it before it takes effect.
+    /// The number of votes required for the transition to take effect.
     quorum: u32,
     /// Whether the person's own wallet must sign it.
     needs_wallet: bool,
@@ -91,7 +91,7 @@ impl Caller {
     pub(crate) fn require_all(&self) -> Result<(), Refusal> {
         match self.sees_all() {
             true => Ok(()),
-            false => Err(Refusal::forbidden("this takes the role ADMIN or AUDITOR")),
+            false => Err(Refusal::forbidden("this requires the role ADMIN or AUDITOR")),
         }
     }
 

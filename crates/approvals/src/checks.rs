@@ -23,22 +23,23 @@ use crate::wallet::wallet_key;
 pub(crate) const GRACE_SECS: i64 = 90;
 
 /// The check of deadlines.
-pub(crate) const CHECKS: &[Check<Fact<Timers>>] = &[Check {
-    name: "approvals",
-    about: "approvals that are late are marked and escalated",
-    judge: approvals,
-}];
+pub(crate) const CHECKS: &[Check<Fact<Timers>>] =
+    &[Check { name: "approvals", about: "overdue approvals are marked and escalated", judge: approvals }];
 
 /// The checks of published workflows, by the steps that too few people may take.
 pub(crate) const STAFF_CHECKS: &[Check<Fact<Option<Vec<String>>>>] = &[Check {
     name: "approvals_staff",
-    about: "each step of a workflow has enough people who may take it",
+    about: "each workflow step has enough eligible people",
     judge: staff,
 }];
 
 /// The checks of the chain that approvals are registered on.
 pub(crate) const CHAIN_CHECKS: &[Check<Fact<Option<ChainFacts>>>] = &[
-    Check { name: "approvals_sidecar", about: "the Casper sidecar answers approvals itself", judge: sidecar },
+    Check {
+        name: "approvals_sidecar",
+        about: "the Casper sidecar serves approvals without fallback",
+        judge: sidecar,
+    },
     Check { name: "approvals_events", about: "the Casper sidecar's event stream is open", judge: events },
 ];
 
@@ -66,25 +67,25 @@ impl ChainFacts {
     /// The figures in a node's health answer; none if the node has no chain for approvals.
     pub(crate) fn of(health: &Value) -> Fact<Option<Self>> {
         let figures = health.get(CHAIN_KEY).unwrap_or(&Value::Null);
-        Option::<Self>::deserialize(figures).map_err(|error| format!("it is not understood: {error}"))
+        Option::<Self>::deserialize(figures).map_err(|error| format!("cannot parse the response: {error}"))
     }
 }
 
 fn sidecar(facts: &Fact<Option<ChainFacts>>) -> Finding {
     let ChainFacts { use_sidecar, calls, fallbacks, .. } = match facts {
         Ok(Some(facts)) => facts,
-        Ok(None) => return Finding::nothing("approvals have no Casper chain"),
+        Ok(None) => return Finding::nothing("no Casper chain is configured for approvals"),
         Err(reason) => return Finding::skipped(reason),
     };
     if !use_sidecar {
-        return Finding::nothing("the Casper sidecar is switched off");
+        return Finding::nothing("the Casper sidecar is disabled");
     }
     let percent = fallbacks * 100 / (*calls).max(1);
     let finding = match *calls >= CALLS_MIN && percent >= FALLBACK_PERCENT_MAX {
-        false => Finding::ok("the Casper sidecar answers"),
+        false => Finding::ok("the Casper sidecar is responding"),
         true => Finding::warn(
             "calls to the Casper sidecar fall back to the node",
-            "restart the sidecar, or leave it out: `PUT /admin/casper` with {\"useSidecar\":false} at `approvals.address`",
+            "restart the sidecar, or disable it: `PUT /admin/casper` with {\"useSidecar\":false} at `approvals.address`",
         ),
     };
     finding.with("calls", calls).held_against("fell back (%)", percent, FALLBACK_PERCENT_MAX)
@@ -93,14 +94,14 @@ fn sidecar(facts: &Fact<Option<ChainFacts>>) -> Finding {
 fn events(facts: &Fact<Option<ChainFacts>>) -> Finding {
     let ChainFacts { use_sidecar, sse_enabled, sse_connected, .. } = match facts {
         Ok(Some(facts)) => facts,
-        Ok(None) => return Finding::nothing("approvals have no Casper chain"),
+        Ok(None) => return Finding::nothing("no Casper chain is configured for approvals"),
         Err(reason) => return Finding::skipped(reason),
     };
     let finding = match (*use_sidecar && *sse_enabled, *sse_connected) {
-        (false, _) => return Finding::nothing("the event stream is switched off, and the chain is polled"),
+        (false, _) => return Finding::nothing("the event stream is disabled, so the chain is polled"),
         (true, true) => Finding::ok("the Casper sidecar's event stream is open"),
         (true, false) => Finding::warn(
-            "the Casper sidecar's event stream is down, so outcomes come late",
+            "the Casper sidecar's event stream is down, so outcomes are delayed",
             "look for `SSE connection error` in the log, then `POST /admin/sse/reconnect` at `approvals.address`",
         ),
     };
@@ -134,9 +135,9 @@ fn staff(facts: &Fact<Option<Vec<String>>>) -> Finding {
         Err(reason) => return Finding::skipped(reason),
     };
     let finding = match steps.first() {
-        None => Finding::ok("each step of a workflow has enough people"),
+        None => Finding::ok("each workflow step has enough people"),
         Some(first) => Finding::warn(
-            format!("too few people may take a step of a workflow: {first}"),
+            format!("too few people are eligible for a workflow step: {first}"),
             "give more people the role: `PATCH /api/v1/users/ID` at `approvals.address`",
         ),
     };
@@ -152,9 +153,9 @@ fn approvals(facts: &Fact<Timers>) -> Finding {
         return Finding::nothing("no approval has a deadline");
     }
     let finding = match *missed {
-        0 => Finding::ok("all deadlines that have passed took effect"),
+        0 => Finding::ok("all expired deadlines have been processed"),
         _ => Finding::fail(
-            "approvals are late, and nothing marks or escalates them",
+            "overdue approvals are not being marked or escalated",
             "start a node with the role `gateway` and `approvals.address`, and look for `Deadlines` in its log",
         ),
     };

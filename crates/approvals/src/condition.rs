@@ -13,19 +13,19 @@ const FIELD_BYTES_MAX: usize = 200;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Comparison {
-    /// The field is there.
+    /// The field exists.
     Exists,
-    /// It has this value.
+    /// The field equals the value.
     Eq,
-    /// It is absent, or has another value.
+    /// The field is absent or does not equal the value.
     Ne,
-    /// It is a number below this one.
+    /// The field is a number less than the value.
     Lt,
-    /// It is a number up to this one.
+    /// The field is a number less than or equal to the value.
     Lte,
-    /// It is a number above this one.
+    /// The field is a number greater than the value.
     Gt,
-    /// It is a number from this one on.
+    /// The field is a number greater than or equal to the value.
     Gte,
 }
 
@@ -36,7 +36,7 @@ pub enum Comparison {
 pub struct Condition {
     /// The field as a JSON pointer, such as `/amount`.
     pub field: String,
-    /// How it is compared.
+    /// The comparison operator.
     pub op: Comparison,
     /// The value that the field is compared with.
     #[serde(default)]
@@ -47,13 +47,11 @@ impl Condition {
     /// Why it can't be a condition, if that is so.
     pub(crate) fn problem(&self) -> Option<&'static str> {
         if !self.field.starts_with('/') || self.field.len() > FIELD_BYTES_MAX {
-            return Some("the field is a JSON pointer such as /amount, of 200 bytes at most");
+            return Some("the field must be a JSON pointer of at most 200 bytes, such as /amount");
         }
         let is_long = self.value.as_str().is_some_and(|text| text.len() > FIELD_BYTES_MAX);
         if self.value.is_array() || self.value.is_object() || is_long {
-            return Some(
-                "a field is compared with a text of 200 bytes at most, a number, true, false or null",
-            );
+            return Some("the value must be a string of at most 200 bytes, a number, true, false or null");
         }
         (self.compares_numbers() && !self.value.is_number()).then_some("this comparison needs a number")
     }

@@ -14,24 +14,25 @@ use crate::casper::CasperConfig;
 use crate::openid::OpenIdConfig;
 use crate::people::normalized;
 
-/// Where approvals are served, and their limits.
+/// Listener settings and limits for approvals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The address of the approvals' API, by convention with port 3001. Without it approvals are switched off.
+    /// Address of the approvals API, conventionally port 3001. If unset, approvals are disabled.
     pub address: Option<SocketAddr>,
-    /// The certificate of that address; without one it speaks plain HTTP.
+    /// The TLS certificate for that address. If unset, the listener uses plain HTTP.
     pub tls: TlsConfig,
-    /// The secret that people's signing keys are sealed with, equal in every process of a store. If it is absent,
-    /// `triggers.secrets_key` serves, or else a key that is made on the first start and kept in the data folder.
+    /// The secret that encrypts people's signing keys. It must be the same in all processes that share a store. Defaults to
+    /// `triggers.secrets_key`, or else a key generated on first start and kept in the data folder.
     pub secrets_key: Option<Secret>,
-    /// Hours after which a person signs in again.
+    /// Session lifetime in hours.
     pub session_hours: u64,
-    /// KiB of one document.
+    /// Maximum document size in KiB.
     pub document_kib_max: usize,
-    /// The object store of documents.
+    /// The object store for documents.
     pub documents: DocumentsConfig,
-    /// Attempts to sign in under one name from one address in five minutes; an address, and a name, have ten times as many in all.
+    /// Maximum sign-in attempts for one login from one address in five minutes. The overall limits per address and per login are ten
+    /// times this value.
     pub sign_ins_max: u32,
     /// Names for organizations. People who belong to several organizations choose one by name at sign-in.
     pub organizations: Vec<OrganizationName>,

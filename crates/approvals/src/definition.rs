@@ -35,24 +35,24 @@ pub const EXAMPLE: &str = include_str!("purchase.json");
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = WorkflowState)]
 pub struct State {
-    /// Its number, unique in the workflow.
+    /// The state's number, unique in the workflow.
     pub id: u8,
-    /// Its name for people.
+    /// The display name.
     pub name: String,
-    /// Whether approvals begin there, as drafts of their requesters.
+    /// Whether this is the initial state, in which a request is its requester's draft.
     #[serde(default, alias = "is_initial")]
     pub is_initial: bool,
-    /// Whether approvals end there.
+    /// Whether this is a terminal state.
     #[serde(default, alias = "is_terminal")]
     pub is_terminal: bool,
     /// The outcome of a request that ends here; meaningless for a state that is not terminal. It is required unless the state
     /// is named Approved, Rejected or Cancelled, or is the only terminal state.
     #[serde(default)]
     pub outcome: Outcome,
-    /// Where an approval goes that waited here for `escalationHours` or `escalationDays`.
+    /// The state that a request escalates to after `escalationHours` or `escalationDays` in this state.
     #[serde(default, alias = "escalate_to", skip_serializing_if = "Option::is_none")]
     pub escalate_to: Option<u8>,
-    /// Hours until a request in this state is late. Overrides `slaDays`.
+    /// Hours until a request in this state is overdue. Overrides `slaDays`.
     #[serde(default, alias = "sla_hours", skip_serializing_if = "Option::is_none")]
     pub sla_hours: Option<u32>,
     /// Hours until a request in this state moves to `escalateTo`. Overrides `escalationDays`.
@@ -71,35 +71,36 @@ pub enum Approvers {
     Department,
 }
 
-/// A way from one state to another.
+/// A transition between two states.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = WorkflowTransition)]
 pub struct Transition {
-    /// The state that it leaves.
+    /// The source state.
     #[serde(alias = "from_state")]
     pub from_state: u8,
-    /// The state that it leads to. Several transitions between the same states are alternative rules.
+    /// The target state. Multiple transitions between the same states are alternative rules.
     #[serde(alias = "to_state")]
     pub to_state: u8,
-    /// Its name for people, such as `Approve`.
+    /// The display name, such as `Approve`.
     pub name: String,
-    /// Taking it needs one of these roles. Without any, every participant of the request may take it, such as an assignee.
+    /// The caller must have one of these roles. If empty, any participant in the request, such as an assignee, may take the
+    /// transition.
     #[serde(default, alias = "required_roles")]
     #[schema(value_type = Vec<String>)]
     pub required_roles: Roles,
     /// Conditions on the approval's data.
     #[serde(default, deserialize_with = "objects")]
     pub conditions: Vec<Condition>,
-    /// The number of people who must decide for it before it takes effect.
+    /// The number of votes required for the transition to take effect.
     #[serde(default = "one")]
     pub quorum: u32,
-    /// Whether the requester and people who changed the request are excluded. It applies from the second state on: a draft
-    /// is its author's.
+    /// Whether the requester and people who changed the request are excluded. This does not apply in the initial state, because a
+    /// draft belongs to its author.
     #[serde(default = "yes", alias = "four_eyes")]
     pub four_eyes: bool,
-    /// Whether the person's own wallet must sign it, beside the key that signs the person's events: then the node can't take it
-    /// in the person's place.
+    /// Whether the transition requires a signature from the person's wallet in addition to their event signing key. This prevents the
+    /// node from acting on their behalf.
     #[serde(default, alias = "needs_wallet", skip_serializing_if = "is_not")]
     pub needs_wallet: bool,
     /// Restricts it to the requester's manager or department, in addition to `requiredRoles`.
@@ -130,14 +131,14 @@ const fn escalation_days() -> u32 {
     14
 }
 
-/// A workflow as it is published.
+/// A workflow definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = WorkflowDefinition)]
 pub struct Definition {
-    /// Its name for people.
+    /// The display name.
     pub name: String,
-    /// Its purpose.
+    /// The workflow's description.
     #[serde(default)]
     pub description: String,
     /// Its states.
@@ -146,10 +147,10 @@ pub struct Definition {
     /// Its transitions.
     #[serde(deserialize_with = "objects")]
     pub transitions: Vec<Transition>,
-    /// Days that people have in each state before it counts as late.
+    /// Days allowed in each state before a request is overdue.
     #[serde(default = "sla_days", alias = "sla_days")]
     pub sla_days: u32,
-    /// Days in a state after which an approval escalates, where the state says to which one.
+    /// Days in a state before a request escalates, if the state has an escalation target.
     #[serde(default = "escalation_days", alias = "escalation_days")]
     pub escalation_days: u32,
     /// Whether approved requests are registered on the node's Casper chain.
@@ -187,7 +188,7 @@ pub(crate) fn hash_of(value: &impl Serialize) -> Hash {
 pub struct Problem {
     /// The part, such as `states[2]`.
     pub path: String,
-    /// The problem, in words.
+    /// A description of the problem.
     pub message: String,
 }
 
@@ -201,7 +202,7 @@ impl Problem {
 pub(crate) fn problem_of_name(name: &str) -> Option<String> {
     let is_plain = !name.trim().is_empty() && !name.chars().any(char::is_control);
     (!is_plain || name.chars().count() > NAME_CHARS_MAX)
-        .then(|| format!("takes 1 to {NAME_CHARS_MAX} characters without control characters"))
+        .then(|| format!("must have 1 to {NAME_CHARS_MAX} characters, without control characters"))
 }
 
 /// Whether a text is a role: upper-case letters, digits and `_`, 32 at most.

@@ -53,7 +53,7 @@ pub struct EventPosition {
     pub bytes: u64,
 }
 
-/// A person with the name of that time.
+/// A person and their name at the time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = NamedPerson)]
 pub struct Named {
@@ -64,14 +64,14 @@ pub struct Named {
     pub name: String,
 }
 
-/// A document by its hash.
+/// A document, identified by its hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ApprovalDocument)]
 pub struct Document {
     /// The SHA-256 of its bytes.
     #[schema(value_type = String)]
     pub sha256: Hash,
-    /// How many bytes it has.
+    /// The size in bytes.
     pub bytes: u64,
 }
 
@@ -358,7 +358,7 @@ impl Instance {
             }
             Action::Assign { .. } | Action::AssignRole { .. } => {
                 let asked = self.assignees.len() + self.assigned_roles.len();
-                require(asked < ASSIGNEES_MAX, Objection::Full("32 people and roles that were asked"))
+                require(asked < ASSIGNEES_MAX, Objection::Full("32 assigned people and roles"))
             }
             Action::Change { .. } => {
                 require(is_requester, Objection::NotRequester)?;

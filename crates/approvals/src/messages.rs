@@ -38,22 +38,22 @@ const TEMPLATES: [(&str, &str); 2] = [("subject_template", "{{ subject }}"), ("b
 /// The fields of a message, which templates may name.
 const NAMES: [&str; 6] = ["to", "name", "subject", "text", "count", "approvals"];
 
-/// A topic of messages.
+/// A notification topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = MessageTopic)]
 pub enum Topic {
-    /// An approval waits for a decision of the person.
+    /// An approval is awaiting the person's decision.
     Waiting,
-    /// The person was asked to look at an approval, alone or with others of a role.
+    /// The person was assigned to an approval, directly or through a role.
     Asked,
-    /// An approval that waits for the person is late, or was escalated.
+    /// An approval awaiting the person is overdue or was escalated.
     Late,
-    /// A request of the person was decided.
+    /// One of the person's requests was decided.
     Decided,
 }
 
-/// A person's address and topics for messages.
+/// A person's notification address and topics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Mailbox {
@@ -68,14 +68,14 @@ fn every_topic() -> BTreeSet<Topic> {
     BTreeSet::from([Topic::Waiting, Topic::Asked, Topic::Late, Topic::Decided])
 }
 
-/// A new sender of an organization's messages: an action of deliveries.
+/// The delivery action to use for an organization's notifications.
 #[derive(Debug, Clone, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewSender {
-    /// `email`, or another type of actions, such as `rest`.
+    /// `email`, or another action type such as `rest`.
     #[serde(alias = "action_type")]
     pub action_type: String,
-    /// The action's settings. An email's receiver is the person, so it is not among them.
+    /// The action's settings. Omit the email recipient, which is always the person being notified.
     #[serde(default)]
     pub config: Map<String, Value>,
 }
@@ -90,12 +90,12 @@ pub(crate) struct Sender {
     sealed: Option<Vec<u8>>,
 }
 
-/// The sender of an organization's messages, without secrets.
+/// An organization's notification sender, without secrets.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = MessageSender)]
 pub(crate) struct ShownSender {
-    /// `email`, or another type of actions.
+    /// `email`, or another action type.
     action_type: String,
     /// The action's settings, secrets masked.
     config: Map<String, Value>,
@@ -112,7 +112,10 @@ impl Sender {
         let NewSender { action_type, mut config } = new;
         let is_email = action_type == EMAIL;
         if is_email && config.contains_key(TO) {
-            return Err(vec![Problem::new("config.to", "is not taken: each person chooses an address")]);
+            return Err(vec![Problem::new(
+                "config.to",
+                "is not allowed: each person sets their own address",
+            )]);
         }
         if is_email {
             for (name, template) in TEMPLATES {
@@ -219,7 +222,7 @@ impl News {
                 (Topic::Waiting, audience, format!("{} reassigned {title} to you", actor.name))
             }
             (Action::Breach | Action::Escalate { .. }, None) => {
-                let told = format!("{title} is late, and waits for a decision in the state {}", state.name);
+                let told = format!("{title} is overdue and awaiting a decision in the state {}", state.name);
                 (Topic::Late, instance.awaited(), told)
             }
             (_, Some(outcome)) if has_moved => {
@@ -230,11 +233,11 @@ impl News {
                     Outcome::Expired => "closed as expired",
                     Outcome::Undetermined => "closed",
                 };
-                let told = format!("{title}, which you asked for, was {outcome} by {}", actor.name);
+                let told = format!("{title}, which you requested, was {outcome} by {}", actor.name);
                 (Topic::Decided, BTreeSet::from([of_person(instance.requester.id)]), told)
             }
             (_, None) if has_moved => {
-                let told = format!("{title} waits for a decision in the state {}", state.name);
+                let told = format!("{title} is awaiting a decision in the state {}", state.name);
                 (Topic::Waiting, instance.awaited(), told)
             }
             _ => return None,
@@ -246,7 +249,7 @@ impl News {
 }
 
 fn asked(by: &str, title: &str) -> String {
-    format!("{by} asks you to look at {title}")
+    format!("{by} asked you to review {title}")
 }
 
 /// The content of a person's next message.
@@ -282,7 +285,7 @@ impl Digest {
         let count = self.notices.len() as u64 + self.more;
         let subject = match self.notices.as_slice() {
             [only] if self.more == 0 => only.told.clone(),
-            _ => format!("News of {count} approvals"),
+            _ => format!("Updates on {count} approvals"),
         };
         let mut lines: Vec<String> =
             self.notices.iter().map(|notice| format!("- {}.", notice.told)).collect();
@@ -290,8 +293,8 @@ impl Digest {
             lines.push(format!("- and {} more.", self.more));
         }
         let text = format!(
-            "{name},\n\n{}\n\nSign in to look at them, or type `bowline approvals inbox`. You chose these messages: `bowline approvals \
-             messages --off` ends them.\n",
+            "{name},\n\n{}\n\nSign in to review them, or run `bowline approvals inbox`. You subscribed to these \
+             notifications; to unsubscribe, run `bowline approvals messages --off`.\n",
             lines.join("\n")
         );
         let approvals = self.notices.iter();
@@ -332,7 +335,7 @@ mod tests {
         digest.sent_at = Some(now);
         assert_eq!(digest.due_at(now), Some(Timestamp::from_micros(PAUSE_MICROS)));
         let message = digest.message("Ann", "ann@x.example");
-        assert_eq!((&message["count"], &message["subject"]), (&json!(30), &json!("News of 30 approvals")));
+        assert_eq!((&message["count"], &message["subject"]), (&json!(30), &json!("Updates on 30 approvals")));
         let text = message["text"].as_str().unwrap();
         assert!(
             text.contains("- 20 waits.") && !text.contains("- 21 waits.") && text.contains("and 10 more")

@@ -23,12 +23,12 @@ pub(crate) const SSE_STATUS: &str = "cewce_sse_connection_status";
 /// Counters of the Casper chain with their descriptions.
 const OF_THE_CHAIN: [(&str, &str); 7] = [
     (SIDECAR_CALLS, "Calls to the Casper sidecar"),
-    (SIDECAR_ERRORS, "Calls that the Casper sidecar did not answer"),
-    (NODE_CALLS, "Calls to the Casper node that stands in for the sidecar"),
-    (NODE_ERRORS, "Calls that this Casper node did not answer"),
-    (FALLBACKS, "Calls that went to the Casper node, since the sidecar failed"),
-    (SSE_RECEIVED, "Events that came from the Casper sidecar"),
-    (SSE_PROCESSED, "Events from the Casper sidecar that ended a registration of an approval"),
+    (SIDECAR_ERRORS, "Calls to the Casper sidecar that got no response"),
+    (NODE_CALLS, "Calls to the fallback Casper node"),
+    (NODE_ERRORS, "Calls to the fallback Casper node that got no response"),
+    (FALLBACKS, "Calls that fell back to the Casper node because the sidecar failed"),
+    (SSE_RECEIVED, "Events received from the Casper sidecar"),
+    (SSE_PROCESSED, "Casper sidecar events that concluded an approval's registration"),
 ];
 
 /// The types of events that are counted.

@@ -7,40 +7,42 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
     /// Its first event is not one that begins it.
-    #[error("the approval has not begun")]
+    #[error("the approval has not started")]
     NotBegun,
     /// It has begun already.
-    #[error("the approval has begun already")]
+    #[error("the approval has already started")]
     Begun,
     /// The action was signed for another state of the approval.
-    #[error("the approval is not as it was seen: look at it again")]
+    #[error("the approval has changed since it was reviewed; review it again")]
     Stale,
     /// The wallet signed another text.
-    #[error("the wallet's signature is not of this step on the approval as it is now: sign a new text")]
+    #[error(
+        "the wallet signature does not match this action and the approval's current state; request a new text and sign it"
+    )]
     Wallet,
     /// It has ended.
     #[error("the approval has ended")]
     Ended,
     /// It is not where this can be done.
-    #[error("this can't be done in the present state")]
+    #[error("this action is not allowed in the current state")]
     WrongState,
     /// No transition leads there.
-    #[error("no transition leads from the present state to state {0}")]
+    #[error("no transition leads from the current state to state {0}")]
     NoTransition(u8),
     /// The data does not allow it.
     #[error("the data does not meet the condition on {0}")]
     Condition(String),
     /// The person has taken this transition already, or was stood in for.
-    #[error("this person is counted already, and each counts once")]
+    #[error("this person has already voted and can be counted only once")]
     Counted,
     /// A decision covers the present documents.
-    #[error("a decision was made on these documents, so they can't be changed any more")]
+    #[error("these documents cannot be changed because a decision was based on them")]
     Decided,
     /// A limit is reached.
-    #[error("there are {0} already")]
+    #[error("the limit of {0} has been reached")]
     Full(&'static str),
     /// The person lacks the role.
-    #[error("`{transition}` needs a role of {roles}")]
+    #[error("`{transition}` requires one of the roles {roles}")]
     Role {
         /// The transition's name.
         transition: String,
@@ -54,7 +56,7 @@ pub enum Objection {
     #[error("only the requester may do this")]
     NotRequester,
     /// The person has no vote to take back.
-    #[error("this person has no open decision to take back: once enough people have decided, it stays")]
+    #[error("this person has no pending vote to withdraw; votes are final once the quorum is reached")]
     NoVote,
     /// The transition needs the signature of the person's own wallet.
     #[error("`{0}` needs the signature of the person's wallet over the text of `…/transition/text`")]

@@ -25,7 +25,7 @@ pub(crate) const TOKEN_PREFIX: &str = "bws_";
 
 /// A password can't be hashed now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a password can't be hashed: {0}")]
+#[error("cannot hash the password: {0}")]
 pub(crate) struct HashError(String);
 
 /// Hashes passwords.

@@ -29,14 +29,14 @@ const PASSWORD_CHARS_MAX: usize = 1_000;
 /// A person's delegate, and the period of the delegation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Delegate {
-    /// The person who stands in.
+    /// The delegate.
     #[schema(value_type = String, format = "uuid")]
     pub(crate) id: AgentId,
     /// When it starts; absent if it started immediately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "date-time")]
     pub(crate) from: Option<Timestamp>,
-    /// The last moment of it.
+    /// When the delegation ends.
     #[schema(value_type = String, format = "date-time")]
     pub(crate) until: Timestamp,
 }
@@ -212,12 +212,14 @@ pub(crate) fn problems(name: Option<&str>, roles: Option<&Roles>, password: Opti
         problems.push(Problem::new("name", problem));
     }
     if roles.is_some_and(|roles| roles.len() > ROLES_MAX || !roles.iter().all(|role| is_role(role))) {
-        problems
-            .push(Problem::new("roles", format!("takes {ROLES_MAX} roles at most, each of A-Z, 0-9 and _")));
+        problems.push(Problem::new(
+            "roles",
+            format!("must have at most {ROLES_MAX} roles made of A-Z, 0-9 and _"),
+        ));
     }
     let fits = |password: &str| (PASSWORD_CHARS_MIN..=PASSWORD_CHARS_MAX).contains(&password.chars().count());
     if password.is_some_and(|password| !fits(password)) {
-        let message = format!("takes {PASSWORD_CHARS_MIN} to {PASSWORD_CHARS_MAX} characters");
+        let message = format!("must have {PASSWORD_CHARS_MIN} to {PASSWORD_CHARS_MAX} characters");
         problems.push(Problem::new("password", message));
     }
     problems

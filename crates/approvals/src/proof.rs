@@ -32,7 +32,8 @@ pub(crate) const FORMAT: &str = "bowline-approval-proof/1";
 pub(crate) const FORMAT_2: &str = "bowline-approval-proof/2";
 
 /// The claims that no file can prove.
-pub const UNPROVEN: &str = "that no event came later, which people own the keys, keys that signed nothing, when commitments were made, and what the file says of outside chains";
+pub const UNPROVEN: &str = "that no later events exist, who owns the keys, keys that signed nothing, when commitments were created, and the file's \
+ claims about external chains";
 
 /// Members of an event that its agent has not signed, and that are compared with the signed ones.
 const HELD_MEMBERS: [&str; 2] = ["receipt", "base_version"];
@@ -40,7 +41,7 @@ const HELD_MEMBERS: [&str; 2] = ["receipt", "base_version"];
 /// Events that a proof may have.
 const EVENTS_MAX: usize = 10_000;
 
-/// The file.
+/// An approval proof file.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ApprovalProof)]
@@ -49,12 +50,12 @@ pub struct Proof {
     pub format: String,
     /// The approval.
     pub approval_id: Uuid,
-    /// Every event of it, in order.
+    /// All of the approval's events, in order.
     pub events: Vec<ProvenEvent>,
     /// The commitments that cover them.
     #[schema(value_type = Vec<ProvenCommitment>)]
     pub commitments: Vec<Box<RawValue>>,
-    /// The places of those commitments on outside chains, as far as they are anchored.
+    /// The anchors of those commitments on external chains, if any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub anchors: Vec<Anchored>,
     /// The keys of the sequencers that signed the receipts, by version.
@@ -62,8 +63,8 @@ pub struct Proof {
     pub sequencer_keys: BTreeMap<u32, AgentPublicKey>,
 }
 
-/// The place of a commitment on an outside chain, as the node knows it. The chain alone proves it: there the
-/// commitment's root stands, which a verifier then trusts.
+/// A commitment's anchor on an external chain, as reported by the node. Only that chain can prove it: a verifier reads the
+/// commitment's root there and then trusts it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AnchoredCommitment)]
@@ -83,7 +84,7 @@ pub struct Anchored {
     pub block_number: Option<u64>,
 }
 
-/// An event with its way to a commitment.
+/// An event with its inclusion proof.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ProvenApprovalEvent)]
@@ -94,7 +95,7 @@ pub struct ProvenEvent {
     /// The commitment.
     #[schema(value_type = String, format = "uuid")]
     pub batch_id: BatchId,
-    /// The leaf's index in it.
+    /// The leaf's index in the commitment.
     pub leaf_index: u64,
     /// The siblings from the leaf to the root.
     #[schema(value_type = Vec<String>)]
@@ -121,7 +122,7 @@ pub fn hash_of_document(content: &[u8]) -> Hash {
 pub struct ProvenAction {
     /// The event's number in the stream.
     pub number: u64,
-    /// When it got its number.
+    /// When the event was sequenced.
     #[schema(value_type = String, format = "date-time")]
     pub at: Timestamp,
     /// The actor's name.
@@ -129,19 +130,19 @@ pub struct ProvenAction {
     /// The actor's id.
     #[schema(value_type = String, format = "uuid")]
     pub actor_id: AgentId,
-    /// The roles that the action counted for: the actor's at that time, or those of the absent person.
+    /// The roles under which the action was taken: the actor's at that time, or those of the absent person.
     #[schema(value_type = Vec<String>)]
     pub roles: Roles,
-    /// The method by which the node identified the actor.
+    /// How the node authenticated the actor.
     pub method: Method,
     /// The key that signed.
     #[schema(value_type = String)]
     pub key: AgentPublicKey,
-    /// The public key of the actor's wallet, if that signed, too.
+    /// The public key of the actor's wallet, if the wallet also signed.
     pub wallet: Option<String>,
     /// The absent person that the actor represented, if any.
     pub on_behalf_of: Option<String>,
-    /// The action in words.
+    /// A description of the action.
     pub told: String,
     /// The event.
     #[schema(value_type = String, format = "uuid")]
@@ -163,16 +164,16 @@ pub struct Proven {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
     /// It is no such file.
-    #[error("this is no proof of an approval: {0}")]
+    #[error("not a valid approval proof: {0}")]
     Unreadable(String),
     /// It requires a newer verifier.
     #[error(transparent)]
     NewerFormat(NewerFormat),
     /// A commitment does not hold, or is not among the trusted ones.
-    #[error("a commitment of the proof does not hold: {0}")]
+    #[error("a commitment in the proof is invalid: {0}")]
     Commitment(String),
     /// One event does not hold.
-    #[error("event {place} of the proof does not hold: {problem}")]
+    #[error("event {place} of the proof is invalid: {problem}")]
     Event {
         /// Its place in the proof, from 1 on.
         place: usize,
@@ -225,7 +226,7 @@ fn verify_supported(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
         let commitment = commitment_of(commitment.get()).map_err(Flaw::Commitment)?;
         if !trusted.roots.is_empty() && !trusted.roots.contains(&commitment.merkle_root) {
             return Err(Flaw::Commitment(format!(
-                "its root {} is not one that was given",
+                "its root {} is not one of the trusted roots",
                 commitment.merkle_root
             )));
         }
@@ -235,14 +236,14 @@ fn verify_supported(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
         commitments.get(&anchor.batch_id).is_some_and(|found| found.merkle_root == anchor.merkle_root)
     };
     if !proof.anchors.iter().all(is_of_file) {
-        return Err(Flaw::Unreadable("an anchor is of no commitment in the file".to_owned()));
+        return Err(Flaw::Unreadable("an anchor does not match any commitment in the file".to_owned()));
     }
     let (mut instance, mut steps): (Option<Instance>, Vec<ProvenAction>) = (None, Vec::new());
     for (index, proven) in proof.events.iter().enumerate() {
         let step = proven.check(&proof, &commitments, trusted, instance.take());
         let (after, step) = step.map_err(|problem| Flaw::Event { place: index + 1, problem })?;
         if steps.last().is_some_and(|before| before.number >= step.number) {
-            let problem = "it is not behind the one before".to_owned();
+            let problem = "it does not come after the previous one".to_owned();
             return Err(Flaw::Event { place: index + 1, problem });
         }
         instance = Some(after);
@@ -250,7 +251,7 @@ fn verify_supported(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
     }
     match instance {
         Some(instance) => Ok(Proven { instance, steps, anchors: proof.anchors }),
-        None => Err(Flaw::Unreadable("it has no event".to_owned())),
+        None => Err(Flaw::Unreadable("it has no events".to_owned())),
     }
 }
 
@@ -271,12 +272,12 @@ fn receipt_of(text: &str, envelope: &Envelope, record: &Record) -> Result<Receip
     let unsigned: Unsigned<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let receipt = Receipt::parse(unsigned.receipt.get()).map_err(|error| error.to_string())?;
     if (receipt.stream, receipt.event_id) != (envelope.stream, envelope.event_id) {
-        return Err("the receipt is of another event".to_owned());
+        return Err("the receipt belongs to another event".to_owned());
     }
     if (unsigned.sequence_number, unsigned.sequenced_at) != (receipt.sequence_number, receipt.sequenced_at)
         || envelope.base_version.is_some_and(|version| version != record.seen.version)
     {
-        return Err("its number, time or version is another one than was signed".to_owned());
+        return Err("its number, time or version differs from the signed value".to_owned());
     }
     let mut members = Envelope::unproven_members(text).into_iter();
     match members.find(|name| !HELD_MEMBERS.contains(&name.as_str())) {
@@ -315,7 +316,7 @@ impl ProvenEvent {
         let key = trusted.sequencer_key.as_ref().or(of_file).ok_or("the sequencer's key is missing")?;
         receipt.verify(Some(&signing_hash), key).map_err(|error| error.to_string())?;
         if of_file.is_some_and(|of_file| of_file != key) {
-            return Err("the file names another key of the sequencer than the one that signed".to_owned());
+            return Err("the sequencer key in the file differs from the key that signed".to_owned());
         }
         let number = receipt.sequence_number;
         self.check_commitment(commitments, &envelope, number, &signing_hash)?;
@@ -323,7 +324,7 @@ impl ProvenEvent {
         if record.seen.version != known {
             let version = record.seen.version.saturating_add(1);
             return Err(format!(
-                "it is event {version} of the approval, and the proof has {known} before it"
+                "it is event {version} of the approval, but the proof has {known} before it"
             ));
         }
         let payload = envelope.payload_plain_hash;

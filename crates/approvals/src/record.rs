@@ -22,7 +22,7 @@ use crate::wallet::WalletSignature;
 /// Names of roles, such as `APPROVER`.
 pub type Roles = BTreeSet<String>;
 
-/// The method by which the node identified the actor.
+/// How the node authenticated the actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = SignInMethod)]
@@ -35,7 +35,7 @@ pub enum Method {
     Wallet,
     /// By an OpenID provider; the node holds the signing key.
     OpenId,
-    /// By an API key of the node: a machine.
+    /// By a node API key, used by a program.
     ApiKey,
     /// The node itself, for a deadline that has passed.
     Clock,

@@ -42,7 +42,7 @@ impl Refusal {
     /// Fields have values that they can't have.
     pub(crate) fn invalid(problems: &[Problem]) -> Self {
         let first = problems.first().map(|problem| format!("{}: {}", problem.path, problem.message));
-        let message = first.unwrap_or_else(|| "the request can't be taken".to_owned());
+        let message = first.unwrap_or_else(|| "the request is invalid".to_owned());
         Self::new(400, "VALIDATION_ERROR", message).with(json!(problems))
     }
 
@@ -102,26 +102,26 @@ impl Refusal {
     }
 }
 
-/// The body of a refusal. The header `X-Error-Code` has its code, too.
+/// An error response. The code is also in the `X-Error-Code` header.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Refusal)]
 pub(crate) struct Refused {
     /// `false`.
     success: bool,
-    /// The problem.
+    /// The error.
     error: Reason,
 }
 
-/// Why nothing was done.
+/// Why the request was rejected.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RefusalReason)]
 struct Reason {
     /// A stable code, such as `VALIDATION_ERROR`.
     code: &'static str,
-    /// For people.
+    /// A human-readable message.
     message: String,
-    /// For programs. With `VALIDATION_ERROR` it is a list of `{"path","message"}`, and with a forbidden step on an
-    /// approval `{"allowedTransitions"}`.
+    /// Machine-readable details: a list of `{"path","message"}` for `VALIDATION_ERROR`, or `{"allowedTransitions"}` for a forbidden
+    /// action on an approval.
     #[serde(skip_serializing_if = "Option::is_none")]
     details: Option<Box<Value>>,
 }

@@ -95,7 +95,7 @@ pub struct Registration {
     pub is_final: bool,
 }
 
-/// The registration of an approval as clients see it. Hashes are bare hex.
+/// An approval's on-chain registration. Hashes are unprefixed hex.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ApprovalRegistration)]
@@ -106,11 +106,11 @@ pub(crate) struct ShownRegistration {
     chain: String,
     /// The last deploy's hash.
     transaction_hash: String,
-    /// The hash of the decision, which the chain gets.
+    /// The decision hash submitted to the chain.
     fingerprint: String,
-    /// The deploy's block, if one has it.
+    /// The block that includes the deploy, if any.
     block_hash: Option<String>,
-    /// The number that the contract gave.
+    /// The registration number assigned by the contract.
     workflow_id: Option<String>,
     /// Why it is not registered.
     problem: Option<String>,

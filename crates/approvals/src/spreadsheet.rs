@@ -27,7 +27,7 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-/// The character between cells.
+/// The field delimiter.
 #[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Delimiter {
@@ -39,7 +39,7 @@ pub(crate) enum Delimiter {
     Tab,
 }
 
-/// The character before a number's fraction.
+/// The decimal separator.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum DecimalMark {

@@ -15,14 +15,14 @@ use crate::personnel::PersonRecord;
 use crate::record::{Actor, Method, Publication, Record};
 use crate::spreadsheet::{self, Delimiter};
 
-/// One line of the trail.
+/// An audit trail entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = TrailLine)]
 pub struct Line {
     /// The event's number in the organization's stream of approvals.
     pub number: u64,
-    /// When it got its number.
+    /// When the event was sequenced.
     #[schema(value_type = String, format = "date-time")]
     pub at: Timestamp,
     /// `approval`, `workflow` or `person`.
@@ -36,11 +36,11 @@ pub struct Line {
     pub actor_id: AgentId,
     /// The name at that time.
     pub actor: String,
-    /// The method by which the node identified the actor.
+    /// How the node authenticated the actor.
     pub method: Method,
     /// The absent person that the actor represented, if any.
     pub on_behalf_of: Option<String>,
-    /// The action in words.
+    /// A description of the action.
     pub told: String,
     /// The event.
     #[schema(value_type = String, format = "uuid")]

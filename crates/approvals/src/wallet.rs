@@ -43,7 +43,7 @@ impl WalletSignature {
 pub(crate) fn wallet_key(text: &str) -> Result<PublicKey, String> {
     let key = PublicKey::from_hex(text.trim()).map_err(|error| error.to_string())?;
     match &key {
-        PublicKey::System => return Err("is of no algorithm that signs".to_owned()),
+        PublicKey::System => return Err("does not use a signature algorithm".to_owned()),
         PublicKey::Ed25519(point) => {
             AgentPublicKey::from_bytes(point.as_bytes()).map_err(|error| error.to_string())?;
         }

@@ -21,19 +21,18 @@ use crate::{block_on, shown};
 pub(crate) const ECHO: &[u8] = include_bytes!("../../agents/modules/echo.wasm");
 const RELAY: &[u8] = include_bytes!("../../agents/modules/relay.wasm");
 
-/// A measurement of agents.
+/// An agent benchmark.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Measurement {
-    /// Messages a second between agents, their latency and the node's memory at half of that, and durable messages a
-    /// second
+    /// Messages per second between agents, latency and node memory at half that rate, and durable messages per second
     Load(load::Options),
-    /// Many agents and conversations at once: the node's memory, and the time that an agent needs to start
+    /// Node memory and agent startup time with many concurrent agents and conversations
     Crowd(crowd::Options),
-    /// A burst after a calm: the lost messages, and the time until none waits
+    /// Message loss and queue drain time for a burst after a quiet period
     Burst(burst::Options),
     /// Message rate, cold start and memory per instance of one module
     Module(module::Options),
-    /// Messages a second through a NATS server, in memory and durable with JetStream
+    /// Messages per second through a NATS server, in memory and durable with JetStream
     Nats(nats::Options),
 }
 

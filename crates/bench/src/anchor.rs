@@ -43,15 +43,15 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
 pub(crate) struct Options {
     #[command(flatten)]
     chain: AnvilArgs,
-    /// Commitments of a run
+    /// Commitments per run
     #[arg(long, value_name = "COUNT", default_value_t = 10_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     commitments: u64,
-    /// Streams of the run with many
+    /// Number of streams in the multi-stream run
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000))]
     streams: u64,
-    /// Commitments of the run with one in each transaction
+    /// Number of commitments in the run that sends one per transaction
     #[arg(long, value_name = "COUNT", default_value_t = 500)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     single: u64,

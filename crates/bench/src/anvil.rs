@@ -12,7 +12,7 @@ pub(crate) struct AnvilArgs {
     /// A development node on this machine (chain 31337); without it one is started for each run
     #[arg(long, value_name = "URL")]
     rpc_url: Option<String>,
-    /// The program of the development node that is started
+    /// The development node executable to start
     #[arg(long, env = "BOWLINE_ANVIL", value_name = "FILE")]
     anvil: Option<PathBuf>,
 }

@@ -46,16 +46,16 @@ const POLL: Duration = Duration::from_millis(10);
 /// `bowline-bench approvals`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Approvals among which an inbox is looked at
+    /// Total number of approvals when the inbox is queried
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     instances: usize,
-    /// Those of them that wait for the person whose inbox it is
+    /// Number of those approvals that are in the queried inbox
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     open: usize,
-    /// Decisions that are measured
+    /// Number of decisions to measure
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     decisions: usize,
-    /// Approvals that wait for one of 3,000 groups, and whose deadlines then pass together
+    /// Number of approvals that await one of 3,000 groups and become overdue simultaneously
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     deadlines: usize,
 }

@@ -33,19 +33,19 @@ const LIVE_PER_SEC: u64 = 200;
 /// `bowline-bench casper`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The binary whose node is measured
+    /// The node executable to measure
     #[arg(long, value_name = "FILE")]
     binary: PathBuf,
     /// Events that the Casper node sends at once
     #[arg(long, value_name = "COUNT", default_value_t = 100_000)]
     events: usize,
-    /// Blocks that look-ups choose from; the ones that are missing after the events are sent alone
+    /// Number of blocks available for lookups; any not covered by the events are sent separately
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     blocks: usize,
-    /// Readers of the event stream
+    /// Number of event stream readers
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     subscribers: usize,
-    /// Seconds of each of the other measurements
+    /// The duration of each other measurement, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 8)]
     seconds: u64,
 }

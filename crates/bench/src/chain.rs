@@ -38,20 +38,20 @@ const BLOCK_TIME: Duration = Duration::from_millis(500);
 /// Time until all requests of a run must have been sent.
 const SEND_TIME_MAX: Duration = Duration::from_secs(1_800);
 
-/// A measurement of the chain.
+/// A chain benchmark.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Measurement {
-    /// Calls a second over HTTP, the time until their receipts, and a follower beside the sequencer
+    /// Calls per second over HTTP, receipt latency, and a follower running alongside the sequencer
     Load(load::Options),
-    /// The memory of a sequencer and a follower under a long load
+    /// Sequencer and follower memory under sustained load
     Steady(steady::Options),
-    /// Calls a second of the same kind that anvil takes over HTTP
+    /// Equivalent calls per second on anvil over HTTP
     Anvil(evm::Options),
-    /// Calls a second that execution alone manages on one thread, and revm if this build has it
+    /// Calls per second for execution alone on one thread, and for revm if this build includes it
     Execute(execute::Options),
-    /// The time to a new root after writes into a state of many keys
+    /// Time to compute a new root after writes to a state with many keys
     State(state::Options),
-    /// The time that a node needs to start on many blocks
+    /// Node startup time with many blocks
     Start(start::Options),
 }
 

@@ -29,16 +29,16 @@ const WAIT_MAX: Duration = Duration::from_secs(180);
 pub(crate) struct Options {
     /// What to measure
     system: Kind,
-    /// The program `bowline` or `etcd`
+    /// The `bowline` or `etcd` executable
     #[arg(long, value_name = "FILE")]
     binary: PathBuf,
-    /// Seconds of each load
+    /// The duration of each run, in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
     /// Seconds of further load on three nodes, for memory and log size
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     steady_secs: u64,
-    /// How often the leader is killed; the median is reported
+    /// Number of times to kill the leader; the median is reported
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
     kills: u8,
 }

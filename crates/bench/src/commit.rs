@@ -37,11 +37,11 @@ const VERIFY_TIME: Duration = Duration::from_secs(2);
 /// `bowline-bench commit`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Events under the commitment
+    /// Number of events in the commitment
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1 << 31))]
     events: u64,
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
 }

@@ -47,19 +47,19 @@ const IDLE: Duration = Duration::from_millis(50);
                         fresh tenants and stay there: use a server that is made for it."
 )]
 pub(crate) struct Options {
-    /// Events that are delivered as fast as it goes
+    /// Number of events to deliver at the maximum rate
     #[arg(long, value_name = "COUNT", default_value_t = 20_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     events: u64,
-    /// Events that are delivered one at a time
+    /// Number of events to deliver one at a time
     #[arg(long, value_name = "COUNT", default_value_t = 200)]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=100_000))]
     single: u64,
-    /// Tenants, each with a stream and a trigger. One sends batches of 100, and 100 or more send single events
+    /// Number of tenants, each with a stream and a trigger. A single tenant sends batches of 100; 100 or more send single events
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000))]
     tenants: u64,
-    /// What each tenant's second trigger keeps of every event; it does not fire during the run
+    /// The state that each tenant's second trigger keeps for every event; it does not fire during the run
     #[arg(long, value_name = "KIND")]
     stateful: Option<Stateful>,
 }

@@ -34,14 +34,14 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// `bowline-bench index`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// A development node on this machine (chain 31337) without a limit on a block's gas that matters
+    /// A local development node (chain 31337) with an effectively unlimited block gas limit
     #[arg(long, value_name = "URL")]
     rpc_url: String,
-    /// Logs
+    /// Number of logs
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     logs: u64,
-    /// Logs in a transaction, and so in a block
+    /// Logs per transaction, and therefore per block
     #[arg(long, value_name = "COUNT", default_value_t = 200)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=2_000))]
     in_block: u64,

@@ -34,35 +34,35 @@ const PART_TIME_MAX: Duration = Duration::from_secs(3_600);
 #[derive(Debug, Args)]
 #[command(after_help = "The events go to a fresh tenant and stay there: use a server that is made for it.")]
 pub(crate) struct Options {
-    /// Open connections, each with one request under way
+    /// Number of connections, each with one request in flight
     #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = RangedU64ValueParser::<u64>::new().range(1..=4096))]
     connections: u64,
-    /// Events in one request
+    /// Events per request
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = RangedU64ValueParser::<u64>::new().range(1..=1000))]
     batch: u64,
-    /// Streams that are written to in turn
+    /// Number of streams written round-robin
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = RangedU64ValueParser::<u64>::new().range(1..=100_000))]
     streams: u64,
     /// How long to measure
     #[arg(long, value_name = "SECONDS", default_value_t = 8, value_parser = RangedU64ValueParser::<u64>::new().range(1..=3600))]
     seconds: u64,
-    /// How long to run before that without counting
+    /// The warm-up time, which is not measured
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = RangedU64ValueParser::<u64>::new().range(0..=600))]
     warmup_secs: u64,
-    /// Events a second to send at most, evenly; as fast as the answers come if absent
+    /// Maximum events per second, evenly paced [default: as fast as the server responds]
     #[arg(long, value_name = "EVENTS", value_parser = RangedU64ValueParser::<u64>::new().range(1..=10_000_000))]
     rate: Option<u64>,
-    /// Bytes of one payload, about
+    /// The approximate payload size, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 200, value_parser = RangedU64ValueParser::<usize>::new().range(1..=65_536))]
     payload_bytes: usize,
-    /// Send this many events, in whole requests and however long it takes, instead of measuring for a time
+    /// Send this many events, in whole requests, instead of running for a fixed time
     #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<u64>::new().range(1..=1_000_000_000))]
     #[arg(conflicts_with_all = ["seconds", "warmup_secs", "rate", "beside"])]
     events: Option<u64>,
-    /// A second server on the same database, which gets the same load at the same time; the figures are those of both
+    /// A second server on the same database that receives the same load concurrently; results cover both
     #[arg(long, value_name = "URL")]
     beside: Option<Url>,
-    /// Let the second server's events go to the same streams, instead of as many others
+    /// Send the second server's events to the same streams instead of an equal number of separate ones
     #[arg(long, requires = "beside")]
     same_streams: bool,
 }

@@ -46,37 +46,37 @@ struct Cli {
 /// The generators.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Events a second that the server at --url takes
+    /// Events per second ingested by the server at --url
     Ingest(ingest::Options),
-    /// Strict Ed25519 verifications a second on one core, one signature at a time
+    /// Strict Ed25519 verifications per second on one core, one signature at a time
     Verify(verify::Options),
-    /// The same with a precomputed table for the key
+    /// Ed25519 verifications per second with a precomputed table for the key
     Prepared(verify::Options),
-    /// Events a second that one caller writes without a server, one transaction each
+    /// Events per second written by one caller without a server, one transaction each
     Writer(writer::Options),
-    /// Events into the store of a stopped node, without a server, for measurements of a store that is not new
+    /// Fill a stopped node's store with events, without a server, to benchmark a populated store
     Fill(fill::Options),
-    /// A commitment of a million events, proofs out of it, and a node's start on such a store
+    /// Time to commit a million events, generate proofs, and start a node on that store
     Commit(commit::Options),
-    /// Commitments a second that get on a chain, and their gas, against a development node
+    /// Commitments anchored per second on a development node, and their gas cost
     Anchor(anchor::Options),
-    /// Webhooks a second that events of the server at --url lead to, and how soon one arrives
+    /// Webhooks per second and delivery latency for the server at --url
     Deliver(deliver::Options),
-    /// Logs a second that get from a chain on the line, beside what its endpoint alone delivers
+    /// Logs indexed per second, compared with the chain endpoint's own throughput
     Index(index::Options),
-    /// Events a second that a Casper sidecar takes, and what its readers get
+    /// Events per second ingested by a Casper sidecar, and its read performance
     Casper(casper::Options),
-    /// The figures of a chain of contracts, beside those of EVM nodes
+    /// Contract chain performance, compared with EVM nodes
     #[command(subcommand)]
     Chain(chain::Measurement),
-    /// The figures of a node that hosts agents, beside those of a NATS server
+    /// Agent hosting performance, compared with a NATS server
     #[command(subcommand)]
     Agents(agents::Measurement),
     /// Durable writes and failover on three nodes, or on three members of etcd
     Cluster(cluster::Options),
-    /// Decisions about approvals a second, and how soon an inbox and a proof are there, without a server
+    /// Approval decisions per second, and inbox and proof latency, without a server
     Approvals(approvals::Options),
-    /// Events a second that one core holds against many triggers, without a store
+    /// Events per second matched against many triggers on one core, without a store
     Match(matching::Options),
 }
 

@@ -29,11 +29,11 @@ const REFERENCE_TRIGGERS: u64 = 100_000;
 /// `bowline-bench match`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Enabled triggers, no two alike; each event passes ten of them
+    /// Number of distinct enabled triggers; each event matches ten of them
     #[arg(long, value_name = "COUNT", default_value_t = 100_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(17..=10_000_000))]
     triggers: u64,
-    /// Events
+    /// Number of events
     #[arg(long, value_name = "COUNT", default_value_t = 200_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     events: u64,

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use bowline_client::{ApiKey, Client, Url, is_loopback};
 use clap::{Args, ValueEnum};
 
-/// The format of figures.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Format {
     Table,
@@ -27,7 +27,7 @@ pub(crate) struct Settings {
         default_value = "http://127.0.0.1:8080"
     )]
     url: Url,
-    /// The key to the server
+    /// The API key
     #[arg(long, global = true, env = "BOWLINE_API_KEY", value_name = "KEY", hide_env_values = true)]
     api_key: Option<String>,
     /// The data folder; without --api-key, its admin.key is used for a server on this machine
@@ -36,10 +36,10 @@ pub(crate) struct Settings {
     /// Forwarded by `bowline bench`, and rejected
     #[arg(long, global = true, hide = true)]
     curl: bool,
-    /// How to print figures
+    /// The output format
     #[arg(long, global = true, value_enum, default_value = "table", value_name = "FORMAT")]
     output: Format,
-    /// No progress bars
+    /// Hide progress bars
     #[arg(long, short, global = true)]
     quiet: bool,
 }

@@ -26,7 +26,7 @@ const EVENTS_PER_SEC_MAX: u64 = 6_000;
 /// `bowline-bench writer`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The data folder: an embedded store is in it
+    /// The data folder that contains the embedded store
     #[arg(long, env = "BOWLINE_DATA", value_name = "DIR", default_value = "data")]
     data: PathBuf,
     /// The PostgreSQL database to write into, instead of an embedded store

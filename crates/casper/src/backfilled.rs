@@ -23,12 +23,12 @@ pub(crate) const NOT_RECOVERED: NotRecovered = ["messages", "TransactionExpired"
 /// Ranges that are listed.
 const RANGES_MAX: usize = 100;
 
-/// Blocks that nodes were asked for, since no process heard their events.
+/// Blocks backfilled from nodes because no process received their events.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Backfilled {
     /// Their heights, ascending: the 100 highest ranges.
     blocks: Vec<Gap>,
-    /// What may be missing of them, since no binary port tells it: contracts' messages, and events of these types.
+    /// Data that may be missing because the binary port does not provide it: contract messages, and events of these types.
     #[schema(value_type = Vec<String>)]
     not_recovered: NotRecovered,
 }

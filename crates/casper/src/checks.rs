@@ -54,12 +54,10 @@ fn casper(facts: &Fact<CasperFacts>) -> Finding {
     let finding = match (facts.last_event_secs, facts.blocks.gaps.first()) {
         (None | Some(SILENCE_SECS_MAX..), _) => Finding::fail(
             "no event has arrived for two minutes",
-            "look at the nodes' problems with `bowline casper status`, then at casper.nodes",
+            "check the node errors in `bowline casper status`, then check casper.nodes",
         ),
         (_, Some(Gap { from, to })) => Finding::warn(
-            format!(
-                "blocks {from} to {to} are missing, and the nodes did not have them yet when they were asked"
-            ),
+            format!("blocks {from} to {to} are missing, and no node had them when they were requested"),
             "add a node with the whole history to casper.nodes; its binary_port must be reachable",
         ),
         _ => of_nodes(&facts.nodes),
@@ -84,23 +82,25 @@ fn casper(facts: &Fact<CasperFacts>) -> Finding {
 fn of_nodes(nodes: &[Node]) -> Finding {
     if let Some(Node { node, .. }) = nodes.iter().find(|node| node.state == "incompatible") {
         return Finding::warn(
-            format!("{node} is of another network or of a version before 2.0: its events are not taken"),
-            "correct casper.nodes or casper.network; the node's line below has what it says of itself",
+            format!("{node} is on another network or runs a version before 2.0, so its events are ignored"),
+            "correct casper.nodes or casper.network; the details below show what the node reports",
         );
     }
     let is_lost = |node: &Node| matches!(node.state.as_str(), "connecting" | "reconnecting");
     if !nodes.is_empty() && nodes.iter().all(is_lost) {
         return Finding::warn(
-            "no node is connected: no event arrives now",
-            "start a node, or correct casper.nodes; each node's line below has its problem",
+            "no node is connected, so no events are being received",
+            "start a node, or correct casper.nodes; each node's error is shown below",
         );
     }
     match nodes.iter().find(|node| node.binary_port_problem.is_some()) {
         Some(Node { node, .. }) => Finding::warn(
-            format!("the binary port of {node} gave no answer last: JSON-RPC and missing blocks need it"),
-            "check binary_port in casper.nodes, the way to it, and the node's own max_connections",
+            format!(
+                "the binary port of {node} did not respond to the last request; JSON-RPC and backfill depend on it"
+            ),
+            "check binary_port in casper.nodes, network connectivity, and the node's max_connections",
         ),
-        None => Finding::ok("events arrive, and no block is missing"),
+        None => Finding::ok("events are arriving, and no block is missing"),
     }
 }
 

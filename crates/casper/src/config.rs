@@ -8,47 +8,47 @@ use bowline_http::CrossOrigins;
 use bowline_types::SourceName;
 use serde::{Deserialize, Serialize};
 
-/// The network, its nodes, and the addresses at which its events are served again.
+/// The Casper network, its nodes, and the listeners that serve its events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// The name that the network's nodes report (`chainspec_name`), such as `casper-test`.
     pub network: Option<String>,
-    /// Nodes of the network. All are followed at once, and an event is taken from the first that sends it.
+    /// The network's nodes. All are followed concurrently, and the first copy of each event is used.
     pub nodes: Vec<NodeConfig>,
-    /// Where REST is served, 18888 by convention; nowhere if absent.
+    /// Address of the REST listener, conventionally port 18888. Disabled if unset.
     pub rest_address: Option<SocketAddr>,
-    /// Where the event stream is served, 19999 by convention; nowhere if absent.
+    /// Address of the event stream listener, conventionally port 19999. Disabled if unset.
     pub sse_address: Option<SocketAddr>,
-    /// Where metrics and health are served, 18887 by convention; nowhere if absent.
+    /// Address of the metrics and health listener, conventionally port 18887. Disabled if unset.
     pub admin_address: Option<SocketAddr>,
-    /// Where JSON-RPC is served, 7777 by convention; nowhere if absent. It asks the nodes' binary ports.
+    /// Address of the JSON-RPC listener, conventionally port 7777. Disabled if unset. It queries the nodes' binary ports.
     pub rpc_address: Option<SocketAddr>,
-    /// Where transactions are executed without a block, 7778 by convention; nowhere if absent.
+    /// Address of the speculative execution listener, conventionally port 7778. Disabled if unset.
     pub speculative_address: Option<SocketAddr>,
-    /// JSON-RPC calls a second of one method from one address, of which one more answers 429; 0 is no limit.
+    /// Maximum JSON-RPC calls per second per method and client address; further calls receive 429. 0 disables the limit.
     pub rpc_calls_per_sec: u32,
-    /// Origins whose pages may use JSON-RPC, or `*` for all; pages of every origin may read REST and the event stream.
+    /// CORS origins allowed to use JSON-RPC, or `*` for all. REST and the event stream allow every origin.
     pub rpc_cors_origins: CrossOrigins,
-    /// Requests a second to one path of REST or of the event stream from one address, of which one more answers 429; 0 is no
-    /// limit. Of the event stream it is `subscribers_max` if that is more.
+    /// Maximum REST or event stream requests per second per path and client address; further requests receive 429. 0 disables the
+    /// limit. The event stream uses `subscribers_max` instead if that is higher.
     pub requests_per_sec: u32,
-    /// Readers of the event stream; one more answers 503.
+    /// Maximum number of event stream subscribers; further subscribers receive 503.
     pub subscribers_max: usize,
-    /// MiB of one event. A larger one is counted and skipped.
+    /// Maximum event size in MiB. Larger events are counted and skipped.
     pub event_mib_max: usize,
-    /// Seconds without a byte after which a node's connection is opened again. Nodes send a comment every 15 s.
+    /// Seconds without data before reconnecting to a node. Nodes send a keepalive comment every 15 s.
     pub silence_secs_max: u64,
-    /// Seconds until a block that is missing between others is asked for: a node sends what it still has first.
+    /// Seconds to wait before backfilling a missing block, so that a node can first send the events that it still has.
     pub gap_secs_min: u64,
-    /// Connections to one node's binary port. The node's own limit, `max_connections`, is 5 for all of its clients.
+    /// Maximum connections to each node's binary port. The node's own limit, `max_connections`, is 5 across all clients.
     pub port_connections_max: usize,
-    /// Requests a second to one node's binary port: the node's `qps_limit`.
+    /// Maximum requests per second to each node's binary port; corresponds to the node's `qps_limit`.
     pub port_requests_per_sec: u32,
-    /// MiB of one message of a binary port: the node's `max_message_size_bytes`.
+    /// Maximum binary port message size in MiB; corresponds to the node's `max_message_size_bytes`.
     pub port_message_mib_max: usize,
-    /// Days before the newest event in which events keep their payloads; those of older ones are removed while the node runs.
-    /// 0 keeps all.
+    /// Days to retain event payloads, measured back from the newest event. Older payloads are removed while the node runs. 0 retains
+    /// all.
     pub payloads_keep_days: u64,
 }
 
@@ -61,7 +61,7 @@ pub struct NodeConfig {
     /// The port of its event stream.
     #[serde(default = "sse_port")]
     pub sse_port: u16,
-    /// The port of its REST server, which tells version and network.
+    /// The port of its REST server, which reports the version and network.
     #[serde(default = "rest_port")]
     pub rest_port: u16,
     /// The port of its binary protocol, which JSON-RPC needs.
@@ -129,14 +129,17 @@ impl Config {
         let mut problems = Vec::new();
         match &self.network {
             None if !self.nodes.is_empty() => {
-                problems.push("casper.network is missing: name the network of casper.nodes".to_owned());
+                problems.push(
+                    "casper.network is missing: specify the network that casper.nodes belong to".to_owned(),
+                );
             }
             Some(_) if self.nodes.is_empty() => {
-                problems.push("casper.nodes is empty: name a node of casper.network".to_owned());
+                problems
+                    .push("casper.nodes is empty: specify at least one node of casper.network".to_owned());
             }
             Some(name) if self.source().is_none() => {
                 problems.push(format!(
-                    "casper.network is {name:?}: it takes lower-case letters, digits, `-`, `_` and `.`"
+                    "casper.network is {name:?}: expected lower-case letters, digits, `-`, `_` and `.`"
                 ));
             }
             _ => {}

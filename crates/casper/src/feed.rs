@@ -71,7 +71,7 @@ enum End {
     #[error("{0}")]
     Incompatible(String),
     /// The line takes nothing any more: this process stops, or no longer follows the network.
-    #[error("events are no longer taken")]
+    #[error("events are no longer being accepted")]
     Stopped,
 }
 
@@ -138,7 +138,7 @@ impl Feed {
         let late = |_| End::Away(format!("the node was silent for {} s", silence.as_secs()));
         let response = tokio::time::timeout(silence, opened).await.map_err(late)??;
         if !response.status().is_success() {
-            return Err(End::Away(format!("the event stream answers {}", response.status())));
+            return Err(End::Away(format!("the event stream returned {}", response.status())));
         }
         self.handle.is(self.index, NodeState::Connected, None);
         tracing::info!(component = "casper", node = self.name, "Node connected");
@@ -197,14 +197,14 @@ async fn check(client: &Client, node: &NodeConfig, wanted: &str) -> Result<(), E
     let status = status(client, node).await?;
     if status.chainspec_name != wanted {
         return Err(End::Incompatible(format!(
-            "the node is of the network {:?}, not of {wanted:?}: correct casper.network or casper.nodes",
+            "the node is on network {:?}, not {wanted:?}: correct casper.network or casper.nodes",
             status.chainspec_name
         )));
     }
     match major(&status.build_version) {
         Some(major) if major >= 2 => Ok(()),
         _ => Err(End::Incompatible(format!(
-            "the node has version {:?}; a version from 2.0 on is needed",
+            "the node has version {:?}; 2.0 or later is required",
             status.build_version
         ))),
     }
@@ -246,11 +246,11 @@ async fn status(client: &Client, NodeConfig { host, rest_port, .. }: &NodeConfig
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         if body.len() + chunk.len() > STATUS_BYTES_MAX {
-            return Err(End::Away(format!("its status has more than {STATUS_BYTES_MAX} bytes")));
+            return Err(End::Away(format!("its status exceeds {STATUS_BYTES_MAX} bytes")));
         }
         body.extend_from_slice(&chunk);
     }
-    serde_json::from_slice(&body).map_err(|_| End::Away("its status is not understood".to_owned()))
+    serde_json::from_slice(&body).map_err(|_| End::Away("cannot parse its status".to_owned()))
 }
 
 /// The version in a stream's first frame.

@@ -16,15 +16,15 @@ use crate::port::Port;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// It was not tried yet, or another process follows the network.
+    /// No connection has been attempted yet, or another process follows the network.
     Idle,
-    /// It is being opened.
+    /// Connecting.
     Connecting,
-    /// It is open.
+    /// Connected.
     Connected,
-    /// It ended, and is opened again after a pause.
+    /// Disconnected; reconnects after a backoff.
     Reconnecting,
-    /// The node is of another network, or of a version before 2.0.
+    /// The node is on another network or runs a version before 2.0.
     Incompatible,
 }
 
@@ -48,12 +48,12 @@ pub struct NodeStatus {
     pub node: String,
     /// The stream's state.
     pub state: NodeState,
-    /// The arrival of its last event.
+    /// When its last event was received.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub last_event_at: Option<Timestamp>,
     /// The reason why it is not connected.
     pub problem: Option<String>,
-    /// Why its binary port gave no answer last; null if it answered, or was not asked yet.
+    /// Why the last binary port request got no response; null if it got one or none has been sent.
     pub binary_port_problem: Option<String>,
 }
 

@@ -188,11 +188,11 @@ impl Original {
         let remarks = [
             (
                 sse.disable_event_persistence,
-                "events are stored all the same: everything is served from the store",
+                "events are stored regardless, because everything is served from the store",
             ),
             (
                 !sse.enable_server,
-                "the nodes' events are followed all the same, for /block and what rests on it",
+                "node events are followed regardless, for /block and the features that depend on it",
             ),
         ];
         let requests_per_sec = rest_api_server.as_ref().and_then(|server| server.max_requests_per_second);
@@ -233,9 +233,7 @@ impl Original {
                 .into_iter()
                 .filter(|(applies, _)| *applies)
                 .map(|(_, remark)| remark.to_owned())
-                .chain(
-                    unknown.into_iter().map(|key| format!("{key} is no key of this file, and has no effect")),
-                )
+                .chain(unknown.into_iter().map(|key| format!("{key} is an unknown key and has no effect")))
                 .collect(),
         })
     }
@@ -331,13 +329,16 @@ mod tests {
         assert_eq!((config.admin_address, config.speculative_address, config.network), (None, None, None));
         assert_eq!((storage_folder, postgres), (Some("/data/sidecar".into()), None));
         let [unknown] = &remarks[..] else { panic!("{remarks:?}") };
-        assert!(unknown.starts_with("rpc_server.main_server.enable_block_prefetch is no key"), "{unknown}");
+        assert!(
+            unknown.starts_with("rpc_server.main_server.enable_block_prefetch is an unknown key"),
+            "{unknown}"
+        );
     }
 
     /// Host and ports of the nodes in such a file.
     fn nodes_of(tables: Value) -> Vec<(String, [u16; 3])> {
         let Original { config, remarks, .. } = Original::read(tables).unwrap();
-        assert!(remarks.iter().all(|remark| !remark.contains("no key")), "{remarks:?}");
+        assert!(remarks.iter().all(|remark| !remark.contains("unknown key")), "{remarks:?}");
         let ports = |node: &NodeConfig| [node.sse_port, node.rest_port, node.binary_port];
         config.nodes.iter().map(|node| (node.host.clone(), ports(node))).collect()
     }

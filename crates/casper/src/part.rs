@@ -91,7 +91,7 @@ impl Part for CasperPart {
         }
         let status = look.answers.node(&["api", "v1", "casper", "status"]).await;
         let facts = status.and_then(|status| {
-            serde_json::from_value(status).map_err(|error| format!("its status is not understood: {error}"))
+            serde_json::from_value(status).map_err(|error| format!("cannot parse its status: {error}"))
         });
         bowline_part::run(CHECKS, &facts, look)
     }
@@ -130,8 +130,8 @@ impl Part for CasperPart {
         let seed = dependencies.keys.key(KEY_FILE)?;
         let key = SecretKey::parse_hex(seed.reveal())
             .map_err(|error| KeyFileError { path: KEY_FILE.into(), problem: error.to_string() })?;
-        let client =
-            feed::client().map_err(|error| PartError::Setting(format!("no HTTP client: {error}")))?;
+        let client = feed::client()
+            .map_err(|error| PartError::Setting(format!("cannot create an HTTP client: {error}")))?;
         let projector = Projector::new(
             Index { stream: network.stream },
             Arc::clone(&line.store),

@@ -27,46 +27,46 @@ const PERIOD: Duration = Duration::from_secs(60);
 const KEEP_SECS_MAX: u64 = 3_155_760_000;
 const DAY_SECS: u64 = 86_400;
 
-/// Which payloads are removed.
+/// Parameters for pruning payloads.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PruneRequest {
-    /// Seconds before the newest event in which events keep their payloads.
+    /// Seconds to retain payloads, measured back from the newest event.
     pub(crate) keep_secs: u64,
-    /// Only counts them.
+    /// Count the payloads without removing them.
     #[serde(default)]
     pub(crate) dry_run: bool,
-    /// Where counting goes on: the `after` of the answer before.
+    /// Where to resume counting: the `after` value from the previous response.
     #[serde(default)]
     pub(crate) after: u64,
 }
 
-/// The result of one request. Further requests do the rest.
+/// The result of one pruning request. Repeat the request to continue.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct Pruned {
     /// Events whose payloads were removed, or counted.
     events: u64,
-    /// Bytes of these payloads.
+    /// Total size of these payloads in bytes.
     bytes: u64,
-    /// The last sequence number that was looked at.
+    /// The last sequence number scanned.
     after: u64,
     /// The last sequence number whose payload may be removed.
     through: u64,
-    /// Whether nothing is left to do.
+    /// Whether pruning is complete.
     is_done: bool,
-    /// The follower that has not read an event whose payload is old enough; null if no payload waits for one.
+    /// The follower that blocks pruning because it has not read an eligible event; null if there is none.
     held_by: Option<String>,
 }
 
 /// The payloads of a network's events.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Payloads {
-    /// Bytes of all payloads, estimated from some of them.
+    /// Total payload size in bytes, estimated from a sample.
     bytes_about: u64,
-    /// When the oldest event with its payload came; null before the first event.
+    /// When the oldest event that still has a payload was received; null before the first event.
     #[schema(value_type = Option<String>, format = "date-time")]
     oldest_at: Option<Timestamp>,
-    /// Events without their payloads: the first ones of the stream.
+    /// Number of events at the start of the stream whose payloads were pruned.
     removed: u64,
 }
 

@@ -52,7 +52,7 @@ pub(crate) struct CasperStatus {
     last_event_secs: Option<i64>,
     /// The heights of its blocks.
     blocks: Heights,
-    /// Its blocks that nodes were asked for later.
+    /// The backfilled blocks.
     backfilled: Backfilled,
     /// The payloads of its events.
     payloads: Payloads,
@@ -60,10 +60,10 @@ pub(crate) struct CasperStatus {
     nodes: Vec<NodeStatus>,
 }
 
-/// The network's nodes, its events on the line, and the heights that are missing among them.
+/// Get the status of the network's nodes, its events on the line, and any missing block heights.
 #[utoipa::path(get, path = "/api/v1/casper/status", operation_id = "casper_status", tag = "casper", responses(
     (status = 200, description = "The state of the network", body = CasperStatus),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: the settings name no network")))]
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: no network is configured")))]
 async fn status(
     State(state): State<CasperRoutes>,
     principal: Principal,
@@ -72,11 +72,10 @@ async fn status(
     Ok(Json(state.status().await?))
 }
 
-/// Ask the network's nodes for missing blocks now. Whichever process follows the network does so, within a second; a block that
-/// no node has stays missing.
+/// Backfill missing blocks now. The process that follows the network starts within a second. Blocks that no node has remain missing.
 #[utoipa::path(post, path = "/api/v1/casper/backfill", operation_id = "casper_backfill", tag = "casper", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 202, description = "The nodes are asked; the gaps are those of before", body = CasperStatus),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: the settings name no network")))]
+    (status = 202, description = "Backfill was requested; the response lists the gaps before it", body = CasperStatus),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: no network is configured")))]
 async fn backfill(
     State(state): State<CasperRoutes>,
     principal: Principal,
@@ -97,11 +96,11 @@ async fn backfill(
     Ok((StatusCode::ACCEPTED, Json(status)))
 }
 
-/// Remove the payloads of old events. The events stay with all that proves them, and the newest block stays whole. One request
-/// works for some seconds: repeat it until `is_done`.
+/// Prune the payloads of old events. The events and their proofs are retained, and the newest block stays complete. Each request runs
+/// for a few seconds; repeat it until `is_done`.
 #[utoipa::path(post, path = "/api/v1/casper/prune", operation_id = "casper_prune", tag = "casper", request_body = PruneRequest, responses(
-    (status = 200, description = "What was removed, or counted", body = Pruned),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: the settings name no network")))]
+    (status = 200, description = "The payloads removed or counted", body = Pruned),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: no network is configured")))]
 async fn prune(
     State(state): State<CasperRoutes>,
     principal: Principal,
@@ -112,11 +111,11 @@ async fn prune(
     Ok(Json(network.prune(parse_json(&body)?).await?))
 }
 
-/// Make the index of blocks, faults and transactions again, such as after an audit that found it wrong. Lists and gaps are
-/// incomplete until all events are read.
+/// Rebuild the index of blocks, faults and transactions, for example after an audit finds errors. Lists and gaps are incomplete until
+/// all events are reindexed.
 #[utoipa::path(post, path = "/api/v1/casper/rebuild", operation_id = "casper_rebuild", tag = "casper", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 202, description = "It is empty, and events are read from the first one on", body = CasperStatus),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: the settings name no network")))]
+    (status = 202, description = "The index was cleared and is being rebuilt from the first event", body = CasperStatus),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: no network is configured")))]
 async fn rebuild(
     State(state): State<CasperRoutes>,
     principal: Principal,

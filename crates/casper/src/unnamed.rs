@@ -94,8 +94,8 @@ async fn server(address: SocketAddr, config: &Config) -> std::io::Result<Server>
         .route("/metrics", get(async || ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], metrics)))
         .route("/health", get(health))
         .fallback(async || {
-            let message = "no node has named its network yet: the log says why, and the setting network_name ends \
-                           the wait";
+            let message =
+                "no node has reported its network yet; see the log for the cause, or set network_name";
             let body = json!({ "code": StatusCode::SERVICE_UNAVAILABLE.as_u16(), "message": message });
             (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], Json(body))
         });

@@ -8,7 +8,7 @@ use crate::tables::Totals;
 
 /// Every check.
 pub(crate) const CHECKS: &[Check<Fact<Totals>>] =
-    &[Check { name: "census", about: "the counts of event types are those of the line", judge: census }];
+    &[Check { name: "census", about: "event type counts match the line", judge: census }];
 
 fn census(facts: &Fact<Totals>) -> Finding {
     let Totals { counted, projected } = match facts {
@@ -16,7 +16,7 @@ fn census(facts: &Fact<Totals>) -> Finding {
         Err(reason) => return Finding::skipped(reason),
     };
     if (counted, projected) == (&0, &0) {
-        return Finding::nothing("nothing is counted; `census.enabled` switches it on");
+        return Finding::nothing("the census is disabled; enable it with `census.enabled`");
     }
     let finding = match counted == projected {
         true => Finding::ok("every event up to the cursors is counted once"),

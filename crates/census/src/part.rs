@@ -46,7 +46,7 @@ impl Part for CensusPart {
     fn description(&self) -> Option<Fragment> {
         Some(
             Fragment::embedded(NAME, include_str!("../openapi.json"))
-                .tagged(NAME, "How many events of each type a stream has."),
+                .tagged(NAME, "Event counts by type for each stream."),
         )
     }
 

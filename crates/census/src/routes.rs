@@ -33,7 +33,7 @@ impl CensusRoutes {
             true => Ok(()),
             false => Err(ApiError::new(
                 Code::SubsystemDisabled,
-                "this node keeps no census; set `census.enabled: true` and start it again",
+                "the census is disabled on this node; set `census.enabled: true` and restart it",
             )),
         }
     }
@@ -50,10 +50,10 @@ pub(crate) struct CensusQuery {
     /// The store.
     #[param(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// Only types after this one: `next` of the page before. Also called `after`.
+    /// Return types after this one: the `next` value from the previous page. Alias: `after`.
     #[serde(alias = "after")]
     cursor: Option<String>,
-    /// Types on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct CensusType {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct CensusPage {
     data: Vec<CensusType>,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -83,10 +83,10 @@ impl From<TypeCount> for CensusType {
     }
 }
 
-/// The event types of a stream, with the number of events of each.
+/// List a stream's event types with their event counts.
 #[utoipa::path(get, path = "/api/v1/census", operation_id = "list_census", tag = "census", params(CensusQuery), responses(
     (status = 200, description = "The types, ascending by name", body = CensusPage),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: the node keeps no census")))]
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: the census is disabled")))]
 async fn list(
     State(state): State<CensusRoutes>,
     principal: Principal,
@@ -108,14 +108,14 @@ async fn list(
 /// A rebuild of all counts.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct CensusRebuild {
-    /// `true`: it has begun.
+    /// `true`: the rebuild has started.
     rebuilding: bool,
 }
 
-/// Removes all counts and reads the line from its beginning; pages are incomplete until then.
+/// Delete all counts and recount from the beginning of the line. Results are incomplete until the rebuild finishes.
 #[utoipa::path(post, path = "/api/v1/census/rebuild", operation_id = "rebuild_census", tag = "census", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "They are rebuilt", body = Data<CensusRebuild>),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: the node keeps no census")))]
+    (status = 200, description = "The rebuild has started", body = Data<CensusRebuild>),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: the census is disabled")))]
 async fn rebuild(
     State(state): State<CensusRoutes>,
     principal: Principal,

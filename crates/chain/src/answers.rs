@@ -11,38 +11,38 @@ use crate::model::{
     SignedTransaction,
 };
 
-/// A block's header, under the names of the original's API.
+/// A block header, with the field names of the Accumen API.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = ChainBlockHeader)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HeaderAnswer {
-    /// The chain that has the block.
+    /// The chain that the block belongs to.
     chain_id: String,
     /// The block's number.
     pub(crate) height: u64,
     /// The header's hash.
     pub(crate) hash: String,
-    /// That of the block before.
+    /// The previous block's hash.
     prev_hash: String,
     /// The root of the transactions.
     txs_root: String,
     /// The root of the receipts.
     results_root: String,
-    /// The root of the state behind the block.
+    /// The state root after the block.
     state_root: String,
     /// Nanoseconds since 1970.
     time: i64,
-    /// The number of the sequencer's time.
+    /// The sequencer epoch.
     epoch: u64,
     /// The key that signed it.
     sequencer: String,
-    /// Transactions of the block.
+    /// Number of transactions in the block.
     tx_count: u32,
-    /// Their gas.
+    /// Total gas used.
     gas_used: u64,
-    /// The version of the prices of gas.
+    /// The gas schedule version.
     gas_schedule: u32,
-    /// The header with its signature in the chain's own encoding, in hex: what a proof is checked against.
+    /// The signed header in the chain's native encoding, in hex. Proofs are verified against it.
     signed_header: String,
 }
 
@@ -73,33 +73,33 @@ impl HeaderAnswer {
 #[schema(as = ChainTransaction)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TransactionAnswer {
-    /// Its id.
+    /// The transaction ID.
     hash: String,
-    /// The account that pays and acts.
+    /// The sending account, which pays the fee.
     sender: String,
-    /// The number of the sender's transactions before it.
+    /// The number of earlier transactions from the sender.
     nonce: u64,
-    /// Gas that it may use.
+    /// The gas limit.
     gas_limit: u64,
-    /// Fee tokens a unit of gas, in their smallest unit.
+    /// The price per unit of gas, in the smallest unit of the fee token.
     gas_price: u64,
-    /// The last block that may have it; 0 for any.
+    /// The last block that may include it; 0 for no expiry.
     valid_until: u64,
     /// `call`, `deploy`, `upgrade`, `activate`, `bind`, `pause`, `transfer` or `unsigned`.
     action: &'static str,
-    /// The contract that it is about.
+    /// The target contract.
     #[serde(skip_serializing_if = "Option::is_none")]
     contract: Option<String>,
     /// The function that it calls.
     #[serde(skip_serializing_if = "Option::is_none")]
     entry: Option<String>,
-    /// The account that gets tokens.
+    /// The account that receives tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     to: Option<String>,
-    /// Fee tokens that go to a contract or an account, in their smallest unit.
+    /// The amount sent to a contract or account, in the smallest unit of the fee token.
     #[serde(skip_serializing_if = "Option::is_none")]
     amount: Option<u64>,
-    /// Bytes of its encoding.
+    /// Encoded size in bytes.
     bytes: u64,
 }
 
@@ -143,7 +143,7 @@ pub(crate) struct FoundReceipt {
     pub(crate) parties: Option<(Account, Option<Address>)>,
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = ChainReceipt)]
 #[serde(rename_all = "camelCase")]
@@ -157,27 +157,27 @@ pub(crate) struct ReceiptAnswer {
     /// Its sender.
     #[serde(skip_serializing_if = "Option::is_none")]
     sender: Option<String>,
-    /// The contract that it was about.
+    /// The target contract.
     #[serde(skip_serializing_if = "Option::is_none")]
     contract: Option<String>,
-    /// Whether it had its effects. A failed one left its fee and its nonce alone.
+    /// Whether the transaction succeeded. A failed transaction only pays its fee and consumes its nonce.
     success: bool,
-    /// Gas that it used.
+    /// Gas used.
     gas_used: u64,
     /// Fee tokens that the sender paid, in their smallest unit.
     fee: u64,
-    /// What the contract returned, in hex; absent of a failed one.
+    /// The contract's return value in hex; absent if the transaction failed.
     #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
     returned: Option<String>,
     /// Why it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
-    /// The number of that failure, as JSON-RPC has it.
+    /// The JSON-RPC error code of the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<i32>,
-    /// What contracts reported, in their order.
+    /// Events emitted by contracts, in order.
     events: Vec<EventAnswer>,
-    /// What contracts want done on the outside ledger, in their order.
+    /// Operations that contracts requested on the external ledger, in order.
     operations: Vec<OperationAnswer>,
 }
 
@@ -203,16 +203,16 @@ impl ReceiptAnswer {
     }
 }
 
-/// Something that a contract reported.
+/// An event emitted by a contract.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = ContractReport)]
 pub(crate) struct EventAnswer {
     /// The contract.
     contract: String,
-    /// The contract's name for this kind of event.
+    /// The event type, as defined by the contract.
     #[serde(rename = "type")]
     event_type: String,
-    /// What the contract said, in hex.
+    /// The event data in hex.
     data: String,
 }
 
@@ -226,20 +226,20 @@ impl EventAnswer {
     }
 }
 
-/// Something that a contract wants done on the outside ledger.
+/// An operation that a contract requested on the external ledger.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = OutsideOperation)]
 pub(crate) struct OperationAnswer {
     /// `writeData`, `sendTokens` or `updateAuth`.
     #[serde(rename = "type")]
     kind: &'static str,
-    /// The contract that wants it.
+    /// The requesting contract.
     contract: String,
-    /// The account that changes.
+    /// The account to modify.
     account: String,
     /// The entry in hex, the receiving account, or the key book that gets authority.
     value: String,
-    /// Of a transfer: in the token's smallest unit.
+    /// The amount of a transfer, in the token's smallest unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     amount: Option<u64>,
 }

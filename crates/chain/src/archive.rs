@@ -62,9 +62,7 @@ pub(crate) fn faults(folder: &Path) -> Vec<Fault> {
     ];
     let present = checks.into_iter().filter(|(name, _)| folder.join(name).exists());
     present
-        .filter_map(|(name, check)| {
-            Some(fault(name, "a file that can be read", check(folder).err()?.to_string()))
-        })
+        .filter_map(|(name, check)| Some(fault(name, "a readable file", check(folder).err()?.to_string())))
         .collect()
 }
 

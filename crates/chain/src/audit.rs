@@ -76,7 +76,7 @@ pub(crate) async fn start_problems(
             let is_forgotten = pass.blocks.len() == REMEMBERED_MAX && pass.blocks[0].0 > header.height;
             if !is_forgotten && !pass.blocks.contains(&(header.height, header.hash())) {
                 problems.push(format!(
-                    "the state of chain {chain} is at a block {} that the backup does not have",
+                    "the state of chain {chain} is at block {}, which is missing from the backup",
                     header.height
                 ));
             }
@@ -140,7 +140,7 @@ impl Pass {
                     self.fault(
                         Some(number),
                         of,
-                        "the transactions of its header".to_owned(),
+                        "transactions that match its header".to_owned(),
                         problem.to_string(),
                     );
                 }
@@ -148,7 +148,7 @@ impl Pass {
             }
             Err(problem) => {
                 let of = event.envelope.entity_id.parse().unwrap_or_default();
-                self.fault(Some(number), of, "an event as the chain writes it".to_owned(), problem);
+                self.fault(Some(number), of, "a well-formed chain event".to_owned(), problem);
             }
         }
     }
@@ -157,20 +157,20 @@ impl Pass {
     fn follow(&mut self, number: u64, signed: &SignedHeader) {
         let (header, height) = (&signed.header, signed.header.height);
         if header.chain.as_str() != self.chain {
-            let expected = format!("a block of the chain {}", self.chain);
-            self.fault(Some(number), height, expected, format!("one of {}", header.chain));
+            let expected = format!("a block of chain {}", self.chain);
+            self.fault(Some(number), height, expected, format!("a block of chain {}", header.chain));
         }
         if !signed.verify() {
-            let expected = format!("a header that {} signed", header.sequencer);
-            self.fault(Some(number), height, expected, "another signature".to_owned());
+            let expected = format!("a header signed by {}", header.sequencer);
+            self.fault(Some(number), height, expected, "a different signature".to_owned());
         }
         self.leave(height);
         // Without one this is the first block, or the chain went back further than is remembered.
         if let Some((before, hash)) = self.blocks.back().copied()
             && (before + 1, hash) != (height, header.previous)
         {
-            let expected = format!("block {} behind {hash}", before + 1);
-            self.fault(Some(number), height, expected, format!("block {height} behind {}", header.previous));
+            let expected = format!("block {} after {hash}", before + 1);
+            self.fault(Some(number), height, expected, format!("block {height} after {}", header.previous));
         }
         if self.blocks.len() == REMEMBERED_MAX {
             self.blocks.pop_front();

@@ -47,7 +47,7 @@ impl ChapterSource for ChainChapters {
         let mut chapters = Vec::new();
         if let (Some(contract), Some(transaction)) = (&says.contract, &says.transaction) {
             let kind = says.event_type.as_deref().unwrap_or_default();
-            let told = format!("contract {contract} reported `{kind}` in transaction {transaction}");
+            let told = format!("contract {contract} emitted `{kind}` in transaction {transaction}");
             chapters.push(
                 Chapter::done("reported", None, told)
                     .with("contract", contract)
@@ -75,7 +75,7 @@ fn in_chain(chain: &Chain, event: &StoredEvent, says: &Says) -> Chapter {
     // A block names its sequencer, too.
     let handover = says.sequencer.as_ref().filter(|_| event.envelope.entity_type == CHAIN_ENTITY);
     if let Some(sequencer) = handover {
-        let told = format!("{sequencer} makes the blocks of chain {id} behind block {height}");
+        let told = format!("{sequencer} produces the blocks of chain {id} after block {height}");
         return Chapter::done(NAME, None, told).with("height", height).with("sequencer", sequencer);
     }
     // The first block has no place among the others.
@@ -83,7 +83,7 @@ fn in_chain(chain: &Chain, event: &StoredEvent, says: &Says) -> Chapter {
     match is_there {
         true => block(NAME, &header, format!("it belongs to block {height} of chain {id}")),
         false => {
-            let told = format!("chain {id} went back and has another block {height} now");
+            let told = format!("chain {id} was reorged and now has a different block {height}");
             Chapter::wrong(NAME, None, told).with("height", height).with("block_hash", &header.header.hash())
         }
     }
@@ -110,32 +110,32 @@ async fn outside(chain: &Chain, height: Height) -> Option<Chapter> {
     Some(match anchor {
         Some(anchor) => {
             let told =
-                format!("the outside ledger has the header of block {}, which stands for it", anchor.height);
+                format!("it is covered by the header of block {} on the external ledger", anchor.height);
             Chapter::done(NAME, Some(anchor.time), told)
                 .with("height", anchor.height)
                 .with("transaction", &anchor.transaction)
         }
         None => {
             let error =
-                stats.last_error.map(|error| format!("; the last problem was: {error}")).unwrap_or_default();
-            Chapter::pending(NAME, format!("no header at or behind its block was anchored yet{error}"))
+                stats.last_error.map(|error| format!("; the last error was: {error}")).unwrap_or_default();
+            Chapter::pending(NAME, format!("no header at or after its block has been anchored yet{error}"))
         }
     })
 }
 
-/// A transaction's life.
+/// A transaction's lifecycle.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TransactionLife)]
 pub(crate) struct Life {
-    /// Its id.
+    /// The transaction ID.
     hash: String,
     /// `pending` while it waits for a block, else `included`.
     state: &'static str,
-    /// Its steps, in their order.
+    /// The steps, in order.
     chapters: Vec<TransactionStage>,
 }
 
-/// A step in a transaction's life.
+/// A step in a transaction's lifecycle.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TransactionStep)]
 struct TransactionStage {
@@ -147,9 +147,9 @@ struct TransactionStage {
     /// Its time, if it is known.
     #[schema(value_type = Option<String>, format = "date-time")]
     at: Option<Timestamp>,
-    /// One sentence for people.
+    /// A human-readable summary.
     told: String,
-    /// Its figures, for programs.
+    /// Machine-readable details.
     details: Map<String, Value>,
 }
 
@@ -182,21 +182,21 @@ pub(crate) async fn life(chain: &Chain, id: &str) -> Result<Life, Refusal> {
 fn waits(chain: &Chain, waiting: &SignedTransaction) -> Result<Vec<Chapter>, Refusal> {
     let (transaction, sender) = (waiting.transaction(), waiting.sender());
     let state = account(&chain.handle.state().view(), &sender)?;
-    let received = Chapter::done("received", None, "this node has it on its disk")
+    let received = Chapter::done("received", None, "this node has stored it on disk")
         .with("sender", &sender)
         .with("nonce", transaction.nonce)
         .with("gas_price", transaction.gas_price);
     let cost = cost_max(transaction);
     let waits_for = if let Some(problem) = chain.trouble() {
-        format!("no block comes: {problem}")
+        format!("block production is stalled: {problem}")
     } else if chain.handle.status().mode == Mode::Follower {
         "this node is no longer the sequencer and forwards it to the new one".to_owned()
     } else if !waiting.is_unsigned() && transaction.nonce > state.nonce {
         format!("its sender's transaction {} comes first", state.nonce)
     } else if !waiting.is_unsigned() && cost > u128::from(state.balance) {
-        format!("its sender has {}, and it may cost {cost}", state.balance)
+        format!("its sender's balance is {}, but it may cost {cost}", state.balance)
     } else {
-        "one of the next blocks takes it, those that pay more first".to_owned()
+        "it is waiting for an upcoming block; higher-paying transactions go first".to_owned()
     };
     Ok(vec![received, Chapter::pending("included", waits_for)])
 }
@@ -211,16 +211,14 @@ async fn included(chain: &Chain, id: TxId) -> Result<Vec<Chapter>, Refusal> {
         return Err(missing(chain, id, crate::ChainCode::NotFound).await);
     };
     let height = header.header.height;
-    let told = format!("it is number {index} of block {height}");
+    let told = format!("it is at index {index} in block {height}");
     let mut chapters = vec![block("included", &header, told).with("index", index)];
     chapters.push(match &receipt {
-        None => {
-            Chapter::done("executed", None, "its receipt was removed: `chain.state.receipts_keep` says when")
-        }
+        None => Chapter::done("executed", None, "its receipt was pruned; see `chain.state.receipts_keep`"),
         Some(receipt) => match &receipt.outcome {
-            Ok(_) => Chapter::done("executed", None, "it had its effects"),
+            Ok(_) => Chapter::done("executed", None, "it succeeded"),
             Err(failure) => {
-                let told = format!("it failed and paid its fee alone: {}", failure.message);
+                let told = format!("it failed, and only its fee was charged: {}", failure.message);
                 Chapter::wrong("executed", None, told).with("code", failure.code.name())
             }
         }
@@ -231,7 +229,7 @@ async fn included(chain: &Chain, id: TxId) -> Result<Vec<Chapter>, Refusal> {
     });
     if let Some(place) = place {
         let stream = chain.handle.ledger().line.stream();
-        let told = format!("its block is events {} to {} of the line", place.first, place.last);
+        let told = format!("its block is stored as events {} to {} of the line", place.first, place.last);
         chapters.push(Chapter::done("on_the_line", None, told).with("stream", &stream));
     }
     let wanted = chain.config.min_followers;
@@ -252,7 +250,7 @@ async fn included(chain: &Chain, id: TxId) -> Result<Vec<Chapter>, Refusal> {
  None => Chapter::pending("done_outside", format!("this node has no record that {id} was executed on Accumulate; check /bridge/stats on the active sequencer")),
 }));
         if !written.is_empty() && unfinished.is_empty() {
-            let told = "the outside ledger has its metadata, and has done what its contracts wanted there";
+            let told = "the external ledger has recorded its metadata and executed its contract operations";
             chapters
                 .push(Chapter::done("done_outside", None, told).with("transactions", &written.join(", ")));
         }

@@ -85,11 +85,11 @@ struct Bridge {
 
 /// Every check, in the order in which an operator would go.
 pub(crate) const CHECKS: &[Check<Fact<ChainFacts>>] = &[
-    Check { name: "chain_blocks", about: "the chain's blocks come", judge: blocks },
-    Check { name: "chain_pool", about: "transactions find room and don't wait long", judge: pool },
+    Check { name: "chain_blocks", about: "the chain is advancing", judge: blocks },
+    Check { name: "chain_pool", about: "the transaction pool has capacity and no long waits", judge: pool },
     Check { name: "chain_execution", about: "contracts are executed without faults", judge: execution },
-    Check { name: "chain_bridge", about: "the outside ledger takes what it is sent", judge: bridge },
-    Check { name: "chain_peers", about: "the chain's other nodes answer", judge: peers },
+    Check { name: "chain_bridge", about: "the external ledger accepts writes", judge: bridge },
+    Check { name: "chain_peers", about: "the chain's peers are reachable", judge: peers },
     Check { name: "chain_files", about: "the chain's files are intact and durable", judge: files },
     Check { name: "chain_finality", about: "enough followers acknowledge blocks", judge: finality },
     Check { name: "chain_clock", about: "the host clock agrees with block time", judge: clock },
@@ -125,10 +125,10 @@ fn blocks(facts: &Fact<ChainFacts>) -> Finding {
     judged(facts, |facts| {
         let finding = match (&facts.problem, &facts.stall) {
             (_, None) if facts.overdue.blocks_secs.is_some() => Finding::fail(
-                "the node lacks blocks and has executed none for over a minute",
+                "the node is behind and has executed no blocks for over a minute",
                 "check the peers with `bowline chain status` and the log's ERROR lines, then restart the node",
             ),
-            (None, _) => Finding::ok("blocks come"),
+            (None, _) => Finding::ok("the chain is advancing"),
             (Some(problem), Some(stall)) => Finding::fail(problem, remedy(&stall.cause)),
             (Some(problem), None) if facts.finality.as_ref().and_then(FinalityStatus::problem).is_some() => {
                 Finding::fail(problem, "see `bowline doctor --check chain_finality`")
@@ -139,7 +139,7 @@ fn blocks(facts: &Fact<ChainFacts>) -> Finding {
             ),
             (Some(problem), None) => Finding::fail(
                 problem,
-                "look at `bowline chain status` and at the log's lines with ERROR, then restart the node: it continues at its last block",
+                "check `bowline chain status` and the log's ERROR lines, then restart the node; it resumes from its last block",
             ),
         };
         let finding = finding.with("mode", &facts.mode).with("height", facts.height);
@@ -153,18 +153,18 @@ fn blocks(facts: &Fact<ChainFacts>) -> Finding {
 fn remedy(cause: &str) -> &'static str {
     match cause {
         "store_full" => {
-            "make room on the disk of the data folder or of the database: blocks go on by themselves"
+            "free disk space for the data folder or the database; the chain resumes automatically"
         }
-        "store" => "`bowline doctor` says what is wrong with the store: blocks go on once it answers",
+        "store" => "diagnose the store with `bowline doctor`; the chain resumes once the store responds",
         "state" => {
-            "stop the node, move chain/state.redb out of the data folder and start it: the state is made again from the line"
+            "stop the node, move chain/state.redb out of the data folder and restart; the state is rebuilt from the line"
         }
         "execution" => {
-            "restart the node; if it happens again, `bowline chain status` names the transactions that were set aside"
+            "restart the node; if it happens again, `bowline chain status` lists the transactions that were set aside"
         }
         "slow" => "lower chain.transactions_max or chain.block_gas_max, or raise chain.block_time_ms",
         "peers" => "check chain.peers, and that the other nodes' api_address can be reached from here",
-        _ => "do what the cause asks for, and restart the node",
+        _ => "follow the instructions in the cause, then restart the node",
     }
 }
 
@@ -180,17 +180,18 @@ fn pool(facts: &Fact<ChainFacts>) -> Finding {
         } else if is_used_up(pool.size, pool.max_size) {
             Finding::warn(
                 "the pool is nearly full",
-                "raise chain.transactions_max so that blocks take more, or chain.pool.max_size",
+                "raise chain.transactions_max for larger blocks, or raise chain.pool.max_size",
             )
         } else if is_used_up(pool.memory_bytes, pool.bytes_max) {
-            Finding::warn("the pool's memory is nearly used up", "raise chain.pool.memory_mib")
+            Finding::warn("the pool is near its memory limit", "raise chain.pool.memory_mib")
         } else if oldest > threshold::WAIT_SECS {
             Finding::warn(
-                "a transaction has waited for minutes",
-                "its sender lacks an earlier nonce or tokens (`bowline chain account`), or pays too little: send one with a higher gas price",
+                "a transaction has been pending for minutes",
+                "check its sender for a nonce gap or a low balance (`bowline chain account`); if it is underpriced, \
+                 resend it with a higher gas price",
             )
         } else {
-            Finding::ok("transactions find room")
+            Finding::ok("the transaction pool has capacity")
         };
         finding
             .held_against("transactions", pool.size, pool.max_size)
@@ -213,18 +214,18 @@ fn execution(facts: &Fact<ChainFacts>) -> Finding {
             )
         } else if is_used_up(execution.queue_depth, execution.queue_size) {
             Finding::warn(
-                "queries wait for a thread",
+                "queries are waiting for a thread",
                 "raise chain.execution.workers, limit callers with chain.server.calls_per_sec, or send queries to a follower",
             )
         } else if execution.timeouts > 0 {
             Finding::warn(
-                "transactions took too long and were left out of their block",
-                "the machine is overloaded: lower chain.execution.workers to its cores, or raise chain.execution.timeout_ms",
+                "transactions timed out and were excluded from their block",
+                "the host is overloaded; lower chain.execution.workers to its core count, or raise chain.execution.timeout_ms",
             )
         } else if execution.faults > 0 {
             Finding::warn(
-                "calls ended with a fault of this node",
-                "the log's lines with ERROR and `execution` name the cause",
+                "calls failed with an internal error on this node",
+                "check the log's ERROR lines that mention `execution`",
             )
         } else {
             Finding::ok("contracts are executed without faults")
@@ -242,11 +243,13 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
         let bridge = &facts.bridge;
         if !bridge.enabled {
             return match &bridge.last_error {
-                Some(problem) => Finding::fail(problem, "change the node's settings so, and restart it"),
+                Some(problem) => {
+                    Finding::fail(problem, "correct the node's settings as described, then restart it")
+                }
                 None => Finding::nothing("chain.bridge.enable_bridge is off"),
             };
         }
-        let error = bridge.last_error.as_deref().unwrap_or("it does not say why");
+        let error = bridge.last_error.as_deref().unwrap_or("no reason was reported");
         let is_inactive = facts.mode != "sequencer" || facts.is_leading == Some(false);
         let finding = if is_inactive && bridge.failed > 0 {
             Finding::warn(
@@ -254,11 +257,12 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
                 "`bowline chain letters` lists them; make this node active to retry them",
             )
         } else if is_inactive {
-            Finding::nothing("the node that makes the blocks writes to the outside ledger")
+            Finding::nothing("only the sequencer writes to the external ledger")
         } else if !bridge.connected && bridge.last_error.is_some() {
             Finding::fail(
-                format!("the outside ledger does not answer: {error}"),
-                "check chain.bridge.endpoints with `curl ENDPOINT/status`; blocks go on, and what waits is sent by itself",
+                format!("the external ledger is unreachable: {error}"),
+                "check chain.bridge.endpoints with `curl ENDPOINT/status`; block production continues, and pending \
+                 writes are retried automatically",
             )
         } else if let Some(reason) = &bridge.operations_held {
             Finding::fail(reason, "give every sequencer the same chain.bridge.private_key")
@@ -274,18 +278,21 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
             )
         } else if bridge.failed > 0 {
             Finding::warn(
-                format!("writes were refused for good: {error}"),
-                "`bowline chain letters` names them, and `bowline chain retry ID` sends one again",
+                format!("writes were permanently rejected: {error}"),
+                "list them with `bowline chain letters`, and retry one with `bowline chain retry ID`",
             )
         } else if bridge.credits == Some(0) {
             Finding::fail(
                 "the key page has no credits",
-                "send ACME to chain.bridge.credits.funding_account: the node buys credits by itself",
+                "send ACME to chain.bridge.credits.funding_account; the node buys credits automatically",
             )
         } else if bridge.pending > threshold::OUTSIDE_WRITES {
-            Finding::warn("many writes wait for the outside ledger", "raise chain.bridge.submitter.workers")
+            Finding::warn(
+                "many writes are queued for the external ledger",
+                "raise chain.bridge.submitter.workers",
+            )
         } else {
-            Finding::ok("the outside ledger takes what it is sent")
+            Finding::ok("the external ledger accepts writes")
         };
         let credits =
             bridge.credits.map_or_else(|| "not known yet".to_owned(), |credits| credits.to_string());
@@ -299,21 +306,22 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
 fn peers(facts: &Fact<ChainFacts>) -> Finding {
     judged(facts, |facts| {
         if facts.peers.is_empty() {
-            return Finding::nothing("chain.peers names no other node");
+            return Finding::nothing("chain.peers lists no other node");
         }
         let away = facts.peers.iter().filter(|peer| peer.problem.is_some()).count();
-        let fix = "check that node, its api_address, and chain.peers; a node that is gone for good is taken out there";
+        let fix =
+            "check that node, its api_address, and chain.peers; remove decommissioned nodes from chain.peers";
         let finding = match away {
-            0 => Finding::ok("the other nodes answer"),
+            0 => Finding::ok("the peers are reachable"),
             _ if away == facts.peers.len() && facts.mode == "follower" => Finding::fail(
-                "no other node can be followed",
-                "check chain.peers; if the sequencer is gone for good: `bowline chain promote --force` on one follower",
+                "cannot follow any peer",
+                "check chain.peers; if the sequencer is permanently lost, run `bowline chain promote --force` on one follower",
             ),
-            _ => Finding::warn("another node can't be followed", fix),
+            _ => Finding::warn("a peer cannot be followed", fix),
         };
         facts.peers.iter().fold(finding, |finding, peer| {
             let height =
-                peer.height.map_or_else(|| "no answer yet".to_owned(), |height| format!("block {height}"));
+                peer.height.map_or_else(|| "no response yet".to_owned(), |height| format!("block {height}"));
             finding.with(peer.url.clone(), peer.problem.clone().unwrap_or(height))
         })
     })
@@ -325,7 +333,7 @@ fn finality(facts: &Fact<ChainFacts>) -> Finding {
             return Finding::nothing("chain.min_followers is 0");
         };
         let finding = match finality.problem() {
-            None => Finding::ok("blocks become final"),
+            None => Finding::ok("blocks are being finalized"),
             Some(problem) => Finding::fail(
                 problem,
                 "start the missing followers and list their keys in chain.followers, or lower chain.min_followers and restart",

@@ -32,21 +32,22 @@ const BLOCK_TIME_MS_MIN: u64 = 100;
 /// Pages of 64 KiB that a module may have at most.
 pub(crate) const PAGES_MAX: u32 = 256;
 
-/// Settings of the chain.
+/// Contract chain settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The chain's id, 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`; no chain if absent. Every transaction carries it.
+    /// The chain ID: 1 to 64 characters from `a-z`, `0-9`, `.`, `_` and `-`. Every transaction includes it. If unset, the chain is
+    /// disabled.
     pub id: Option<ChainId>,
-    /// Whether this node makes the blocks (`sequencer`) or follows them (`follower`), until a promotion changes it.
+    /// Whether this node produces blocks (`sequencer`) or replicates them (`follower`), until a promotion changes it.
     pub mode: Mode,
-    /// Other nodes of the chain, by the URL of their `api_address` or `rpc_address`. A follower takes blocks from them; a
-    /// sequencer asks them whether another one has taken over.
+    /// The `api_address` or `rpc_address` URLs of the chain's other nodes. A follower fetches blocks from them; a sequencer checks
+    /// them to detect that it has been replaced.
     pub peers: Vec<String>,
-    /// The keys that may make blocks, each 64 hex digits. A sequencer's own key always may on its own node.
+    /// The keys authorized to produce blocks, each 64 hex digits. A sequencer always trusts its own key.
     pub sequencers: Vec<Account>,
-    /// The keys of further nodes with reserved slots to read blocks here, each 64 hex digits. The nodes of
-    /// `sequencers` have such slots, too; all other nodes share the rest.
+    /// The keys of additional nodes with reserved slots for reading blocks from this node, each 64 hex digits. Nodes in `sequencers`
+    /// also have reserved slots; all other nodes share the rest.
     pub followers: Vec<Account>,
     /// How many other nodes of `sequencers` and `followers` must have a block before its receipts are served and the bridge sends
     /// its operations. Set the same value on every node.
@@ -56,65 +57,63 @@ pub struct Config {
     pub activations: Vec<Activation>,
     /// Protection of block time against a wrong host clock.
     pub clock: ClockConfig,
-    /// The seed of the key that signs blocks, 64 hex digits; one that is made at random and kept in the data folder if absent.
+    /// The seed of the block signing key, 64 hex digits. If unset, a random key is generated and stored in the data folder.
     pub private_key: Option<Secret>,
-    /// Milliseconds from one block to the next while there are transactions; at least 100.
+    /// Block interval in milliseconds while transactions are pending; at least 100.
     pub block_time_ms: u64,
-    /// Transactions of one block; further ones stay in the pool in their order.
+    /// Maximum number of transactions per block. The rest stay in the pool, in order.
     pub transactions_max: usize,
-    /// Gas that one block's transactions may use together, 10^12 at most. Unused gas of their limits does not count.
+    /// Maximum total gas per block, up to 10^12. Only gas actually used counts.
     pub block_gas_max: u64,
-    /// Seconds after which an idle chain makes an empty block, so that a silent one is known to have stopped.
+    /// Seconds after which an idle chain produces an empty block, so that it can be distinguished from a stalled chain.
     pub heartbeat_secs: u64,
-    /// Whether each event of a contract is an event of the line too, for triggers and exports. Its receipt has it anyway.
+    /// Whether contract events are also appended to the line, for triggers and exports. Receipts always include them.
     pub events_on_line: bool,
-    /// Whether transactions without a signature are taken, in the original's form. For development only, and fixed with the first
-    /// block.
+    /// Whether to accept unsigned transactions in Accumen's format. For development only; cannot be changed after the first block.
     pub unsigned: bool,
-    /// Fee tokens that the faucet gives an account at a time; 0 is no faucet. It pays from the account of the sequencer's key, which
-    /// gets a fund when the chain begins.
+    /// Fee tokens paid per faucet request; 0 disables the faucet. It pays from the sequencer key's account, which is funded at
+    /// genesis.
     pub faucet: u64,
-    /// Accounts that have fee tokens from the beginning. They take effect with the first block and never again.
+    /// Accounts funded with fee tokens at genesis. Applied only in the first block.
     pub genesis: Vec<GenesisAccount>,
-    /// Namespaces in which only one account may deploy contracts. They take effect with the first block and never
-    /// again.
+    /// Namespaces in which only one account may deploy contracts. Applied only in the first block.
     pub namespaces: Vec<ReservedNamespace>,
     /// How transactions are executed.
     pub execution: ExecutionConfig,
-    /// The transactions that wait for a block.
+    /// The transaction pool.
     pub pool: PoolConfig,
-    /// Contracts' modules.
+    /// Contract module settings.
     pub wasm: WasmConfig,
-    /// The file of the state.
+    /// State file settings.
     pub state: StateConfig,
-    /// Copies of the state, from which new followers start.
+    /// State snapshots, used to bootstrap new followers.
     pub snapshots: SnapshotConfig,
-    /// The bridge to the outside ledger.
+    /// The bridge to the external ledger.
     pub bridge: bridge::Config,
-    /// Where JSON-RPC is served, 8666 by convention; nowhere but on the node's own address if absent.
+    /// Address of the JSON-RPC listener, conventionally port 8666. If unset, JSON-RPC is served only on the node's main address.
     pub rpc_address: Option<SocketAddr>,
-    /// Where statistics and the routes between nodes are served, 8080 by convention; nowhere if absent.
+    /// Address for statistics and node-to-node routes, conventionally port 8080. Disabled if unset.
     pub api_address: Option<SocketAddr>,
-    /// Where metrics are served, 8081 by convention; nowhere but on the node's own address if absent.
+    /// Address of the metrics listener, conventionally port 8081. If unset, metrics are served only on the node's main address.
     pub metrics_address: Option<SocketAddr>,
-    /// Where health is served, 8082 by convention; nowhere if absent.
+    /// Address of the health listener, conventionally port 8082. Disabled if unset.
     pub health_address: Option<SocketAddr>,
     /// Access rules and TLS for these addresses.
     pub server: ServerConfig,
 }
 
-/// The work of a node on its chain.
+/// A node's mode on its chain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// It makes blocks.
+    /// Produces blocks.
     #[default]
     Sequencer,
-    /// It executes the blocks of others.
+    /// Re-executes the sequencer's blocks.
     Follower,
 }
 
-/// An account with its first balance.
+/// An account and its initial balance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GenesisAccount {
@@ -128,9 +127,9 @@ pub struct GenesisAccount {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReservedNamespace {
-    /// The last part of an authority, after its last dot: `accumen` of `acc://bridge.accumen`.
+    /// The part of an authority after its last dot, such as `accumen` in `acc://bridge.accumen`.
     pub name: Namespace,
-    /// The account, 64 hex digits; that of the sequencer's key if absent.
+    /// The account, 64 hex digits. Defaults to the sequencer key's account.
     pub account: Option<Account>,
 }
 
@@ -138,62 +137,63 @@ pub struct ReservedNamespace {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ExecutionConfig {
-    /// Threads that execute the transactions of one block. The result is the same for any number.
+    /// Number of threads that execute a block's transactions. It does not affect the result.
     pub workers: usize,
-    /// Queries and simulations that wait for a thread, 256 at most, and half of them for one account; one more is refused.
+    /// Maximum number of queued queries and simulations, up to 256. One account may use half. Further requests are rejected.
     pub queue_size: usize,
-    /// Gas limit of one transaction; a higher one is refused.
+    /// Maximum gas limit per transaction. Transactions with a higher limit are rejected.
     pub gas_limit: u64,
-    /// Milliseconds after which a transaction is taken out of the block that is being made. Gas ends it long before, unless the
-    /// machine is overloaded.
+    /// Execution timeout in milliseconds, after which a transaction is removed from the block being built. Gas runs out much earlier
+    /// unless the host is overloaded.
     pub timeout_ms: u64,
-    /// MiB of compiled modules that stay in memory.
+    /// Size of the in-memory cache of compiled modules, in MiB.
     pub memory_mib: u64,
 }
 
-/// The transactions that wait for a block.
+/// The transaction pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PoolConfig {
-    /// Transactions in the pool. A full one gives up what pays least, or refuses.
+    /// Maximum number of transactions in the pool. A full pool evicts the lowest-paying transaction or rejects the new one.
     pub max_size: usize,
-    /// Transactions of one account.
+    /// Maximum number of pending transactions per account.
     pub account_limit: usize,
-    /// MiB of memory for all of them.
+    /// The pool's memory limit in MiB.
     pub memory_mib: u64,
-    /// Seconds that a transaction may wait.
+    /// Seconds before a pending transaction expires.
     pub ttl_secs: u64,
-    /// The lowest gas price, in the smallest unit of the fee token.
+    /// The minimum gas price, in the smallest unit of the fee token.
     pub price_min: u64,
 }
 
-/// Contracts' modules.
+/// Contract module settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WasmConfig {
-    /// Pages of 64 KiB that one instance may have, 256 at most. It applies to a new chain; an existing chain keeps its own limit.
+    /// Maximum number of 64 KiB memory pages per instance, up to 256. It applies to a new chain; an existing chain keeps its own
+    /// limit.
     pub pages_max: u32,
-    /// MiB of compiled modules on the disk.
+    /// Size of the on-disk cache of compiled modules, in MiB.
     pub cache_mib: u64,
 }
 
-/// The file of the state.
+/// State file settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StateConfig {
-    /// MiB of the file that stay in memory.
+    /// Size of the state file's in-memory cache, in MiB.
     pub cache_mib: u64,
-    /// Blocks whose receipts are kept; 0 for all.
+    /// Number of blocks whose receipts are retained; 0 retains all.
     pub receipts_keep: u64,
 }
 
-/// Copies of the state, from which new followers start.
+/// State snapshots, used to bootstrap new followers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SnapshotConfig {
-    /// Blocks from one snapshot to the next; 0 for none.
+    /// Snapshot interval in blocks; 0 disables it.
     pub every: u64,
-    /// Snapshots that are kept, the newest ones.
+    /// Number of most recent snapshots to retain.
     pub keep: usize,
 }
 
@@ -213,14 +213,18 @@ impl Rules {
         let mut wrong = Vec::new();
         if self.pages_max != chain.pages_max {
             wrong.push(format!(
-                "chain.wasm.pages_max is {}, and the chain has {}",
+                "chain.wasm.pages_max is {}, but the chain has used {}",
                 self.pages_max, chain.pages_max
             ));
         }
         if self.unsigned != chain.unsigned {
-            wrong.push(format!("chain.unsigned is {}, and the chain has {}", self.unsigned, chain.unsigned));
+            wrong.push(format!(
+                "chain.unsigned is {}, but the chain has used {}",
+                self.unsigned, chain.unsigned
+            ));
         }
-        (!wrong.is_empty()).then(|| format!("{} since its first block: set the same", wrong.join("; ")))
+        (!wrong.is_empty())
+            .then(|| format!("{} since its first block; change the settings to match", wrong.join("; ")))
     }
 }
 
@@ -301,8 +305,9 @@ impl Config {
         let mut problems = self.problems_of_peers();
         let addresses = [self.rpc_address, self.api_address, self.metrics_address, self.health_address];
         if self.id.is_none() && addresses.iter().any(Option::is_some) {
-            problems
-                .push("chain.id is missing: name the chain that the addresses of `chain` serve".to_owned());
+            problems.push(
+                "chain.id is missing: it is required when a `chain` listener address is set".to_owned(),
+            );
         }
         if self.block_time_ms < BLOCK_TIME_MS_MIN {
             let least = BLOCK_TIME_MS_MIN;
@@ -311,32 +316,35 @@ impl Config {
         }
         if self.transactions_max == 0 || self.transactions_max > BLOCK_TRANSACTIONS_MAX {
             let found = self.transactions_max;
-            problems.push(format!("chain.transactions_max is {found}: take 1 to {BLOCK_TRANSACTIONS_MAX}"));
+            problems
+                .push(format!("chain.transactions_max is {found}: expected 1 to {BLOCK_TRANSACTIONS_MAX}"));
         }
         if self.block_gas_max < self.execution.gas_limit {
             problems.push(format!(
-                "chain.block_gas_max is {}, below chain.execution.gas_limit ({}): some transactions would fit into no block",
+                "chain.block_gas_max is {}, below chain.execution.gas_limit ({}): some transactions would never fit in a block",
                 self.block_gas_max, self.execution.gas_limit
             ));
         }
         if self.block_gas_max > BLOCK_GAS_MAX {
             let found = self.block_gas_max;
-            problems.push(format!("chain.block_gas_max is {found}: take {BLOCK_GAS_MAX} at most"));
+            problems.push(format!("chain.block_gas_max is {found}: it must be at most {BLOCK_GAS_MAX}"));
         }
         if self.wasm.pages_max == 0 || self.wasm.pages_max > PAGES_MAX {
-            problems.push(format!("chain.wasm.pages_max is {}: take 1 to {PAGES_MAX}", self.wasm.pages_max));
+            problems
+                .push(format!("chain.wasm.pages_max is {}: expected 1 to {PAGES_MAX}", self.wasm.pages_max));
         }
         if self.snapshots.every > 0 && self.snapshots.keep == 0 {
             problems.push("chain.snapshots.keep is 0: it must be at least 1, or set `every` to 0".to_owned());
         }
         if self.private_key.as_ref().is_some_and(|key| SecretKey::parse_hex(key.reveal()).is_err()) {
-            problems.push("chain.private_key is no seed of a key: it has 64 hex digits".to_owned());
+            problems.push("chain.private_key is not a valid key seed: expected 64 hex digits".to_owned());
         }
         problems.extend(self.problem_of_genesis());
         problems.extend(activation::problem(&self.activations));
         let names: BTreeSet<&Namespace> = self.namespaces.iter().map(|one| &one.name).collect();
         if names.len() < self.namespaces.len() || names.len() > NAMESPACES_MAX {
-            problems.push(format!("chain.namespaces has a name twice, or more than {NAMESPACES_MAX}"));
+            problems
+                .push(format!("chain.namespaces has a duplicate name or more than {NAMESPACES_MAX} entries"));
         }
         problems.extend(self.bridge.problems());
         problems.extend(self.server.problems());
@@ -350,7 +358,7 @@ impl Config {
                 .ok()
                 .filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
             if url.is_none() {
-                problems.push(format!("chain.peers has {peer:?}, which is no URL such as http://host:8080"));
+                problems.push(format!("chain.peers has {peer:?}: expected a URL such as http://host:8080"));
             }
         }
         if self.id.is_some() && self.mode == Mode::Follower {
@@ -360,12 +368,13 @@ impl Config {
             }
             if self.sequencers.is_empty() {
                 problems.push(
-                    "chain.sequencers is empty: a follower needs the keys that may make blocks".to_owned(),
+                    "chain.sequencers is empty: a follower needs the keys authorized to produce blocks"
+                        .to_owned(),
                 );
             }
         }
         if self.sequencers.iter().collect::<BTreeSet<_>>().len() < self.sequencers.len() {
-            problems.push("chain.sequencers has a key twice".to_owned());
+            problems.push("chain.sequencers has a duplicate key".to_owned());
         }
         problems
     }
@@ -373,7 +382,7 @@ impl Config {
     fn problem_of_genesis(&self) -> Option<String> {
         if self.genesis.len() > GENESIS_ACCOUNTS_MAX {
             return Some(format!(
-                "chain.genesis has {} accounts: take {GENESIS_ACCOUNTS_MAX} at most",
+                "chain.genesis has {} accounts: the limit is {GENESIS_ACCOUNTS_MAX}",
                 self.genesis.len()
             ));
         }

@@ -33,19 +33,19 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 /// Blocks that a reader remembers, to find the fork point after a rollback.
 const REMEMBERED_MAX: usize = 64;
 
-/// Which receipts a reader wants, and from which block on. Blocks come in any case.
+/// Receipt filters and the starting block. Blocks are always sent.
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct FeedWish {
-    /// Transactions about this contract, or with an event of it.
+    /// Only transactions that target this contract or contain one of its events.
     contract: Option<String>,
-    /// Transactions of this account, 64 hex digits.
+    /// Only transactions from this account, 64 hex digits.
     #[param(value_type = Option<String>)]
     sender: Option<Account>,
-    /// Transactions with an event of this type; with a contract, an event of that contract.
+    /// Only transactions with an event of this type. If a contract is given, it must have emitted the event.
     event_type: Option<String>,
-    /// The first block; the next one if absent. A `Last-Event-ID` header has precedence.
+    /// The first block. Defaults to the next block. A `Last-Event-ID` header takes precedence.
     from: Option<u64>,
 }
 
@@ -239,7 +239,8 @@ impl Subscriber {
     /// # Errors
     /// The state can't be read, or the node stops: the reader resumes after its last block.
     pub(crate) async fn next(&mut self) -> Result<Message, Refusal> {
-        let ended = || Refusal::new(ChainCode::Unavailable, "the stream ends; resume with Last-Event-ID");
+        let ended =
+            || Refusal::new(ChainCode::Unavailable, "the stream is closing; resume with Last-Event-ID");
         loop {
             if let Some(message) = self.ready.pop_front() {
                 return Ok(message);

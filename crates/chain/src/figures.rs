@@ -45,47 +45,47 @@ pub(crate) fn health(chain: &Chain) -> Health {
     }
 }
 
-/// A chain's node in short. The first six fields are the runbook's.
+/// Summary statistics for a chain node. The runbook uses the first six fields.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainStats)]
 pub(crate) struct Stats {
-    /// Whether this process writes the chain and nothing is in the way.
+    /// Whether this process is the chain's writer and is not stalled.
     running: bool,
     /// The last block.
     block_height: u64,
-    /// Blocks that this process made, or executed as a follower.
+    /// Number of blocks that this process produced, or executed as a follower.
     blocks_produced: u64,
-    /// Their transactions.
+    /// Number of transactions in those blocks.
     txs_processed: u64,
-    /// Time since the start, such as `24h30m15s`.
+    /// Uptime, such as `24h30m15s`.
     uptime: String,
-    /// The transactions that wait.
+    /// The transaction pool.
     mempool_stats: Waiting,
     /// The chain's id.
     chain_id: String,
-    /// Whether the node makes blocks or follows.
+    /// Whether the node is a sequencer or a follower.
     mode: Mode,
-    /// The number of the present sequencer's time.
+    /// The current sequencer epoch.
     epoch: u64,
     /// The highest block that the node knows of.
     target_height: u64,
-    /// Blocks that it lacks.
+    /// Number of blocks that the node is behind.
     lag: u64,
-    /// Seconds since the last block came.
+    /// Seconds since the last block.
     last_block_age_secs: u64,
-    /// What is in the way; null if nothing is.
+    /// Why the chain is stalled; otherwise null.
     problem: Option<String>,
-    /// The last header that the outside ledger has; null if it has none.
+    /// The last header anchored on the external ledger; null if there is none.
     last_anchor_height: Option<u64>,
 }
 
-/// The pool in two numbers.
+/// A summary of the transaction pool.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainPoolSize)]
 struct Waiting {
-    /// Transactions that wait for a block.
+    /// Number of pending transactions.
     size: u64,
-    /// Accounts that they are of.
+    /// Number of accounts with pending transactions.
     accounts: u64,
 }
 
@@ -110,55 +110,55 @@ pub(crate) async fn stats(chain: &Chain) -> Stats {
     }
 }
 
-/// How contracts are executed here.
+/// Contract execution metrics for this node.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainExecutionStats)]
 pub(crate) struct ExecutionStats {
     /// Threads that execute the transactions of a block.
     workers: u64,
-    /// Queries and simulations that wait or run.
+    /// Number of queued or running queries and simulations.
     queue_depth: u64,
-    /// How many may.
+    /// The limit on queries and simulations.
     queue_size: u64,
-    /// Transactions in blocks since the start.
+    /// Transactions included in blocks since startup.
     executed: u64,
-    /// Those of them that failed.
+    /// Included transactions that failed.
     failed: u64,
-    /// Those that ran again, since an earlier one had changed what they read.
+    /// Transactions re-executed because an earlier one changed data that they read.
     repeated: u64,
-    /// Transactions that were left out, since they took too long.
+    /// Transactions excluded because they timed out.
     timeouts: u64,
-    /// Calls that ended with a fault of this node.
+    /// Calls that failed with an internal error on this node.
     faults: u64,
-    /// Gas of the executed transactions.
+    /// Gas used by executed transactions.
     gas_used: u64,
-    /// The mean time of a transaction.
+    /// Mean transaction execution time.
     average_execution_ms: f64,
-    /// The time that 95 of 100 stay below.
+    /// The 95th percentile of execution time.
     p95_execution_ms: f64,
-    /// The most memory that a contract had.
+    /// Peak memory used by a contract.
     contract_memory_bytes_max: u64,
     /// Compiled modules.
     module_cache: ModuleCache,
 }
 
-/// The compiled modules that are kept.
+/// The compiled module cache.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainModuleCache)]
 struct ModuleCache {
     /// Modules in memory.
     modules: u64,
-    /// Their bytes.
+    /// Their size in bytes.
     memory_bytes: u64,
-    /// Modules on the disk.
+    /// Modules on disk.
     files: u64,
-    /// Their bytes.
+    /// Their size in bytes.
     disk_bytes: u64,
-    /// Times that one was found in memory.
+    /// Memory cache hits.
     memory_hits: u64,
-    /// Times that one was found on the disk.
+    /// Disk cache hits.
     disk_hits: u64,
-    /// Times that one was compiled.
+    /// Number of compilations.
     compiled: u64,
 }
 
@@ -203,49 +203,49 @@ pub(crate) fn execution_stats(chain: &Chain) -> ExecutionStats {
     }
 }
 
-/// The way to the outside ledger. If it is off, everything but the settings is at zero.
+/// The bridge to the external ledger. If it is disabled, all values except the settings are zero.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainBridgeStats)]
 pub(crate) struct BridgeStats {
-    /// Whether the settings turn it on.
+    /// Whether the bridge is enabled.
     enabled: bool,
-    /// Whether the ledger answered the last request.
+    /// Whether the ledger responded to the last request.
     connected: bool,
     /// The ledger's endpoints.
     endpoints: Vec<Endpoint>,
-    /// Writes under way at once, as set.
+    /// The configured limit on concurrent writes.
     workers: u64,
-    /// Writes that are stored together, as set.
+    /// The configured number of writes stored per batch.
     batch_size: u64,
-    /// Milliseconds that a write waits at most before it is stored, as set.
+    /// The configured maximum delay before a write is stored, in milliseconds.
     flush_interval_ms: u64,
     /// The last block whose writes are stored.
     height: u64,
     /// Writes in memory that are not stored yet.
     staged: u64,
-    /// Stored writes that wait.
+    /// Stored writes waiting to be sent.
     pending: u64,
-    /// Writes under way.
+    /// Writes in flight.
     submitting: u64,
-    /// Writes that the ledger executed since the start.
+    /// Writes executed by the ledger since startup.
     submitted: u64,
-    /// Writes that were given up and wait for an operator.
+    /// Dead-lettered writes that need operator action.
     failed: u64,
-    /// Attempts since the start that came to nothing and are made again.
+    /// Failed attempts that led to a retry since startup.
     retried: u64,
-    /// Operations since the start that no account of the ledger can have.
+    /// Operations since startup that are not valid for any ledger account.
     impossible: u64,
-    /// Blocks since the start whose writes are missing, because this node does not have them.
+    /// Blocks since startup whose writes were skipped because this node does not have them.
     missing_blocks: u64,
-    /// The last problem since the start.
+    /// The most recent error since startup.
     last_error: Option<String>,
-    /// The last header that the ledger has.
+    /// The last header anchored on the ledger.
     last_anchor_height: Option<u64>,
     /// The ledger's transaction with that header.
     last_anchor_tx: Option<String>,
-    /// Whole credits of the key page that pays; null until they are known.
+    /// The paying key page's balance in whole credits; null until known.
     credits: Option<u64>,
-    /// Credits that this node may spend per UTC day, as set; 0 is unlimited.
+    /// This node's configured credit budget per UTC day; 0 is unlimited.
     daily_budget: u64,
     /// Credits that this node has spent today, rounded up.
     spent_today: u64,
@@ -285,16 +285,16 @@ pub(crate) async fn bridge_stats(chain: &Chain) -> BridgeStats {
     }
 }
 
-/// Everything that the checks of a node look at, and the pages of operators.
+/// The full chain status, used by diagnostic checks and operator pages.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainOverview)]
 pub(crate) struct Overview {
     /// The chain on this node.
     #[serde(flatten)]
     status: ChainStatus,
-    /// Why the chain is not well here; null if it is.
+    /// Why the chain is unhealthy on this node; null if it is healthy.
     problem: Option<String>,
-    /// Seconds since the last block came.
+    /// Seconds since the last block.
     last_block_age_secs: u64,
     /// The tenant of the chain's stream on the line.
     #[schema(value_type = String, format = "uuid")]
@@ -302,13 +302,13 @@ pub(crate) struct Overview {
     /// The store of that stream.
     #[schema(value_type = String, format = "uuid")]
     store_id: bowline_types::StoreId,
-    /// The transactions that wait.
+    /// The transaction pool.
     mempool: PoolStats,
-    /// How contracts are executed.
+    /// Contract execution metrics.
     execution: ExecutionStats,
-    /// The way to the outside ledger.
+    /// The bridge to the external ledger.
     bridge: BridgeStats,
-    /// Work that is due and does not advance.
+    /// Overdue work that is not making progress.
     overdue: Overdue,
     /// Failed syncs, damaged files, and files that were set aside.
     file_problems: Vec<String>,

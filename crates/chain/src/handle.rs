@@ -215,7 +215,7 @@ impl ChainHandle {
         if transaction.is_unsigned()
             && let Some((height, _)) = shared.state().find_transaction(transaction.id())
         {
-            let message = format!("the transaction is in block {height} already");
+            let message = format!("the transaction is already in block {height}");
             return Err(Refused { code: ChainCode::Nonce, message });
         }
         let sender = account(&view, &transaction.sender())

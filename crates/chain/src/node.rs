@@ -79,7 +79,7 @@ pub enum BuildError {
     #[error(transparent)]
     Line(#[from] LineError),
     /// The client for other nodes.
-    #[error("no HTTP client: {0}")]
+    #[error("cannot create an HTTP client: {0}")]
     Client(#[from] reqwest::Error),
     /// The chain's id is no name of a source.
     #[error(transparent)]
@@ -105,7 +105,7 @@ impl ChainNode {
         dependencies: NodeDependencies,
     ) -> Result<(Self, ChainHandle), BuildError> {
         let NodeDependencies { line, key, dir } = dependencies;
-        let missing = || BuildError::Setting("chain.id is missing: name the chain".to_owned());
+        let missing = || BuildError::Setting("chain.id is missing: specify the chain ID".to_owned());
         let chain = config.id.clone().ok_or_else(missing)?;
         let blocks = BlockLine::new(&line, chain.clone(), Arc::clone(&key), config.events_on_line)?;
         let peers = Peer::all(&config.peers)?;
@@ -124,7 +124,7 @@ impl ChainNode {
         let last = state.view().header();
         if let Some(other) = last.as_ref().map(|last| &last.header.chain).filter(|other| **other != chain) {
             return Err(BuildError::Setting(format!(
-                "chain.id is {chain}, and the data folder has the chain {other}: name that one, or give {chain} a data folder of its own"
+                "chain.id is {chain}, but the data folder contains the chain {other}; use that ID, or give {chain} its own data folder"
             )));
         }
         let shared_pool = match tables.as_ref().and_then(Tables::pending) {
@@ -324,7 +324,7 @@ fn role(config: &Config, handover: Option<Handover>) -> Role {
     }
     if config.peers.is_empty() {
         let text = format!(
-            "{sequencer} makes the blocks since block {height}: name that node in chain.peers and start again"
+            "{sequencer} has been the sequencer since block {height}; add that node to chain.peers and restart"
         );
         return Role::Stopped(text.into());
     }

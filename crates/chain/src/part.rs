@@ -93,7 +93,7 @@ impl Part for ChainPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        let about = "A chain of WASM contracts: blocks, receipts, and its node.";
+        let about = "The WASM contract chain: blocks, receipts and node operations.";
         Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged(NAME, about))
     }
 
@@ -107,7 +107,7 @@ impl Part for ChainPart {
         }
         let status = look.answers.node(&["api", "v1", "chain", "status"]).await;
         let facts = status.and_then(|status| {
-            serde_json::from_value(status).map_err(|error| format!("its status is not understood: {error}"))
+            serde_json::from_value(status).map_err(|error| format!("cannot parse its status: {error}"))
         });
         bowline_part::run(CHECKS, &facts, look)
     }
@@ -136,7 +136,7 @@ impl Part for ChainPart {
             true => Archived::Copied,
             false if self.config.id.is_none() => Archived::Unused,
             false => Archived::Absent(
-                "its files are not in this data folder: back up the one of the process that runs it"
+                "its files are not in this data folder; back up the data folder of the process that runs it"
                     .to_owned(),
             ),
         })

@@ -48,13 +48,13 @@ pub(crate) struct YieldRequest {
 /// The outcome of a promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Promotion {
-    /// The epoch that has begun.
+    /// The new epoch.
     pub epoch: u64,
-    /// The last block of the former epoch.
+    /// The last block of the previous epoch.
     pub height: u64,
-    /// Whether the former sequencer has yielded. If not, it may have later blocks, which are lost.
+    /// Whether the previous sequencer yielded. If not, any later blocks that it has are lost.
     pub has_yielded: bool,
-    /// Transactions that waited at the former sequencer and wait here now.
+    /// Number of pending transactions transferred from the previous sequencer.
     pub transactions: u64,
 }
 
@@ -62,7 +62,7 @@ pub struct Promotion {
 #[derive(Debug, thiserror::Error)]
 pub enum PromotionError {
     /// It makes the blocks already.
-    #[error("this node makes the blocks already")]
+    #[error("this node is already the sequencer")]
     IsSequencer,
     /// It is stopped.
     #[error("the chain is stopped on this node: {0}")]
@@ -78,7 +78,8 @@ pub enum PromotionError {
     Behind(u64),
     /// The sequencer has other blocks than this node.
     #[error(
-        "{peer} has another block {height} than this node; force the promotion to keep this node's blocks: those that only it has are lost"
+        "{peer} and this node disagree on block {height}; force the promotion to keep this node's blocks and lose those \
+         that only the peer has"
     )]
     Forked {
         /// Its URL.
@@ -88,7 +89,7 @@ pub enum PromotionError {
     },
     /// The sequencer did not yield.
     #[error(
-        "no peer has yielded ({0}); if the sequencer is gone for good, force the promotion: blocks that only it has are lost"
+        "no peer has yielded ({0}); if the sequencer is permanently down, force the promotion, which loses any blocks that only it has"
     )]
     NotYielded(String),
     /// The sequencer has yielded, and its last blocks did not arrive in time.
@@ -103,7 +104,7 @@ pub enum PromotionError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum YieldError {
     /// It is not the one that makes the blocks.
-    #[error("this node does not make the blocks")]
+    #[error("this node is not the sequencer")]
     NotSequencer,
     /// The wish is not one of a key in the settings.
     #[error("{0}")]
@@ -208,7 +209,7 @@ impl ChainHandle {
             let mut frames = peer.pending().await?;
             while let Some((kind, bytes)) = frames.next().await? {
                 if kind != FrameKind::Transaction {
-                    return Err(PeerError::invalid("it sent something else than transactions"));
+                    return Err(PeerError::invalid("it sent data other than transactions"));
                 }
                 let transaction = SignedTransaction::decode(&bytes).map_err(PeerError::invalid)?;
                 match self.submit(transaction).await {
@@ -232,11 +233,11 @@ impl Shared {
     pub(crate) async fn yield_to(&self, request: &YieldRequest) -> Result<SignedHeader, YieldError> {
         let refuse = |problem: String| Err(YieldError::Refused(problem));
         if request.chain_id != self.chain {
-            return refuse(format!("this node has the chain {}", self.chain));
+            return refuse(format!("this node is on chain {}", self.chain));
         }
         if !self.peers.lists(&request.candidate) || !request.is_signed() {
             return refuse(format!(
-                "{} is not in chain.sequencers here, or has not signed",
+                "{} is not in chain.sequencers on this node, or did not sign the request",
                 request.candidate
             ));
         }
@@ -256,15 +257,17 @@ impl Shared {
         }
         let last = self.state().view().height();
         if last.saturating_sub(request.height) > WISH_BLOCKS_MAX {
-            return refuse(format!("the wish is as of block {}, and the chain is at {last}", request.height));
+            return refuse(format!(
+                "the request was made at block {}, but the chain is at {last}",
+                request.height
+            ));
         }
         let tip = self.hand_over(request.epoch, request.candidate, false).await?;
         let (height, candidate) = (tip.height, request.candidate);
         tracing::warn!(component = "chain", height, %candidate, "Another node makes the blocks from now on");
         if self.peers.all().is_empty() {
             self.progress.stop(&format!(
-                "this node has yielded to {candidate} at block {height}: name the new sequencer in chain.peers and start \
-                 again, and it follows"
+                "this node has yielded to {candidate} at block {height}; add the new sequencer to chain.peers and restart to follow it"
             ));
         } else {
             self.progress.set_role(Role::Follower);

@@ -28,29 +28,29 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Bytes to reserve for an answer with receipts; hex doubles the contracts' data.
 pub(crate) const ANSWER_BYTES: usize = 2 * PAGE_BYTES_MAX;
 
-/// Which receipts to find. Everything that is given must fit.
+/// Receipt filters. All specified filters must match.
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct Wish {
-    /// Transactions about this contract, or with an event of it.
+    /// Only transactions that target this contract or contain one of its events.
     contract: Option<String>,
-    /// Transactions of this account, 64 hex digits.
+    /// Only transactions from this account, 64 hex digits.
     #[param(value_type = Option<String>)]
     sender: Option<Account>,
-    /// Transactions with an event of this type; with a contract, an event of that contract.
+    /// Only transactions with an event of this type. If a contract is given, it must have emitted the event.
     event_type: Option<String>,
     /// The first block.
     from_height: Option<u64>,
     /// The last block.
     to_height: Option<u64>,
-    /// `next` of the page before. Also called `after`.
+    /// The `next` value from the previous page. Alias: `after`.
     #[param(value_type = Option<String>)]
     #[serde(alias = "after")]
     cursor: Option<Cursor>,
-    /// Receipts on the page: 100 if absent, 1 to 1,000. It may have fewer and still have a next one.
+    /// Page size, 1 to 1,000. Defaults to 100. A short page is not necessarily the last.
     limit: Option<usize>,
-    /// From the last block down.
+    /// Return the newest blocks first.
     newest_first: bool,
 }
 
@@ -86,7 +86,7 @@ impl FromStr for Cursor {
         let parsed = text
             .split_once('.')
             .and_then(|(height, index)| Some(Self((height.parse().ok()?, index.parse().ok()?))));
-        parsed.ok_or_else(|| "a place looks like 12.3: take `next` of the page before".to_owned())
+        parsed.ok_or_else(|| "expected a cursor such as 12.3; use `next` from the previous page".to_owned())
     }
 }
 
@@ -130,7 +130,7 @@ impl Wish {
 pub(crate) async fn find(chain: &Chain, wish: Wish) -> Result<Page, Refusal> {
     let limit = wish.limit.unwrap_or(PAGE_DEFAULT);
     if limit == 0 || limit > PAGE_MAX {
-        return Err(Refusal::params(format!("limit is {limit}: take 1 to {PAGE_MAX}")));
+        return Err(Refusal::params(format!("limit is {limit}: expected 1 to {PAGE_MAX}")));
     }
     let query = ReceiptQuery {
         contract: wish.address()?,
@@ -157,11 +157,11 @@ fn read(state: &State, query: ReceiptQuery) -> Result<Page, StateError> {
     Ok(Page { receipts: found.receipts.into_iter().map(told).collect(), next: found.next.map(Cursor) })
 }
 
-/// A page as clients get it.
+/// A page of receipts.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainReceipts)]
 pub(crate) struct Receipts {
-    /// The receipts, in the order of the chain or against it.
+    /// The receipts, in ascending or descending chain order.
     data: Vec<ReceiptAnswer>,
     /// `cursor` of the next page; null on the last one.
     next: Option<String>,
@@ -195,7 +195,7 @@ pub(crate) async fn one(chain: &Chain, id: &str) -> Result<ReceiptAnswer, Refusa
 /// The text is none.
 pub(crate) fn parse_id(text: &str) -> Result<TxId, Refusal> {
     text.parse()
-        .map_err(|problem| Refusal::params(format!("a transaction's id has 64 hex digits: {problem}")))
+        .map_err(|problem| Refusal::params(format!("a transaction ID must have 64 hex digits: {problem}")))
 }
 
 /// The error for a transaction without a final receipt. It is `NotFound`, or `dropped_code` if waiting is pointless.
@@ -211,7 +211,7 @@ pub(crate) async fn missing(chain: &Chain, id: TxId, dropped_code: ChainCode) ->
     match chain.why_dropped(id).await {
         Ok(Some(dropped)) => Refusal::dropped(dropped_code, dropped),
         Ok(None) => Refusal::missing(format!(
-            "there is no receipt of {id}: no block has the transaction, or its receipt was removed"
+            "no receipt for {id}: the transaction is not in any block, or its receipt was pruned"
         )),
         Err(error) => error,
     }

@@ -61,7 +61,7 @@ pub enum RecheckError {
     #[error("{0}")]
     Diverged(Box<Divergence>),
     /// The node's blocks do not form a valid chain.
-    #[error("what the node sends is no chain: {0}")]
+    #[error("the node returned an invalid chain: {0}")]
     Faulty(String),
     /// The node does not answer, or can't give the blocks.
     #[error("{0}")]
@@ -82,7 +82,7 @@ pub enum RecheckError {
     #[error(transparent)]
     Build(#[from] BuildError),
     /// A task ended early.
-    #[error("the work broke off: {0}")]
+    #[error("the task was aborted: {0}")]
     Broken(#[from] JoinError),
 }
 
@@ -108,9 +108,9 @@ impl Recheck {
     /// See [`RecheckError`]. [`RecheckError::Diverged`] and [`RecheckError::Faulty`] speak against the node, the others don't.
     pub async fn run(self, told: &mut (dyn FnMut(Height, Height) + Send)) -> Result<Rechecked, RecheckError> {
         let peer = Peer::all(std::slice::from_ref(&self.url))
-            .map_err(|error| RecheckError::Node(format!("no HTTP client: {error}")))?;
+            .map_err(|error| RecheckError::Node(format!("cannot create an HTTP client: {error}")))?;
         let peer =
-            peer.into_iter().next().ok_or_else(|| RecheckError::Node("no node is named".to_owned()))?;
+            peer.into_iter().next().ok_or_else(|| RecheckError::Node("no node was specified".to_owned()))?;
         let head = peer.head().await?;
         let to = self.last_height(&head)?;
         let replay = self.open(&head).await?;
@@ -123,7 +123,7 @@ impl Recheck {
         let to = self.to.unwrap_or(known);
         if self.from < first || self.from > to || to > known {
             let range =
-                format!("the node has blocks {first} to {known}, and {} to {to} were asked for", self.from);
+                format!("the node has blocks {first} to {known}, but {} to {to} were requested", self.from);
             return Err(RecheckError::Range(range));
         }
         Ok(to)
@@ -184,7 +184,7 @@ impl Recheck {
         let mut frames = peer.blocks(base + 1, None).await?;
         while last.header.height < to {
             let Some((kind, bytes)) = frames.next().await? else {
-                return Err(RecheckError::Node("the node sends no further blocks".to_owned()));
+                return Err(RecheckError::Node("the node stopped sending blocks".to_owned()));
             };
             if kind == FrameKind::Header {
                 continue;
@@ -249,7 +249,7 @@ impl Recheck {
         if header.header.chain != *chain {
             let other = &header.header.chain;
             return Err(RecheckError::Faulty(format!(
-                "block {height} is one of the chain {other}, not of {chain}"
+                "block {height} belongs to chain {other}, not {chain}"
             )));
         }
         if !header.verify() {
@@ -257,7 +257,7 @@ impl Recheck {
         }
         if !self.sequencers.is_empty() && !self.sequencers.contains(&sequencer) {
             return Err(RecheckError::Faulty(format!(
-                "block {height} is signed by {sequencer}, who may not"
+                "block {height} is signed by {sequencer}, which is not an authorized sequencer"
             )));
         }
         Ok(())

@@ -131,7 +131,7 @@ impl Chain {
         }
         let Some(tip) = self.handle.shared().progress.lacks_up_to() else { return Ok(()) };
         let height = self.handle.state().view().height();
-        let problem = format!("blocks after {height} are executed again, up to {tip}: ask again soon");
+        let problem = format!("re-executing blocks after {height}, up to {tip}; try again shortly");
         Err(Refusal::new(ChainCode::Unavailable, problem))
     }
 
@@ -214,7 +214,8 @@ impl Chain {
             () = self.stopping.begun() => None,
         };
         let found = found.unwrap_or_else(|| {
-            let message = "the transaction waits, and no final block has it yet: ask for its receipt later";
+            let message =
+                "the transaction is pending and not yet in a final block; request its receipt later";
             Err(Refusal::new(ChainCode::Unavailable, message))
         });
         found.map_err(|refusal| refusal.with("txHash", id.to_string()))
@@ -310,7 +311,7 @@ fn of_own_account(refused: Refused) -> Refusal {
     match refused.code {
         ChainCode::Credits => {
             let message = format!(
-                "the node's own account, which signs for unsigned calls, can't pay: set `chain.faucet` before the chain begins ({})",
+                "the node's account, which signs unsigned calls, cannot pay the fee; set `chain.faucet` before the first block ({})",
                 refused.message
             );
             Refusal::new(ChainCode::Credits, message)

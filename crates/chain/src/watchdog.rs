@@ -24,11 +24,11 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainOverdue)]
 pub(crate) struct Overdue {
-    /// The node lacks blocks and executes none.
+    /// The node is behind and is not executing blocks.
     pub(crate) blocks_secs: Option<u64>,
     /// Transactions are ready, and no block includes any.
     pub(crate) transactions_secs: Option<u64>,
-    /// The bridge's oldest write, or its next block, is still the same.
+    /// The bridge's oldest write or next block has not advanced.
     pub(crate) bridge_secs: Option<u64>,
 }
 

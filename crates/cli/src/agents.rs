@@ -39,7 +39,7 @@ pub(crate) struct Options {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 enum Command {
-    /// Make a folder with a first agent
+    /// Create an agent project from a template
     #[command(visible_alias = "new")]
     Create(project::Options),
     /// Compile an agent project to build/agent.wasm
@@ -52,49 +52,49 @@ enum Command {
     List(show::ListOptions),
     /// Show an agent with its versions
     Show(One),
-    /// Print what an agent logs
+    /// Print an agent's logs
     Logs(show::LogsOptions),
-    /// Send an agent a request, and print its answer
+    /// Send an agent a request and print its response
     Invoke(acts::InvokeOptions),
-    /// Suspend agents: their mailboxes take messages, and none is handled
+    /// Suspend agents; their messages are queued but not processed
     Suspend(acts::Chosen),
     /// Resume suspended and disabled agents, and those that failed too often
     Resume(acts::Chosen),
     /// Restart an agent, even one that failed too often
     Restart(acts::RestartOptions),
-    /// Stop an agent: messages to it are refused until it is resumed
+    /// Stop an agent; messages to it are rejected until it is resumed
     #[command(visible_alias = "stop")]
     Disable(acts::DisableOptions),
-    /// Delete an agent with its keys; messages that wait for it become dead letters
+    /// Delete an agent and its keys; its queued messages become dead letters
     Delete {
         #[command(flatten)]
         options: acts::DeleteOptions,
         #[command(flatten)]
         sure: YesArgs,
     },
-    /// Take an agent's open deployment back, or go back to its version before the present one
+    /// Roll back an agent's deployment in progress, or restore its previous version
     Rollback(acts::RollbackOptions),
     /// List deployments, show one, or undo it
     Deployments(deploy::ListOptions),
-    /// Messages that no agent handled
+    /// Manage messages that no agent handled
     #[command(subcommand)]
     Letters(letters::Command),
     /// List the slow agents
     Slow(show::SlowOptions),
     /// Show how an agent spends its time
     Profile(show::ProfileOptions),
-    /// Work that agents bid for
+    /// Manage tasks that agents bid for
     #[command(subcommand)]
     Tasks(tasks::Command),
     /// Show the state of the node that hosts the agents
     Node,
-    /// Open or close the circuit breaker: while it is open, messages wait
+    /// Open or close the circuit breaker; messages are queued while it is open
     Breaker(node::BreakerOptions),
-    /// Take no messages from clients until the mailboxes are empty
+    /// Reject client messages until the mailboxes are empty
     Drain(node::DrainOptions),
-    /// Free memory that agents don't need now
+    /// Free unused agent memory
     Collect(node::CollectOptions),
-    /// Stop all agents of the node at once
+    /// Stop all agents on the node immediately
     EmergencyStop(node::StopOptions),
 }
 

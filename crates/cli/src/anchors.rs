@@ -22,7 +22,7 @@ const PATH: [&str; 3] = ["api", "v1", "anchors"];
 /// `bowline anchors`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show the state of anchoring, and its first problem; exit 1 if there is one
+    /// Show the anchoring status and the first problem; exit 1 if there is one
     Status,
     /// Show a stream's chain of commitments, each with its anchor
     List(list::Options),
@@ -30,14 +30,14 @@ pub(crate) enum Command {
     Show(One),
     /// Anchor a commitment now, together with the pending ones before it
     Send(One),
-    /// Try streams again that were set aside
+    /// Retry streams that were set aside
     Retry(act::RetryOptions),
-    /// Let the node compare a commitment with the chain; exit 1 if the chain does not have it
+    /// Have the node compare a commitment with the chain; exit 1 if it is not on the chain
     #[command(name = "check", alias = "verify")]
     Verify(One),
     /// Switch to the configured contract, and anchor everything there again
     Switch(act::SwitchOptions),
-    /// Deploy a new contract that commitments are anchored in
+    /// Deploy a new anchor contract
     DeployContract(deploy::Options),
 }
 

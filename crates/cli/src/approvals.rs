@@ -50,10 +50,10 @@ pub(crate) struct Options {
     command: Command,
 }
 
-/// Where approvals are served, and of which organization.
+/// The approvals API address and the organization.
 #[derive(Debug, Args)]
 struct Listener {
-    /// The address of approvals (`approvals.address`)
+    /// The approvals API address (`approvals.address`)
     #[arg(
         long,
         global = true,
@@ -63,31 +63,31 @@ struct Listener {
     )]
     #[arg(value_parser = parse_url)]
     approvals_url: Url,
-    /// The organization, for an API key that is good for all of them
+    /// The organization, if the API key is valid for all organizations
     #[arg(long, global = true, env = "BOWLINE_ORGANIZATION", value_name = "UUID")]
     organization: Option<TenantId>,
-    /// The file of your own signing key, if the node does not hold one for you
+    /// Your signing key file, if the node does not hold a key for you
     #[arg(long, global = true, env = "BOWLINE_APPROVALS_KEY", value_name = "FILE")]
     signing_key: Option<PathBuf>,
 }
 
-/// Its commands.
+/// Approval commands.
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
     People(people::Command),
-    /// Make a signing key of your own in a file, and print the public key that an administrator adds you with
+    /// Generate a signing key file, and print the public key for an administrator to register
     Key {
         /// The file for the key; keep it secret
         file: PathBuf,
     },
     /// List workflows, or publish or check one
     Templates(templates::Options),
-    /// Ask for something: begin an approval, attach documents and submit it
+    /// Create an approval request, attach documents and submit it
     Request(request::Options),
     /// List, search or export requests, or show one
     Instances(lists::Options),
-    /// List what waits for you, and for those whom you stand in for
+    /// List requests awaiting your decision, including those delegated to you
     Inbox(lists::InboxOptions),
     /// Approve a request as you last saw it, or submit a draft
     Approve(decide::Options),
@@ -100,7 +100,7 @@ enum Command {
     Transition(decide::Options),
     /// Cancel your request, or any request as an administrator
     Cancel(manage::CancelOptions),
-    /// As an administrator, name people who may decide a request in its current state
+    /// As an administrator, assign people to decide a request in its current state
     Reassign(manage::ReassignOptions),
     /// Change the fields of a draft
     Edit(manage::EditOptions),
@@ -108,38 +108,38 @@ enum Command {
     Resubmit(manage::ResubmitOptions),
     /// Add a document to a request, or replace the one with the same name
     Attach(documents::AttachOptions),
-    /// Save a document of a request
+    /// Download a document from a request
     Download(documents::DownloadOptions),
-    /// Take back your decision, while others are missing
+    /// Withdraw your decision while other decisions are still pending
     Withdraw {
         /// The approval
         id: Uuid,
     },
-    /// Say something about an approval
+    /// Comment on an approval
     Comment {
         /// The approval
         id: Uuid,
         /// The comment
         text: String,
     },
-    /// Ask a person to look at an approval
+    /// Ask a person to review an approval
     Assign {
         /// The approval
         id: Uuid,
         /// The person's name or id
         person: String,
     },
-    /// Set your address and topics for messages about approvals; without options, show them
+    /// Set your notification address and topics; without options, show them
     Messages(messages::Options),
-    /// Put an approval with all its events into one file, which `bowline verify approval` checks
+    /// Export an approval and all its events to a file for `bowline verify approval`
     Proof {
         /// The approval
         id: Uuid,
-        /// Where to write it
+        /// The output file
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Show who did what: to one approval, or in the whole organization
+    /// Show the audit trail of one approval or of the whole organization
     Audit {
         /// The approval
         #[arg(conflicts_with_all = ["csv", "limit", "cursor"])]
@@ -164,13 +164,13 @@ enum Command {
     },
 }
 
-/// Which part of a list.
+/// Pagination options.
 #[derive(Debug, Args)]
 struct Page {
-    /// Items at most, 1 to 100 [default: 20]
+    /// Maximum number of items, 1 to 100 [default: 20]
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, alias = "after", value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -198,13 +198,13 @@ fn with_advice(failure: Failure) -> Failure {
             "sign in with `bowline approvals sign-in LOGIN`, and pass the token (or an API key) in --api-key or BOWLINE_API_KEY"
         }
         Some("VALIDATION_ERROR") if failure.cause.contains("X-Organization-ID") => {
-            "name the organization with --organization or BOWLINE_ORGANIZATION"
+            "specify the organization with --organization or BOWLINE_ORGANIZATION"
         }
         Some("VERSION_CONFLICT" | "VERSION_REQUIRED" | "TRANSITION_NOT_ALLOWED") => {
             "see the request and your options with `bowline approvals instances ID`"
         }
         Some("IDEMPOTENCY_KEY_REUSED") => "use a new --idempotency-key for a different request",
-        Some("SIGNATURE_REQUIRED") => "name your key file with --signing-key",
+        Some("SIGNATURE_REQUIRED") => "specify your key file with --signing-key",
         Some("EXPORT_TOO_LARGE") => "narrow it with --since, --before, --workflow or --status",
         Some("BUSY") => "try again",
         _ => return failure,

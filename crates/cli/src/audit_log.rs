@@ -13,16 +13,16 @@ use crate::terminal::output;
 /// `bowline audit-log`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Only actions on that subject, such as a trigger's id
+    /// Only actions on this subject, such as a trigger id
     #[arg(long, value_name = "ID")]
     subject: Option<String>,
-    /// Only of that tenant [default: every tenant that the API key may administrate]
+    /// Only this tenant [default: every tenant that the API key can administer]
     #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
     /// Actions to show, 1 to 100
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     limit: usize,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, alias = "page", value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -54,7 +54,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     }
     let page: Page = answers::parse(&text)?;
     if page.data.is_empty() {
-        output::talk("no such action is recorded");
+        output::talk("no matching actions");
         return Ok(Exit::Done);
     }
     let rows = page.data.into_iter().map(|Action { acted_at, actor, action, subject }| {

@@ -24,15 +24,15 @@ pub(crate) enum Command {
     Status,
     /// List the nodes and the state of their event streams
     Nodes,
-    /// List the blocks that are missing on the line, and those of which a part may be
+    /// List blocks that are missing from the line or may be incomplete
     Gaps,
-    /// Ask the nodes for missing blocks now, and not when it is their turn
+    /// Request missing blocks from the nodes now, ahead of schedule
     Backfill,
-    /// Make the index of blocks and transactions again, if `bowline verify store` finds it wrong
+    /// Rebuild the block and transaction index, if `bowline verify store` reports errors in it
     Rebuild,
     /// Remove the payloads of old events while the node runs
     Prune(prune::Options),
-    /// Print the network's last events, then each new one
+    /// Print the network's recent events, then follow new ones
     Tail(EventArgs),
 }
 
@@ -120,13 +120,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Backfill if status.blocks.gaps.is_empty() => output::talk("no block is missing"),
         Command::Backfill => {
             output::talk(
-                "the nodes are asked for these blocks now; `bowline casper gaps` shows what stays missing",
+                "requesting these blocks from the nodes; `bowline casper gaps` shows those still missing",
             );
             print_gaps(status.blocks.gaps, None)?;
         }
-        Command::Rebuild => {
-            output::talk("the index is made again; `bowline casper status` shows how far it is")
-        }
+        Command::Rebuild => output::talk("rebuilding the index; `bowline casper status` shows the progress"),
         Command::Status | Command::Prune(_) | Command::Tail(_) => print_status(status)?,
     }
     Ok(Exit::Done)

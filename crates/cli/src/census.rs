@@ -14,9 +14,9 @@ const CENSUS: [&str; 3] = ["api", "v1", "census"];
 /// `bowline census`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show the event types of a stream with the number of events of each
+    /// Show a stream's event count by type
     List(ListOptions),
-    /// Count all events again, from the beginning of the line
+    /// Recount all events from the beginning of the line
     Rebuild,
 }
 
@@ -25,7 +25,7 @@ pub(crate) enum Command {
 pub(crate) struct ListOptions {
     #[command(flatten)]
     stream: StreamArgs,
-    /// Start after the end of the list before, which is an event type
+    /// The cursor from the previous page (an event type)
     #[arg(long, alias = "after", value_name = "TYPE")]
     cursor: Option<String>,
     /// Types to show, 1 to 100
@@ -66,7 +66,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     }
     let page: Page = answers::parse(&text)?;
     if page.data.is_empty() {
-        output::talk("no events are counted here yet");
+        output::talk("no events have been counted yet");
         return Ok(Exit::Done);
     }
     let rows = page.data.into_iter().map(|row| {
@@ -87,7 +87,7 @@ async fn rebuild(context: &Context) -> Outcome {
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     match context.is_json() {
         true => output::line(&text)?,
-        false => output::talk("the node counts all events again; `bowline census list` shows how far it is"),
+        false => output::talk("recounting all events; `bowline census list` shows the progress"),
     }
     Ok(Exit::Done)
 }

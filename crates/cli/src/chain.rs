@@ -31,19 +31,19 @@ use crate::terminal::exit::Outcome;
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 pub(crate) enum Command {
-    /// Show how far the chain is, and what is in the way
+    /// Show the chain's progress and anything blocking it
     Status,
-    /// List the last blocks
+    /// List the latest blocks
     Blocks(show::BlocksOptions),
     /// Show a block with its transactions
     Block(show::BlockOptions),
-    /// Show a transaction, also one that waits
+    /// Show a transaction, even if it is pending
     Tx(show::TransactionOptions),
-    /// Show what became of a transaction
+    /// Show a transaction's receipt
     Receipt(show::TransactionOptions),
-    /// Tell a transaction's life, or what it waits for
+    /// Show a transaction's history, or why it is pending
     Explain(show::TransactionOptions),
-    /// Print what contracts report, as it happens
+    /// Stream contract events
     Events(events::Options),
     /// Show an account's balance
     Account(show::AccountOptions),
@@ -54,38 +54,38 @@ pub(crate) enum Command {
     New(scaffold::Options),
     /// Call a contract
     Call(acts::CallOptions),
-    /// Put a contract on the chain
+    /// Deploy a contract
     Deploy(acts::CodeOptions),
     /// Add a version to a contract; with --run it becomes active
     Upgrade(acts::CodeOptions),
-    /// Choose the version of a contract that answers
+    /// Set a contract's active version
     Activate(acts::ActivateOptions),
-    /// Refuse calls of a contract until it is resumed
+    /// Reject calls to a contract until it is resumed
     Pause(acts::PauseOptions),
-    /// Take calls of a paused contract again
+    /// Resume a paused contract
     Resume(acts::PauseOptions),
-    /// Say what a contract may do on Accumulate, and with which key page
+    /// Set a contract's permissions and key page on Accumulate
     Bind(acts::BindOptions),
     /// Send fee tokens
     Transfer(acts::TransferOptions),
-    /// Get fee tokens on a chain for development
+    /// Get fee tokens on a development chain
     Faucet(acts::FaucetOptions),
-    /// Prove what the chain's state has, for `bowline verify state-proof`
+    /// Get a state proof for `bowline verify state-proof`
     Proof(show::ProofOptions),
-    /// Copies of the chain's state
+    /// Manage snapshots of the chain's state
     #[command(subcommand)]
     Snapshots(snapshots::Command),
-    /// List what Accumulate refused for good
+    /// List writes that Accumulate rejected permanently
     Letters(bridge::LettersOptions),
-    /// Send a refused write to Accumulate again
+    /// Resend a rejected write to Accumulate
     Retry(bridge::RetryOptions),
     /// Make this follower the sequencer
     Promote(promote::Options),
     /// Set block time to the time of the sequencer's host, after a long outage or a clock fault
     AcceptClock(clock::Options),
-    /// Execute a node's blocks again, and compare
+    /// Re-execute a node's blocks and compare the results
     Replay(replay::Options),
-    /// Accounts of this machine
+    /// Manage local accounts
     #[command(subcommand)]
     Keys(keys::Command),
 }

@@ -27,17 +27,17 @@ const ABSENCE_CHARS_MAX: usize = 400;
 /// `bowline consumers`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make a consumer of a stream
+    /// Create a consumer for a stream
     Create(CreateOptions),
     /// Show consumers with their lag
     List(ListOptions),
-    /// Take the next batch of events
+    /// Fetch the next batch of events
     Next(NextOptions),
-    /// Acknowledge an event of a batch, and all before it
+    /// Acknowledge a batch up to and including an event
     Ack(AckOptions),
-    /// Put the cursor of a consumer somewhere else
+    /// Move a consumer's cursor
     Reset(ResetOptions),
-    /// Delete a consumer with its cursor
+    /// Delete a consumer and its cursor
     Delete(DeleteOptions),
     /// Run a command for each event, and acknowledge the event if the command exits with 0
     Follow(follow::Options),
@@ -49,7 +49,7 @@ struct ConsumerArgs {
     /// The consumer's name
     #[arg(value_name = "NAME")]
     name: String,
-    /// The tenant that has it; the remembered one if left out
+    /// The consumer's tenant [default: the saved tenant]
     #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
 }
@@ -62,10 +62,10 @@ pub(crate) struct CreateOptions {
     name: String,
     #[command(flatten)]
     stream: StreamArgs,
-    /// Where it begins: `beginning`, `now`, or the number of the first event
+    /// The start position: `beginning`, `now`, or a sequence number
     #[arg(long, value_name = "START", default_value = "beginning", value_parser = parse_start)]
     from: Value,
-    /// Only events of this type; several with the flag again
+    /// Only events of this type; may be repeated
     #[arg(long = "event-type", value_name = "TYPE")]
     event_types: Vec<String>,
     /// Only events about this type of entity
@@ -79,10 +79,10 @@ pub(crate) struct CreateOptions {
 /// `bowline consumers list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
-    /// The tenant that has them; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
-    /// Only those of this store
+    /// Only consumers of this store
     #[arg(long, value_name = "UUID")]
     store: Option<Uuid>,
 }
@@ -99,10 +99,10 @@ pub(crate) struct NextOptions {
     wait: u64,
 }
 
-/// The bounds of a batch.
+/// Batch limits.
 #[derive(Debug, Clone, Copy, Args)]
 struct BatchArgs {
-    /// Events at most
+    /// Maximum number of events
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     max: usize,
     /// Seconds after which another reader may take the batch over
@@ -118,7 +118,7 @@ pub(crate) struct AckOptions {
     /// The batch's token
     #[arg(value_name = "TOKEN")]
     token: Uuid,
-    /// The number of the last event that is done
+    /// The sequence number of the last processed event
     #[arg(value_name = "SEQ")]
     number: u64,
 }
@@ -180,7 +180,10 @@ struct Batch {
 fn parse_start(text: &str) -> Result<Value, String> {
     match text {
         "beginning" | "now" => Ok(text.into()),
-        _ => text.parse::<u64>().map(Value::from).map_err(|_| "take beginning, now, or a number".to_owned()),
+        _ => text
+            .parse::<u64>()
+            .map(Value::from)
+            .map_err(|_| "expected beginning, now, or a number".to_owned()),
     }
 }
 
@@ -235,7 +238,10 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
     });
     show(context, &Call::post(&PATH, &body)?, |consumer| {
         let events = output::counted(consumer.lag_events, "event", "events");
-        format!("consumer {} is there, {events} behind; `bowline consumers next {0}` reads", consumer.name)
+        format!(
+            "consumer {} is ready, {events} behind; read with `bowline consumers next {0}`",
+            consumer.name
+        )
     })
     .await
 }
@@ -251,7 +257,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     }
     let Data { data: consumers } = answers::parse::<Data<Vec<Consumer>>>(&text)?;
     if consumers.is_empty() {
-        output::talk("there is no consumer; `bowline consumers create` makes one");
+        output::talk("there are no consumers; create one with `bowline consumers create`");
         return Ok(Exit::Done);
     }
     let rows = consumers.into_iter().map(|consumer| {
@@ -282,14 +288,14 @@ impl Consumer {
     fn absence(&self) -> String {
         let Self { event_types, entity_type, acknowledged, lag_events, .. } = self;
         if let Some(UnderWay { last_sequence, lease_until }) = &self.batch {
-            return format!("another reader has the events up to {last_sequence} until {lease_until}");
+            return format!("another reader has leased the events up to {last_sequence} until {lease_until}");
         }
         if !event_types.is_empty() || entity_type.is_some() {
             return format!("no event after {acknowledged} has passed the filters yet: {}", self.filters());
         }
         match lag_events {
             0 => format!("the stream has no event after {acknowledged} yet"),
-            _ => format!("event {} came just now", acknowledged.saturating_add(1)),
+            _ => format!("event {} has just arrived", acknowledged.saturating_add(1)),
         }
     }
 }
@@ -312,8 +318,8 @@ async fn next(context: &Context, options: NextOptions) -> Outcome {
     let Data { data: batch } = answers::parse::<Data<Batch>>(&text)?;
     let (Some(token), Some(last)) = (batch.token, batch.last_sequence) else {
         let absence = absence(context, &options.consumer).await;
-        let absence = absence.unwrap_or_else(|_| "no event came in time".to_owned());
-        output::talk(&format!("{absence}; --wait waits longer"));
+        let absence = absence.unwrap_or_else(|_| "no event arrived before the timeout".to_owned());
+        output::talk(&format!("{absence}; use --wait to wait longer"));
         return Ok(Exit::No);
     };
     let mut rows = Vec::with_capacity(batch.events.len());
@@ -324,10 +330,10 @@ async fn next(context: &Context, options: NextOptions) -> Outcome {
     }
     output::table(["seq", "entity", "event type", "payload"], rows)?;
     if batch.deliveries > 1 {
-        output::talk("another reader had these events, and did not acknowledge them");
+        output::talk("another reader received these events but did not acknowledge them");
     }
     output::talk(&format!(
-        "when they are done: `bowline consumers ack {} {token} {last}`",
+        "after processing them: `bowline consumers ack {} {token} {last}`",
         options.consumer.name
     ));
     Ok(Exit::Done)
@@ -347,7 +353,7 @@ async fn reset(context: &Context, options: ResetOptions) -> Outcome {
     let call = Call::post(&options.consumer.path(&["reset"]), &json!({ "start": options.to }))?;
     show(context, &options.consumer.owned(context, call), |consumer| {
         let next = consumer.acknowledged.saturating_add(1);
-        format!("consumer {} goes on with event {next}", consumer.name)
+        format!("consumer {} resumes at event {next}", consumer.name)
     })
     .await
 }

@@ -27,17 +27,17 @@ const PROBLEM_CHARS_MAX: usize = 80;
 /// `bowline dead-letters`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show letters, the newest first
+    /// List dead letters, newest first
     List(ListOptions),
-    /// Show one letter with its event
+    /// Show a dead letter and its event
     Show(ShowOptions),
-    /// Retry letters; those whose events are accepted are deleted
+    /// Retry dead letters; those whose events are accepted are deleted
     Retry(ManyOptions),
-    /// Delete letters for good
+    /// Permanently delete dead letters
     Delete(DeleteOptions),
 }
 
-/// Which letters.
+/// Dead letter filters.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Filter {
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub(crate) struct Filter {
     /// Only with this status: pending, retrying, failed or resolved
     #[arg(long, value_name = "WORD")]
     status: Option<String>,
-    /// Only letters of this follower
+    /// Only dead letters from this follower
     #[arg(long, value_name = "NAME")]
     follower: Option<String>,
 }
@@ -58,10 +58,10 @@ pub(crate) struct Filter {
 pub(crate) struct ListOptions {
     #[command(flatten)]
     filter: Filter,
-    /// Letters at most
+    /// Maximum number of dead letters
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, alias = "page", value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -69,17 +69,17 @@ pub(crate) struct ListOptions {
 /// `bowline dead-letters show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowOptions {
-    /// The letter's id
+    /// The dead letter id
     id: LetterId,
 }
 
 /// `bowline dead-letters retry` and `delete`.
 #[derive(Debug, Args)]
 pub(crate) struct ManyOptions {
-    /// The letters' ids
+    /// The dead letter ids
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     id: Vec<LetterId>,
-    /// All letters that match the options below; for a retry, the pending ones if no status is given
+    /// All dead letters that match the options below; retry defaults to pending ones
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -171,7 +171,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     }
     let page: Page = answers::parse(&text)?;
     if page.data.is_empty() {
-        output::talk("there are no such dead letters");
+        output::talk("no matching dead letters");
         return Ok(Exit::Done);
     }
     let count = page.data.len() as u64;
@@ -188,7 +188,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     });
     output::table(["id", "status", "reason", "event type", "tries", "kept at", "error"], rows)?;
     if let Some(next) = page.next.filter(|_| page.total > count) {
-        output::talk(&format!("{count} of {} letters; go on with --cursor {next}", page.total));
+        output::talk(&format!("{count} of {} dead letters; continue with --cursor {next}", page.total));
     }
     Ok(Exit::Done)
 }
@@ -293,9 +293,9 @@ fn report(context: &Context, results: Vec<Value>) -> Outcome {
     let results = results.collect::<Result<Vec<_>, _>>()?;
     let rows = results.into_iter().map(|one| {
         let what = match (one.sequence_number, one.message, one.follower) {
-            (Some(number), ..) => format!("it is event {number}"),
+            (Some(number), ..) => format!("now event {number}"),
             (_, Some(message), _) => message,
-            (_, _, Some(follower)) => format!("the follower {follower} takes it when it comes round"),
+            (_, _, Some(follower)) => format!("the follower {follower} will retry it on its next pass"),
             (None, None, None) => String::new(),
         };
         [one.id.to_string(), one.event_id, one.outcome, what]
@@ -303,7 +303,7 @@ fn report(context: &Context, results: Vec<Value>) -> Outcome {
     if taken + refused + handed > 0 {
         output::table(["letter", "event", "outcome", ""], rows)?;
     }
-    output::talk(&format!("{taken} taken, {refused} refused again, {handed} handed to followers"));
+    output::talk(&format!("{taken} accepted, {refused} rejected again, {handed} handed to followers"));
     Ok(exit)
 }
 

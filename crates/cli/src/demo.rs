@@ -63,43 +63,43 @@ pub(crate) struct Options {
     /// Feed this file of JSON lines (`-` for standard input) instead of the recording and the commits
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Feed the input so many times, each time with fresh event ids
+    /// Feed the input this many times, each time with new event ids
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     repeat: u32,
     /// Leave the node running afterwards
     #[arg(long)]
     serve: bool,
-    /// The port to listen on: any free one, and 8080 with --serve
+    /// The port to listen on [default: any free port, or 8080 with --serve]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
     /// Anchor the commitments on an EVM development node, and verify the export against it
     #[arg(long)]
     anchor: bool,
-    /// Watch an EVM development node instead, and deliver a signed webhook for what a trigger matches
+    /// Watch an EVM development node instead, and deliver a signed webhook when a trigger matches
     #[arg(long, conflicts_with_all = ["anchor", "input", "repeat"])]
     triggers: bool,
     /// Follow a Casper node that plays a recording instead, and read its events back over REST, JSON-RPC and as a
     /// stream
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "input", "repeat"])]
     casper: bool,
-    /// Have three people approve a purchase instead, one of them away and all of them late, and check the proof offline
+    /// Run a three-person purchase approval instead, with one absence and a missed deadline, and verify the proof offline
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "input", "repeat"])]
     approvals: bool,
-    /// Run a chain of contracts on three nodes instead: equal roots, a tampered follower that stops, and a proof that
-    /// is checked offline. They take free ports, so not with --port
+    /// Run a three-node contract chain instead: matching roots, a tampered follower that halts, and a proof verified offline. Uses
+    /// free ports, so --port is not allowed
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "input", "repeat", "port"])]
     chain: bool,
     /// Host WASM agents instead: they bid for work, one crashes and is restarted, and their messages are verified
     /// offline
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "input", "repeat"])]
     agents: bool,
-    /// Run three nodes instead: one is killed, one is cut off, and a count shows that no message was lost
+    /// Run a three-node cluster instead: kill one node, partition another, and check that no message is lost
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "agents", "input", "repeat", "port"])]
     cluster: bool,
-    /// The development node on this machine [default: starts anvil from --anvil, BOWLINE_ANVIL or the path]
+    /// A local development node [default: start anvil from --anvil, BOWLINE_ANVIL or PATH]
     #[arg(long, value_name = "URL", conflicts_with = "anvil")]
     rpc_url: Option<String>,
-    /// The program of the development node that is started
+    /// The development node executable to start
     #[arg(long, value_name = "FILE")]
     anvil: Option<PathBuf>,
 }
@@ -108,7 +108,7 @@ impl Options {
     /// Refuses what says something of a chain where there is none.
     fn check(&self) -> Result<(), Failure> {
         match (self.anchor || self.triggers, self.rpc_url.is_some() || self.anvil.is_some()) {
-            (false, true) => Err(Failure::usage("--rpc-url and --anvil go with --anchor or --triggers")
+            (false, true) => Err(Failure::usage("--rpc-url and --anvil require --anchor or --triggers")
                 .next("`bowline demo --triggers` watches a chain, `bowline demo --anchor` writes to one")),
             _ => Ok(()),
         }
@@ -209,7 +209,7 @@ fn real_sources() -> Result<Vec<Source>, Failure> {
     let mut sources = vec![sources::casper()?];
     match sources::commits() {
         Ok(commits) => sources.push(commits),
-        Err(reason) => output::talk(&format!("No commits are fed: {reason}.")),
+        Err(reason) => output::talk(&format!("Skipping git commits: {reason}.")),
     }
     Ok(sources)
 }

@@ -8,14 +8,14 @@ use clap::Subcommand;
 use crate::terminal::context::{Context, block_on};
 use crate::terminal::exit::Outcome;
 
-/// The commands of this folder.
+/// Key management commands.
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 pub(crate) enum Command {
-    /// Agents' keys and the sequencer's
+    /// Manage agent keys and show the sequencer's keys
     #[command(subcommand)]
     Keys(agent_keys::Command),
-    /// API keys
+    /// Manage API keys
     #[command(subcommand)]
     ApiKeys(api_keys::Command),
 }

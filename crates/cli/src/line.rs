@@ -13,7 +13,7 @@ use clap::Subcommand;
 use crate::terminal::context::{Context, block_on};
 use crate::terminal::exit::Outcome;
 
-/// The commands of this folder.
+/// Key management commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Sign events and append them to a stream
@@ -32,7 +32,7 @@ pub(crate) enum Command {
     /// Commit events to Merkle roots, and prove that one is included
     #[command(subcommand)]
     Commitments(commitments::Command),
-    /// Show the life of one event: created, sequenced, verified, committed, proven
+    /// Show an event's history: created, sequenced, verified, committed, proven
     Explain(explain::Options),
 }
 

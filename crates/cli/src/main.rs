@@ -69,22 +69,22 @@ enum Command {
     #[command(flatten)]
     Operate(operate::Command),
     #[cfg(feature = "demo")]
-    /// See Bowline work on real events: signed, ordered, committed, proven, verified
+    /// Run a demo that signs, orders, commits, proves and verifies real events
     Demo(demo::Options),
     #[command(flatten)]
     Line(line::Command),
     #[cfg(feature = "consumers")]
-    /// Read a stream through a named cursor that the node keeps
+    /// Read a stream through a named server-side cursor
     #[command(subcommand)]
     Consumers(consumers::Command),
-    /// Check exports, proofs and receipts without asking the server
+    /// Verify exports, proofs and receipts without contacting the server
     #[command(subcommand)]
     Verify(verify::Command),
     #[cfg(feature = "anchor")]
     /// Anchor commitments on a public chain, and check that they stay there
     #[command(subcommand)]
     Anchors(anchors::Command),
-    /// Look after rejected events: find the cause, fix it, retry
+    /// Inspect, retry and delete rejected events
     #[command(subcommand)]
     DeadLetters(dead_letters::Command),
     #[cfg(feature = "triggers")]
@@ -98,14 +98,14 @@ enum Command {
     /// Show who created, changed, tested, reset or deleted what
     AuditLog(audit_log::Options),
     #[cfg(feature = "approvals")]
-    /// Decide what waits for you, and see who decided what
+    /// Submit, decide and audit approval requests
     Approvals(approvals::Options),
     #[cfg(feature = "casper")]
-    /// Look at the Casper network that the node follows
+    /// Inspect the Casper network that the node follows
     #[command(subcommand)]
     Casper(casper::Command),
     #[cfg(feature = "chain")]
-    /// Use and operate the chain of contracts that the node has
+    /// Use and operate the node's contract chain
     #[command(subcommand)]
     Chain(chain::Command),
     #[cfg(feature = "chain")]
@@ -125,7 +125,7 @@ enum Command {
     /// Count the events of each type
     #[command(subcommand)]
     Census(census::Command),
-    /// Register schemas of payloads, and validate payloads
+    /// Register payload schemas and validate payloads
     #[command(subcommand)]
     Schemas(schemas::Command),
     /// Measure performance with the separate bowline-bench program

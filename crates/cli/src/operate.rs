@@ -17,7 +17,7 @@ use clap::Subcommand;
 use crate::terminal::context::{Context, block_on};
 use crate::terminal::exit::Outcome;
 
-/// The commands of this folder.
+/// Key management commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a node
@@ -27,14 +27,14 @@ pub(crate) enum Command {
     Config(config::Command),
     /// Migrate the store's schema to this binary's version, or list the migrations
     Migrate(migrate::Options),
-    /// Back the store up, check backups, and restore one
+    /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Check a node and its database: each problem with its figures and its fix
+    /// Diagnose a node and its database, with evidence and a fix for each problem
     Doctor(doctor::Options),
-    /// Show what a node does at the moment: rates, latencies, queues, streams, chains, breakers
+    /// Show live node activity: rates, latencies, queues, streams, chains, breakers
     Top(top::Options),
-    /// The commands of `stateset-sequencer-admin`, directly on the database; also under that name
+    /// Run `stateset-sequencer-admin` commands directly on the database; also callable by that name
     Admin(admin::Options),
 }
 

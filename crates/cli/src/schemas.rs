@@ -41,16 +41,16 @@ pub(crate) struct PutOptions {
     /// The file with the JSON Schema, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The type of the events that it is for
+    /// The event type that the schema applies to
     #[arg(long, value_name = "TYPE")]
     event_type: String,
-    /// Its compatibility promise; the previous version's if left out
+    /// The compatibility mode [default: the previous version's]
     #[arg(long, value_name = "WORD", value_parser = PossibleValuesParser::new(["backward", "forward", "full", "none"]))]
     compatibility: Option<String>,
     /// The description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
 }
@@ -58,13 +58,13 @@ pub(crate) struct PutOptions {
 /// `bowline schemas list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
-    /// Only of this event type
+    /// Only schemas for this event type
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -106,10 +106,10 @@ pub(crate) struct ValidateOptions {
     /// The event type of the schema
     #[arg(long, value_name = "TYPE")]
     event_type: String,
-    /// The version of the schema; the active one if left out
+    /// The schema version [default: the active one]
     #[arg(long, value_name = "N")]
     schema_version: Option<u32>,
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
 }
@@ -297,10 +297,10 @@ async fn validate(context: &Context, options: ValidateOptions) -> Outcome {
         output::line(&text)?;
     } else {
         match schema_version {
-            None => output::talk("no schema is active for this event type: any payload is taken"),
-            Some(version) if valid => output::talk(&format!("the payload fits version {version}")),
+            None => output::talk("no schema is active for this event type: any payload is accepted"),
+            Some(version) if valid => output::talk(&format!("the payload matches version {version}")),
             Some(version) => {
-                output::talk(&format!("the payload does not fit version {version}"));
+                output::talk(&format!("the payload does not match version {version}"));
                 let rows = errors.into_iter().map(|fault| [fault.path, fault.message]);
                 output::table(["path", "problem"], rows)?;
             }

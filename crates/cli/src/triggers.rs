@@ -13,16 +13,16 @@ use clap::{Args, Subcommand};
 use crate::terminal::context::{Context, block_on};
 use crate::terminal::exit::Outcome;
 
-/// The commands of this folder.
+/// Key management commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Rules over the line: conditions on events, and actions
+    /// Manage triggers, which run actions when events match conditions
     #[command(subcommand)]
     Triggers(rules::Command),
-    /// Receivers of events: make one, rotate its secret, see and repeat what it got
+    /// Create webhook endpoints, rotate secrets, inspect and replay deliveries
     #[command(subcommand)]
     Endpoints(endpoints::Command),
-    /// Deliveries of triggers: show every attempt, repeat, delete
+    /// Inspect, retry and delete trigger deliveries
     #[command(subcommand)]
     Deliveries(deliveries::Command),
     /// Show the depth of the queue, or wait until it is empty

@@ -39,12 +39,12 @@ pub(crate) enum Command {
     #[cfg(feature = "approvals")]
     /// Check who decided an approval, and by which rules
     Approval(crate::approvals::verify::Options),
-    /// Check that an event is under a Merkle root
+    /// Check an event's inclusion proof against a Merkle root
     Proof(proof::Options),
     /// Check that a sequencer signed an event's number and time
     Receipt(receipt::Options),
     #[cfg(feature = "chain")]
-    /// Check what a chain's state has, or has not
+    /// Check a proof that a key is present in or absent from a chain's state
     StateProof(state_proof::Options),
     /// Check a whole store: numbers, hashes, signatures, receipts, commitments, cursors
     Store(store::Options),

@@ -196,7 +196,7 @@ pub(crate) async fn read(mut incoming: Incoming) -> Result<String, ApiError> {
     while let Some(chunk) = incoming.chunk().await? {
         body.extend_from_slice(&chunk);
         if body.len() > ANSWER_BYTES_MAX {
-            let problem = format!("the answer is larger than {ANSWER_BYTES_MAX} bytes");
+            let problem = format!("the response is larger than {ANSWER_BYTES_MAX} bytes");
             return Err(ApiError::Unexpected { problem });
         }
     }

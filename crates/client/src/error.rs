@@ -23,13 +23,13 @@ pub enum ApiError {
         problem: String,
     },
     /// The address says `https`, and the server speaks `http`.
-    #[error("{url} answers without TLS")]
+    #[error("{url} responded without TLS")]
     Plain {
         /// The server's address.
         url: String,
     },
     /// The server answered with an error.
-    #[error("the server answered {status}{}", in_words(code, message, request_id.as_deref()))]
+    #[error("the server returned {status}{}", in_words(code, message, request_id.as_deref()))]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -45,13 +45,13 @@ pub enum ApiError {
         retry_after: Option<Duration>,
     },
     /// An event stream broke off, or the answer is no event stream.
-    #[error("the connection broke: {problem}")]
+    #[error("the connection was lost: {problem}")]
     Broken {
         /// The cause.
         problem: String,
     },
     /// This client can't parse the server's answer.
-    #[error("the server's answer can't be used: {problem}")]
+    #[error("invalid response from the server: {problem}")]
     Unexpected {
         /// The reason.
         problem: String,
@@ -63,7 +63,7 @@ pub enum ApiError {
         problem: &'static str,
     },
     /// The request can't be serialized.
-    #[error("cannot write the request {problem}")]
+    #[error("cannot serialize the request {problem}")]
     Unwritable {
         /// The reason.
         problem: String,
@@ -143,7 +143,7 @@ impl ApiError {
             }
         }
         let problem = match error.is_timeout() {
-            true => "it did not answer in time".to_owned(),
+            true => "the request timed out".to_owned(),
             false => innermost.to_string(),
         };
         Self::Unreachable { url: base.trim_end_matches('/').to_owned(), problem }
@@ -221,10 +221,10 @@ mod tests {
     fn both_shapes_of_body_and_plain_text_are_understood() {
         let refused = |status, body: &str| ApiError::refused(status, None, body).to_string();
         let full = r#"{"error":{"code":"EVENT_NOT_FOUND","numeric_code":4002,"message":"no such event","request_id":"r1","details":null}}"#;
-        assert_eq!(refused(404, full), "the server answered 404 EVENT_NOT_FOUND: no such event (request r1)");
+        assert_eq!(refused(404, full), "the server returned 404 EVENT_NOT_FOUND: no such event (request r1)");
         let short = r#"{"error":"missing credentials","code":"missing_auth"}"#;
-        assert_eq!(refused(401, short), "the server answered 401 MISSING_AUTH: missing credentials");
-        assert_eq!(refused(502, "Bad Gateway\n"), "the server answered 502: Bad Gateway");
+        assert_eq!(refused(401, short), "the server returned 401 MISSING_AUTH: missing credentials");
+        assert_eq!(refused(502, "Bad Gateway\n"), "the server returned 502: Bad Gateway");
     }
 
     #[test]

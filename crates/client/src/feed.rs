@@ -64,17 +64,17 @@ impl Feed {
             let call = if self.last > 0 { call.header("last-event-id", self.last) } else { call };
             self.messages = Some(self.client.open(&call).await?.messages().boxed());
         }
-        let ended = || ApiError::Broken { problem: "the server ended the connection".to_owned() };
+        let ended = || ApiError::Broken { problem: "the server closed the connection".to_owned() };
         let messages = self.messages.as_mut().ok_or_else(ended)?;
         while let Some(message) = messages.next().await {
             let Message { kind, id, data } = message?;
             match kind.as_str() {
                 "event" => {
                     let number: u64 = id.parse().map_err(|_| ApiError::Unexpected {
-                        problem: format!("an event's id is `{id}` and no number"),
+                        problem: format!("event id `{id}` is not a number"),
                     })?;
                     if number > self.last + 1 {
-                        let problem = format!("the events between {} and {number} are left out", self.last);
+                        let problem = format!("the events between {} and {number} are missing", self.last);
                         return Err(ApiError::Unexpected { problem });
                     }
                     if number == self.last + 1 {
@@ -83,7 +83,7 @@ impl Feed {
                     }
                 }
                 "error" => {
-                    let problem = format!("the server ended the connection: {data}");
+                    let problem = format!("the server closed the connection: {data}");
                     return Err(ApiError::Broken { problem });
                 }
                 // A later server may send more kinds.

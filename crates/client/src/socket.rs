@@ -54,7 +54,7 @@ impl Client {
         }
         let accepted = response.headers().get(SEC_WEBSOCKET_ACCEPT);
         if accepted.is_none_or(|accepted| accepted != derive_accept_key(key.as_bytes()).as_str()) {
-            return Err(broken("the answer belongs to another WebSocket"));
+            return Err(broken("the response does not match this WebSocket handshake"));
         }
         let connection = response.upgrade().await.map_err(broken)?;
         let config = WebSocketConfig::default().max_message_size(Some(TEXT_BYTES_MAX));
@@ -78,7 +78,7 @@ impl Socket {
     pub async fn next(&mut self) -> Result<Option<String>, ApiError> {
         loop {
             let message = timeout(SILENCE_TIMEOUT, self.0.next()).await;
-            match message.map_err(|_| broken("the server is silent"))? {
+            match message.map_err(|_| broken("the server is not responding"))? {
                 Some(Ok(Message::Text(text))) => return Ok(Some(text.as_str().to_owned())),
                 Some(Ok(Message::Close(_))) | None => return Ok(None),
                 Some(Ok(_)) => {}

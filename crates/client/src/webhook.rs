@@ -28,16 +28,16 @@ pub struct Webhook<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WebhookError {
     /// The receiver's own secret can't be used.
-    #[error("a secret is `whsec_` and base64")]
+    #[error("the secret must be `whsec_` followed by base64")]
     Secret,
     /// The header `webhook-timestamp` has no number.
-    #[error("webhook-timestamp is no number")]
+    #[error("webhook-timestamp is not a number")]
     Timestamp,
     /// It was signed long ago, or is of the future.
-    #[error("webhook-timestamp is too far from now")]
+    #[error("webhook-timestamp is too far from the current time")]
     Late,
     /// Somebody else signed it, or changed it.
-    #[error("no signature is this secret's")]
+    #[error("no signature matches this secret")]
     Signature,
 }
 

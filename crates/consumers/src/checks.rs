@@ -23,7 +23,7 @@ pub(crate) struct Standing {
 /// Every check.
 pub(crate) const CHECKS: &[Check<Fact<Standing>>] = &[Check {
     name: "consumers",
-    about: "each consumer moves while there are events behind its cursor",
+    about: "consumers with pending events are making progress",
     judge: consumers,
 }];
 
@@ -33,16 +33,16 @@ fn consumers(facts: &Fact<Standing>) -> Finding {
         Err(reason) => return Finding::skipped(reason),
     };
     let Some(first) = consumers.first() else {
-        return Finding::ok("no consumer stands still");
+        return Finding::ok("no consumer is stalled");
     };
     let (name, tenant_id) = (&first.key.name, first.key.tenant_id);
     let number = match consumers.len() {
-        1 => "a consumer stands".to_owned(),
-        LOOKED_AT_MAX => format!("{LOOKED_AT_MAX} consumers or more stand"),
-        number => format!("{number} consumers stand"),
+        1 => "a consumer is".to_owned(),
+        LOOKED_AT_MAX => format!("{LOOKED_AT_MAX} or more consumers are"),
+        number => format!("{number} consumers are"),
     };
     Finding::warn(
-        format!("{number} still while events wait, the longest `{name}` of tenant {tenant_id}"),
+        format!("{number} stalled with events pending; stalled longest: `{name}` of tenant {tenant_id}"),
         format!("start its reader, or remove it with `bowline consumers delete {name} --tenant {tenant_id}`"),
     )
     .held_against("oldest_event_secs", secs_since(first.waiting_since, *now), STILL_SECS)

@@ -9,18 +9,17 @@ const BATCH_BYTES_LIMIT: usize = 16 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Consumers that one tenant may have.
+    /// Maximum consumers per tenant.
     pub per_tenant_max: u64,
-    /// Events of one batch; a request for more gets this many.
+    /// Maximum events per batch; larger requests are reduced to this.
     pub batch_events_max: usize,
-    /// Bytes of payload in one batch; its last event may exceed them.
+    /// Maximum payload bytes per batch; the last event may exceed the limit.
     pub batch_bytes_max: usize,
-    /// Requests that may wait for an event in this process, shared between tenants; one more answers 503 with
-    /// `Retry-After`.
+    /// Maximum long-polling requests in this process, shared between tenants; exceeding it returns 503 with `Retry-After`.
     pub waiting_max: usize,
-    /// Seconds that a request may wait for an event; one that asks for more waits this long.
+    /// Maximum seconds that a request waits for an event; longer waits are reduced to this.
     pub wait_secs_max: u64,
-    /// Seconds that a reader may have a batch for before another one may take it over.
+    /// Maximum lease duration in seconds, after which another reader may take over the batch.
     pub lease_secs_max: u64,
 }
 
@@ -42,7 +41,7 @@ impl Config {
     pub fn problems(&self) -> Vec<String> {
         let is_too_large = self.batch_bytes_max > BATCH_BYTES_LIMIT;
         let problem = format!(
-            "consumers.batch_bytes_max is {}: take {BATCH_BYTES_LIMIT} at most",
+            "consumers.batch_bytes_max is {}; must be at most {BATCH_BYTES_LIMIT}",
             self.batch_bytes_max
         );
         is_too_large.then_some(problem).into_iter().collect()

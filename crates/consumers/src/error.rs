@@ -12,27 +12,29 @@ pub enum ConsumerError {
         name: String,
     },
     /// There is one of that name with another stream or other filters.
-    #[error("consumer `{name}` exists, with another stream or other filters")]
+    #[error("consumer `{name}` already exists with a different stream or filters")]
     Exists {
         /// The name.
         name: String,
     },
     /// The tenant is at its limit.
-    #[error("the tenant has {max} consumers already, which is its limit")]
+    #[error("the tenant has reached its limit of {max} consumers")]
     TooMany {
         /// The limit.
         max: u64,
     },
     /// A credential for single stores has its share of the tenant's consumers.
     #[error(
-        "the stores of this credential may have {max} consumers: the rest is left to the tenant's other stores"
+        "this credential's stores are limited to {max} consumers: the remainder is reserved for the tenant's other stores"
     )]
     ShareUsed {
         /// The share.
         max: u64,
     },
     /// The reader's batch is another reader's by now, or the cursor was reset.
-    #[error("the token holds no batch: another reader has taken it over, or the consumer was reset")]
+    #[error(
+        "the token does not hold a lease: another reader has taken over the batch, or the consumer was reset"
+    )]
     LeaseLost,
     /// The number is behind the batch.
     #[error("the batch ends with event {last}")]
@@ -41,7 +43,7 @@ pub enum ConsumerError {
         last: u64,
     },
     /// The number is behind the event that comes next.
-    #[error("the stream's last event is {head}: take {} at most", .head.saturating_add(1))]
+    #[error("the stream's last event is {head}; the maximum is {}", .head.saturating_add(1))]
     BeyondHead {
         /// The number of the stream's last event.
         head: u64,

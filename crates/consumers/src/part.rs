@@ -51,7 +51,7 @@ impl Part for ConsumerPart {
     fn description(&self) -> Option<Fragment> {
         Some(
             Fragment::embedded(NAME, include_str!("../openapi.json"))
-                .tagged(NAME, "Named cursors: batches of a stream's events for readers."),
+                .tagged(NAME, "Named cursors for reading a stream's events in batches."),
         )
     }
 

@@ -114,14 +114,14 @@ impl Authority {
         let read = parsed(&der).map_err(|problem| told(certificate, problem))?;
         let text = PrivateKeyDer::from_pem_file(key).map_err(|error| told(key, error.to_string()))?;
         let pair = KeyPair::try_from(&text)
-            .map_err(|error| told(key, format!("no key in PKCS#8 that can sign: {error}")))?;
+            .map_err(|error| told(key, format!("no usable PKCS#8 signing key: {error}")))?;
         if *read.public_key().subject_public_key.data != *pair.public_key_raw() {
             return Err(told(key, format!("it is not the key of {}", certificate.display())));
         }
         // The library drops the second of two parts of one kind, and so would name another issuer.
         let kinds: HashSet<_> = read.subject().iter_attributes().map(|part| part.attr_type()).collect();
         if kinds.len() < read.subject().iter_attributes().count() {
-            return Err(told(certificate, "its subject has two parts of one kind".to_owned()));
+            return Err(told(certificate, "its subject has a duplicate attribute".to_owned()));
         }
         let issuer = Issuer::from_ca_cert_der(&der, pair);
         let issuer = issuer.map_err(|error| told(certificate, error.to_string()))?;
@@ -197,7 +197,7 @@ fn set_validity(claims: &mut CertificateParams, now: Timestamp, until: Timestamp
 
 fn parsed<'d>(der: &'d CertificateDer<'_>) -> Result<X509Certificate<'d>, String> {
     let read = parse_x509_certificate(der).map(|(_, read)| read);
-    read.map_err(|_| "it has no certificate that can be read".to_owned())
+    read.map_err(|_| "it contains no readable certificate".to_owned())
 }
 
 fn end(certificate: &X509Certificate<'_>) -> Timestamp {
@@ -236,6 +236,6 @@ mod tests {
         claims.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 11]), "type");
         let key = KeyPair::generate().unwrap();
         let problem = refused(&claims.self_signed(&key).unwrap().pem(), &key.serialize_pem());
-        assert!(problem.contains("two parts of one kind"), "{problem}");
+        assert!(problem.contains("duplicate attribute"), "{problem}");
     }
 }

@@ -41,7 +41,11 @@ pub(crate) const CHECKS: &[Check<Facts>] = &[
         about: "no member is damaged or isolated",
         judge: |facts| run(facts, replicas),
     },
-    Check { name: "cluster_queue", about: "no messages wait for replay", judge: |facts| run(facts, queue) },
+    Check {
+        name: "cluster_queue",
+        about: "no messages are waiting for replay",
+        judge: |facts| run(facts, queue),
+    },
     Check {
         name: "cluster_capacity",
         about: "every member has spare capacity",
@@ -76,9 +80,10 @@ fn quorum(status: &Status) -> Finding {
             "this node is in a minority and runs no agents",
             "start the other nodes or repair the network; bowline cluster members",
         ),
-        Standing::Starting if status.cluster_id.is_none() => {
-            Finding::warn("this node waits to be added", "on a member: bowline cluster add-node HOST:PORT")
-        }
+        Standing::Starting if status.cluster_id.is_none() => Finding::warn(
+            "this node is waiting to be added",
+            "on a member: bowline cluster add-node HOST:PORT",
+        ),
         Standing::Starting => Finding::warn("this node is catching up", "bowline cluster watch"),
         Standing::Isolated => Finding::warn("this node is isolated", "bowline cluster rejoin"),
         Standing::Damaged | Standing::Removed => Finding::fail(
@@ -180,7 +185,7 @@ fn replicas(status: &Status) -> Finding {
 fn queue(status: &Status) -> Finding {
     if status.is_replay_held {
         return Finding::warn(
-            "an operator holds the replay of queued messages",
+            "an operator has paused the replay of queued messages",
             "bowline cluster resolve-partition --prefer majority",
         );
     }
@@ -189,7 +194,7 @@ fn queue(status: &Status) -> Finding {
             format!("messages wait for a majority on {nodes}"),
             "restore the network, then: bowline cluster watch",
         ),
-        None => Finding::ok("no messages wait for replay"),
+        None => Finding::ok("no messages are waiting for replay"),
     }
 }
 

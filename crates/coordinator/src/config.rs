@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Never start unclustered. Without `bootstrap` or `seeds`, a new node waits for `cluster add-node`.
     pub enabled: bool,
-    /// Found a cluster with this node's data. Ignored once the node is a member.
+    /// Create a cluster from this node's data. Ignored once the node is a member.
     pub bootstrap: bool,
     /// Members to join, as `HOST:PORT`. Ignored with `bootstrap`, and once the node is a member.
     pub seeds: Vec<String>,
@@ -38,7 +38,7 @@ pub struct Config {
     pub gossip_interval_ms: u64,
     /// The time between the leader's heartbeats.
     pub heartbeat_interval_ms: u64,
-    /// The silence after which the leader can be replaced; at least three heartbeats.
+    /// The time without a heartbeat after which the leader can be replaced; at least three heartbeat intervals.
     pub election_timeout_ms: u64,
     /// How long a node runs agents without reaching the majority; at least three election timeouts.
     pub lease_ms: u64,

@@ -77,7 +77,7 @@ pub(crate) struct MemberStatus {
     /// `alive`, `suspect` or `failed`.
     #[schema(value_type = String)]
     pub(crate) status: Health,
-    /// Its last reported standing.
+    /// Its last reported state.
     #[schema(value_type = Option<String>)]
     pub(crate) standing: Option<Standing>,
     /// `leader`, `voter`, `learner` or `isolated`.
@@ -158,7 +158,7 @@ pub(crate) struct Ping {
     pub(crate) problem: Option<String>,
 }
 
-/// What one node knows.
+/// One node's diagnostic report.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterNodeDiagnostics)]
 pub(crate) struct Diagnostics {
@@ -179,7 +179,7 @@ pub(crate) struct Move {
     pub(crate) agent: String,
     pub(crate) from: String,
     pub(crate) to: String,
-    /// Why the agent stayed.
+    /// Why the agent was not moved.
     pub(crate) problem: Option<String>,
 }
 

@@ -257,14 +257,14 @@ impl Actions {
         // Values that were stored in the open before this release knew them for secrets.
         kept.extend(present.as_mut().map(take_out).unwrap_or_default());
         if let Some(changed) = present.and_then(|present| goes_elsewhere(&present, &config)) {
-            let problem = format!("{MASK} is not taken where {changed} changes: give the secret itself");
+            let problem = format!("{MASK} is not accepted when {changed} changes: provide the actual secret");
             return Err(FieldProblem::new(format!("config.{}", masked[0]), problem));
         }
         put_back(&mut config, &kept);
         match masks_left(&mut config).first() {
             Some(place) => Err(FieldProblem::new(
                 format!("config.{place}"),
-                format!("{MASK} stands for a secret that there is none of"),
+                format!("{MASK} refers to a secret that does not exist"),
             )),
             None => Ok(config),
         }

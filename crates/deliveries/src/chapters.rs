@@ -53,10 +53,12 @@ fn attempted(attempt: &AttemptRecord) -> Chapter {
     let AttemptRecord { attempt: number, destination, duration_ms, executed_at, .. } = attempt;
     let status = attempt.http_status.map(|status| format!(", HTTP {status}")).unwrap_or_default();
     let text = match attempt.status {
-        AttemptStatus::Succeeded => format!("try {number} to {destination} took {duration_ms} ms{status}"),
+        AttemptStatus::Succeeded => {
+            format!("attempt {number} to {destination} took {duration_ms} ms{status}")
+        }
         AttemptStatus::Failed => {
-            let why = attempt.error_message.as_deref().unwrap_or("no reason was written down");
-            format!("try {number} to {destination} failed after {duration_ms} ms{status}: {why}")
+            let why = attempt.error_message.as_deref().unwrap_or("no reason was recorded");
+            format!("attempt {number} to {destination} failed after {duration_ms} ms{status}: {why}")
         }
     };
     // A failed attempt is done, not wrong: the chapter of its job says whether the delivery failed.
@@ -69,14 +71,14 @@ fn attempted(attempt: &AttemptRecord) -> Chapter {
 
 fn delivered(record: &JobRecord) -> Chapter {
     let kind = &record.job.action_type;
-    let why = record.last_error.as_deref().unwrap_or("no reason was written down");
+    let why = record.last_error.as_deref().unwrap_or("no reason was recorded");
     let chapter = match record.state {
-        JobState::Waiting => Chapter::pending("delivered", format!("a {kind} job waits")),
+        JobState::Waiting => Chapter::pending("delivered", format!("a {kind} job is waiting")),
         JobState::Parked => Chapter::pending(
             "delivered",
             format!("a {kind} job is parked until its {} is enabled", record.job.owner.kind),
         ),
-        JobState::Running => Chapter::pending("delivered", format!("a {kind} job is with a worker")),
+        JobState::Running => Chapter::pending("delivered", format!("a {kind} job is running")),
         JobState::Succeeded => {
             Chapter::done("delivered", record.ended_at, format!("a {kind} job was delivered"))
         }

@@ -33,11 +33,11 @@ pub struct RedisFacts {
 
 /// Every check, in the order in which an operator would go.
 pub const CHECKS: &[Check<DeliveryFacts>] = &[
-    Check { name: "queue_depth", about: "jobs do not pile up", judge: queue::queue_depth },
-    Check { name: "deliveries", about: "nine of ten deliveries succeed", judge: queue::deliveries },
-    Check { name: "job_letters", about: "jobs that were given up", judge: queue::job_letters },
-    Check { name: "breakers", about: "no circuit breaker holds deliveries back", judge: queue::breakers },
-    Check { name: "redis", about: "Redis answers and has memory left", judge: redis::redis },
+    Check { name: "queue_depth", about: "there is no job backlog", judge: queue::queue_depth },
+    Check { name: "deliveries", about: "at least 90% of deliveries succeed", judge: queue::deliveries },
+    Check { name: "job_letters", about: "jobs that became dead letters", judge: queue::job_letters },
+    Check { name: "breakers", about: "no circuit breaker is blocking deliveries", judge: queue::breakers },
+    Check { name: "redis", about: "Redis responds and has free memory", judge: redis::redis },
 ];
 
 /// Jobs that wait, from which on matching is held.

@@ -20,50 +20,50 @@ pub(crate) const PAUSE_SECS_MAX: u64 = 604_800;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Deliveries of this process at a time.
+    /// Maximum concurrent deliveries in this process.
     pub workers: usize,
-    /// Deliveries of one organization at a time; 0 for all workers but a fifth.
+    /// Maximum concurrent deliveries per organization; 0 means four fifths of the workers.
     pub tenant_in_flight_max: usize,
-    /// Deliveries to one host at a time; 0 for all workers but a fifth.
+    /// Maximum concurrent deliveries per host; 0 means four fifths of the workers.
     pub destination_in_flight_max: usize,
-    /// Seconds between two attempts at one job, one pause after the other; the last one is repeated if there are more attempts.
+    /// Successive retry delays in seconds; the last is repeated for any further attempts.
     pub retry_secs: Vec<u64>,
-    /// Attempts at one job, if its action does not say; 0 for one more than there are pauses.
+    /// Maximum attempts per job, unless its action overrides this; 0 means the number of retry delays plus one.
     pub attempts_max: u32,
     /// Seconds after which jobs of a process that died are delivered by another one.
     pub lease_secs: u64,
-    /// Milliseconds between two polls for jobs, beside wake-ups.
+    /// Milliseconds between polls for jobs, in addition to wake-ups.
     pub poll_ms: u64,
-    /// Seconds that deliveries under way get when the process stops.
+    /// Seconds to wait for in-flight deliveries at shutdown.
     pub drain_secs: u64,
     /// Hours that a job waits behind open circuit breakers before it becomes a dead letter.
     pub barred_hours_max: u64,
     /// Days for which delivered and cancelled jobs are kept, with their attempts.
     pub jobs_keep_days: u64,
-    /// Days for which dead letters are kept; 0 for until an operator purges them.
+    /// Days to keep dead letters; 0 keeps them until an operator purges them.
     pub dead_letters_keep_days: u64,
-    /// Where deliveries may go beside public addresses: networks, addresses, and `host:port`.
+    /// Allowed destinations in addition to public addresses: networks, addresses and `host:port`.
     #[serde(deserialize_with = "texts")]
     pub allow: Vec<String>,
-    /// Where the deliveries of one organization may go beside these: 100 organizations at most.
+    /// Additional allowed destinations per organization, for up to 100 organizations.
     pub allow_by_organization: Vec<OrganizationAllow>,
-    /// Where the Telegram Bot API is.
+    /// The URL of the Telegram Bot API.
     pub telegram_api_url: String,
-    /// The bot of actions that name none.
+    /// The bot token for actions that do not specify one.
     pub telegram_bot_token: Option<Secret>,
-    /// The mail server of emails: `smtps://user:password@host`, or `smtp://…?tls=required`; none sends no emails.
+    /// The mail server: `smtps://user:password@host` or `smtp://…?tls=required`. If omitted, no email is sent.
     pub smtp_url: Option<Secret>,
     /// The sender of emails, such as `Bowline <events@mail.example>`.
     pub smtp_from: Option<String>,
-    /// Whether actions may start programs of this machine: those of `mcp_commands`.
+    /// Whether actions may start the local programs listed in `mcp_commands`.
     pub mcp_stdio_allowed: bool,
-    /// Their command lines, each a list of the program and all of its arguments. An action names one of them as it stands here.
+    /// The allowed command lines, each a list of the program and all its arguments. An action must match one exactly.
     pub mcp_commands: Vec<Vec<String>>,
-    /// The search path of these programs, and all of this process's environment that they get (`PATH`).
+    /// The `PATH` for these programs, which receive nothing else from this process's environment.
     pub mcp_path: String,
 }
 
-/// Where one organization's deliveries may go beside the addresses that all may reach.
+/// One organization's allowed destinations, in addition to those allowed for all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OrganizationAllow {
@@ -133,14 +133,14 @@ impl Config {
             ("barred_hours_max", self.barred_hours_max, 1, 8_760),
         ] {
             if value < min || value > max {
-                problems.push(format!("triggers.delivery.{name} is {value}: take {min} to {max}"));
+                problems.push(format!("triggers.delivery.{name} is {value}; must be {min} to {max}"));
             }
         }
         if !(1..=PAUSES_MAX).contains(&self.retry_secs.len())
             || self.retry_secs.iter().any(|secs| *secs > PAUSE_SECS_MAX)
         {
             problems.push(format!(
-                "triggers.delivery.retry_secs: take 1 to {PAUSES_MAX} pauses of {PAUSE_SECS_MAX} seconds at most"
+                "triggers.delivery.retry_secs: must have 1 to {PAUSES_MAX} delays of at most {PAUSE_SECS_MAX} seconds each"
             ));
         }
         if let Err(problem) = Clients::check(&self.allow, &self.allow_by_organization) {
@@ -160,13 +160,16 @@ impl Config {
             );
         }
         if self.mcp_commands.iter().any(|command| command.first().is_none_or(String::is_empty)) {
-            problems.push("triggers.delivery.mcp_commands: a command line begins with a program".to_owned());
+            problems.push(
+                "triggers.delivery.mcp_commands: each command line must begin with a program".to_owned(),
+            );
         }
         problems
     }
 
     pub(crate) fn telegram_api(&self) -> Result<Url, String> {
-        let url: Url = self.telegram_api_url.parse().map_err(|error| format!("is no address: {error}"))?;
+        let url: Url =
+            self.telegram_api_url.parse().map_err(|error| format!("is not a valid URL: {error}"))?;
         let is_plain =
             matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.fragment().is_none();
         if is_plain { Ok(url) } else { Err("must be http or https, without a query".to_owned()) }

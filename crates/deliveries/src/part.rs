@@ -305,6 +305,6 @@ async fn redis_facts(url: &str) -> Fact<RedisFacts> {
         queue.memory_bytes().await
     };
     let asked = tokio::time::timeout(REDIS_TIME_MAX, asked).await;
-    let asked = asked.map_err(|_| format!("no answer within {} ms", REDIS_TIME_MAX.as_millis()))?;
+    let asked = asked.map_err(|_| format!("no response within {} ms", REDIS_TIME_MAX.as_millis()))?;
     asked.map(|memory_bytes| RedisFacts { memory_bytes }).map_err(|error| error.to_string())
 }

@@ -96,10 +96,10 @@ pub enum QueueError {
     #[error("Redis is unavailable: {0}")]
     Away(String),
     /// It did not answer a moment ago and was not asked: its circuit breaker is open, and probes go on.
-    #[error("Redis is unavailable: its circuit breaker is open, probes go on")]
+    #[error("Redis is unavailable: its circuit breaker is open until a probe succeeds")]
     BreakerOpen,
     /// It answered, and did not do it.
-    #[error("Redis refused: {0}")]
+    #[error("Redis returned an error: {0}")]
     Refused(String),
 }
 
@@ -365,7 +365,7 @@ impl RedisQueue {
             .await?;
         let used = text.lines().find_map(|line| line.strip_prefix("used_memory:"));
         let used = used.and_then(|used| used.trim().parse().ok());
-        used.ok_or_else(|| QueueError::Refused("it does not tell its memory".to_owned()))
+        used.ok_or_else(|| QueueError::Refused("it does not report its memory usage".to_owned()))
     }
 
     /// Whether Redis has lost what it held: the mark that it gets with its first job is not there.
@@ -454,7 +454,7 @@ impl RedisQueue {
             Ok(Err(error)) => error,
             Err(_) => {
                 pass.fail();
-                return Err(QueueError::Away("no answer in time".to_owned()));
+                return Err(QueueError::Away("timed out".to_owned()));
             }
         };
         match error.kind() {

@@ -5,18 +5,18 @@
 use bowline_types::Secret;
 use serde::{Deserialize, Serialize};
 
-/// Where Redis is. A URL goes before host, port and password.
+/// The Redis connection. A URL takes precedence over host, port and password.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RedisSettings {
-    /// `redis://[user[:password]@]host[:port][/database]`; `rediss://` for TLS, whose certificate this machine trusts (or
+    /// `redis://[user[:password]@]host[:port][/database]`, or `rediss://` for TLS with a certificate trusted by this machine (or
     /// `SSL_CERT_FILE`).
     pub url: Option<Secret>,
     /// The host, if there is no URL.
     pub host: Option<String>,
-    /// The port there.
+    /// The Redis port.
     pub port: u16,
-    /// The password there.
+    /// The Redis password.
     pub password: Option<Secret>,
 }
 
@@ -52,8 +52,7 @@ impl RedisSettings {
         }
         if self.url.is_none() && self.host.is_none() && self.password.is_some() {
             problems.push(
-                "redis.password (REDIS_PASSWORD) is set, and neither redis.url (REDIS_URL) nor redis.host \
-                 (REDIS_HOST) says where Redis is"
+                "redis.password (REDIS_PASSWORD) is set without redis.url (REDIS_URL) or redis.host (REDIS_HOST)"
                     .to_owned(),
             );
         }

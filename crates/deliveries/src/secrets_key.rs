@@ -18,9 +18,9 @@ pub(crate) fn parse_secrets_key(text: &str) -> Result<[u8; 32], String> {
         .or_else(|| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok())
         .ok_or("is neither hex nor base64")?;
     let count = bytes.len();
-    bytes
-        .try_into()
-        .map_err(|_| format!("has {count} bytes and must have 32; `openssl rand -hex 32` makes one"))
+    bytes.try_into().map_err(|_| {
+        format!("has {count} bytes and must have 32; generate a key with `openssl rand -hex 32`")
+    })
 }
 
 #[cfg(test)]

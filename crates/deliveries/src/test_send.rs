@@ -109,7 +109,8 @@ impl Deliveries {
                 TestAttempt { code, error, ..attempt("failed", failure.answered) }
             }
             Outcome::RateLimited(wait) => {
-                let error = format!("the receiver's rate limit leaves no room for {} ms", wait.as_millis());
+                let error =
+                    format!("the receiver's rate limit is exhausted for the next {} ms", wait.as_millis());
                 TestAttempt {
                     code: Some(FailureCode::RateLimited.as_str()),
                     error: Some(error),

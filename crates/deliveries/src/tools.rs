@@ -174,9 +174,9 @@ impl ToolClient {
     }
 
     fn address(&self, url: &str) -> Result<Url, String> {
-        let url = Url::parse(url).map_err(|error| format!("the address is none: {error}"))?;
+        let url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
         if !url.username().is_empty() || url.password().is_some() {
-            return Err("the address must hold no user name and password".to_owned());
+            return Err("the URL must not contain a user name or password".to_owned());
         }
         self.0.check(&url).map_err(|failure| failure.message)?;
         Ok(url)
@@ -200,7 +200,7 @@ impl ToolClient {
             return Err(ToolError::new(outcome_of(answer.status.as_u16()), problem));
         }
         if !answer.is_whole {
-            return Err(ToolError::new(ToolOutcome::Unknown, "the tool's answer broke off"));
+            return Err(ToolError::new(ToolOutcome::Unknown, "the tool's response was interrupted"));
         }
         Ok(answer.body)
     }
@@ -218,7 +218,7 @@ impl ToolClient {
         check_json(&arguments)
             .map_err(|unfit| ToolError::new(ToolOutcome::NotCalled, format!("the arguments: {unfit}")))?;
         let arguments: Map<String, Value> = parse_foreign(&arguments).map_err(|_| {
-            ToolError::new(ToolOutcome::NotCalled, "the arguments of an MCP server's tool are a JSON object")
+            ToolError::new(ToolOutcome::NotCalled, "MCP tool arguments must be a JSON object")
         })?;
         let until = Instant::now() + time_max;
         let late = |outcome, what: &str| {
@@ -234,7 +234,7 @@ impl ToolClient {
         let json = to_raw_value(&result).map_err(unreadable)?;
         if result.is_error == Some(true) {
             let said = snippet(json.get().as_bytes()).unwrap_or_default();
-            return Err(ToolError::new(ToolOutcome::Failed, format!("the tool says that it failed: {said}")));
+            return Err(ToolError::new(ToolOutcome::Failed, format!("the tool reported an error: {said}")));
         }
         Ok(json.get().into())
     }
@@ -251,5 +251,5 @@ fn as_json(body: &[u8]) -> Result<Box<RawValue>, ToolError> {
 }
 
 fn unreadable(error: serde_json::Error) -> ToolError {
-    ToolError::new(ToolOutcome::Unknown, format!("the tool's result has no JSON form: {error}"))
+    ToolError::new(ToolOutcome::Unknown, format!("the tool's result cannot be serialized as JSON: {error}"))
 }

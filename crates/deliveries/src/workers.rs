@@ -74,7 +74,7 @@ pub(crate) fn spawn(context: &Arc<DeliveryContext>, tasks: &Tasks) {
 
 /// A companion task (lease renewal or report writer) ended; the process stops.
 #[derive(Debug, thiserror::Error)]
-#[error("the part by which {part} ended: {cause}")]
+#[error("the {part} task ended: {cause}")]
 struct CompanionEnded {
     part: &'static str,
     cause: String,
@@ -182,11 +182,11 @@ impl Workers {
         };
         tokio::select! {
             () = work => {}
-            ended = renewing.join_next() => return Err(CompanionEnded::of("claims are prolonged", ended)),
-            ended = reporting.join_next() => return Err(CompanionEnded::of("reports are written", ended)),
+            ended = renewing.join_next() => return Err(CompanionEnded::of("claim renewal", ended)),
+            ended = reporting.join_next() => return Err(CompanionEnded::of("report writer", ended)),
         }
         if let Some(Err(error)) = reporting.join_next().await {
-            return Err(CompanionEnded::of("reports are written", Some(Err(error))));
+            return Err(CompanionEnded::of("report writer", Some(Err(error))));
         }
         gauge!(ACTIVE).set(0.0);
         Ok(())
@@ -338,10 +338,10 @@ impl Workers {
         gauge!(ACTIVE).set(self.running.len() as f64);
         if let Err(error) = ended {
             let failure = if error.is_cancelled() {
-                Failure::passing(FailureCode::Shutdown, "the process stopped before there was an answer")
+                Failure::passing(FailureCode::Shutdown, "the process stopped before a response arrived")
             } else {
                 tracing::error!(component = "triggers", job_id = %job.job.job.job.job_id, %error, "A delivery panicked");
-                Failure::passing(FailureCode::Internal, "the delivery failed within the node")
+                Failure::passing(FailureCode::Internal, "the delivery failed with an internal error")
             };
             let began = self.now();
             let runner = Arc::clone(&self.runner);

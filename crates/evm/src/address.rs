@@ -36,7 +36,7 @@ pub fn endpoint_addresses(list: &Secret) -> Result<Vec<Secret>, String> {
         .map(Secret::new)
         .collect();
     if addresses.is_empty() || addresses.len() > ENDPOINTS_MAX {
-        return Err(format!("{} addresses are given, 1 to {ENDPOINTS_MAX} are taken", addresses.len()));
+        return Err(format!("expected 1 to {ENDPOINTS_MAX} addresses, found {}", addresses.len()));
     }
     for (index, address) in addresses.iter().enumerate() {
         parse_address(address.reveal()).map_err(|problem| format!("address {}: {problem}", index + 1))?;

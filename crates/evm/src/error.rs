@@ -16,7 +16,7 @@ pub enum RpcError {
         found: u64,
     },
     /// No endpoint answered.
-    #[error("no endpoint of the chain answers: {causes}")]
+    #[error("no endpoint of the chain responds: {causes}")]
     Away {
         /// Each endpoint with its cause.
         causes: String,
@@ -24,7 +24,7 @@ pub enum RpcError {
         retry_ms: Option<u64>,
     },
     /// An endpoint refused the call.
-    #[error("{endpoint} refused: {message} (code {code})")]
+    #[error("{endpoint} rejected the request: {message} (code {code})")]
     Refused {
         /// The endpoint.
         endpoint: String,
@@ -36,7 +36,7 @@ pub enum RpcError {
         revert: Option<Bytes>,
     },
     /// The answer or the range of blocks is too large: the caller must ask for less at once.
-    #[error("{endpoint} has too much to answer: {message}")]
+    #[error("the result from {endpoint} is too large: {message}")]
     TooWide {
         /// The endpoint.
         endpoint: String,

@@ -90,7 +90,7 @@ impl Rpc {
                 reqwest::Client::builder().timeout(call_time_max).redirect(reqwest::redirect::Policy::none());
             // A proxy can't reach this machine's loopback address.
             let builder = if is_local { builder.no_proxy() } else { builder };
-            builder.build().map_err(|error| format!("no HTTP client: {error}"))
+            builder.build().map_err(|error| format!("cannot create the HTTP client: {error}"))
         };
         let (local, remote) = (client(true)?, client(false)?);
         let mut endpoints: Vec<Arc<Endpoint>> = Vec::new();
@@ -252,7 +252,7 @@ impl Rpc {
                 None => Err(Unanswered::Unreachable(cause_of(&error))),
             },
             Err(_) => {
-                let cause = format!("no answer within {} s", self.call_time_max.as_secs());
+                let cause = format!("no response within {} s", self.call_time_max.as_secs());
                 if is_range { too_wide(cause) } else { Err(Unanswered::Unreachable(cause)) }
             }
         }
@@ -281,9 +281,9 @@ fn size_problem(error: &alloy_transport::TransportError, is_range: bool) -> Opti
 fn cause_of(error: &alloy_transport::TransportError) -> String {
     match error {
         AlloyError::DeserError { err, .. } => {
-            format!("the answer can't be read: {}", shortened(&err.to_string()))
+            format!("the response cannot be parsed: {}", shortened(&err.to_string()))
         }
-        AlloyError::NullResp => "the answer is empty".to_owned(),
+        AlloyError::NullResp => "the response is empty".to_owned(),
         error => shortened(&error.to_string()),
     }
 }

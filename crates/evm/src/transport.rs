@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 /// An answer beyond the size limit: the caller must ask for less at once.
 #[derive(Debug, thiserror::Error)]
-#[error("the answer is longer than {0} bytes")]
+#[error("the response is longer than {0} bytes")]
 pub(super) struct TooLong(usize);
 
 /// An HTTP status that is no answer.
@@ -23,7 +23,7 @@ pub(super) struct BadStatus(pub(super) reqwest::StatusCode);
 
 /// The connection stands, and no answer came.
 #[derive(Debug, thiserror::Error)]
-#[error("no answer in time")]
+#[error("timed out")]
 pub(super) struct TimedOut;
 
 /// One endpoint.
@@ -110,7 +110,9 @@ fn answer(body: &[u8]) -> serde_json::Result<ResponsePacket> {
             ResponsePayload::Failure(error)
         }
         (None, Some(result)) => ResponsePayload::Success(result),
-        (None, None) => return Err(serde::de::Error::custom("neither a result nor an error is there")),
+        (None, None) => {
+            return Err(serde::de::Error::custom("the response has neither a result nor an error"));
+        }
     };
     Ok(ResponsePacket::Single(Response { id: id.unwrap_or(Id::None), payload }))
 }

@@ -13,11 +13,11 @@ use uuid::Uuid;
 /// A page of a stream.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EventPage {
-    /// The events, in their order.
+    /// The events, in sequence order.
     pub events: Vec<SequencedEvent>,
-    /// The first number of the next page; null at the last matching event.
+    /// The first sequence number of the next page; null if no more events match.
     pub next: Option<u64>,
-    /// The number of the stream's last event.
+    /// The stream's latest sequence number.
     pub head_sequence: u64,
 }
 
@@ -30,9 +30,9 @@ pub struct EntityHistory {
     pub entity_id: String,
     /// Its events.
     pub events: Vec<SequencedEvent>,
-    /// Events on the page.
+    /// The number of events on the page.
     pub count: u64,
-    /// The first number of the next page; null at the last event.
+    /// The first sequence number of the next page; null on the last page.
     pub next: Option<u64>,
 }
 
@@ -43,9 +43,9 @@ pub struct StreamHead {
     pub tenant_id: Uuid,
     /// The stream's store.
     pub store_id: Uuid,
-    /// The number of its last event; 0 if it has none.
+    /// The latest sequence number; 0 if the stream is empty.
     pub head_sequence: u64,
-    /// The last number that a commitment covers; 0 if none does.
+    /// The last sequence number covered by a commitment; 0 if there is none.
     pub committed_sequence: u64,
     /// The time of its last event.
     #[schema(format = "date-time")]
@@ -60,88 +60,88 @@ pub struct StreamHeads {
     /// Deprecated: use `data`.
     #[schema(deprecated)]
     pub streams: Vec<StreamHead>,
-    /// How many there are.
+    /// The number of streams.
     pub count: u64,
 }
 
-/// A step in an event's life.
+/// A step in an event's history.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EventChapter {
-    /// `created`, `sequenced`, `verified`, `committed`, `proven`, and the steps of the node's parts.
+    /// `created`, `sequenced`, `verified`, `committed`, `proven`, or a step added by a subsystem.
     pub name: String,
     /// `done`, `pending` or `wrong`.
     pub status: String,
     /// Its time, if it is known.
     #[schema(format = "date-time")]
     pub at: Option<String>,
-    /// One sentence for people.
+    /// A human-readable summary.
     pub told: String,
-    /// Its figures, for programs.
+    /// Machine-readable details.
     pub details: Map<String, Value>,
 }
 
 /// The counters of this process since its start.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Figures {
-    /// Seconds that ingest requests took.
+    /// Ingest request duration, in seconds.
     pub ingest_seconds: Distribution,
-    /// Seconds that the store's commits took.
+    /// Store commit duration, in seconds.
     pub append_seconds: Distribution,
-    /// Seconds that commitments took to be made.
+    /// Commitment creation time, in seconds.
     pub commitment_seconds: Distribution,
-    /// Requests that were answered 429.
+    /// Requests rejected with 429.
     pub rate_limited: u64,
-    /// Events that arrived.
+    /// Events received.
     pub events_received: u64,
     /// Events that were rejected, by reason.
     pub events_rejected: BTreeMap<String, u64>,
-    /// Calls that the store refused, by kind.
+    /// Store errors, by kind.
     pub store_errors: BTreeMap<String, u64>,
 }
 
-/// How many values lie up to each bound.
+/// A cumulative histogram.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Distribution {
-    /// Values that were recorded.
+    /// The number of recorded values.
     pub count: u64,
-    /// Pairs of a bound and the number of values that are not above it.
+    /// Pairs of an upper bound and the number of values at or below it.
     pub up_to: Vec<Vec<f64>>,
 }
 
-/// The findings of a node's checks of itself.
+/// The results of a node's diagnostic checks.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NodeFindings {
-    /// The checks, in the order in which an operator would go.
+    /// The checks, in troubleshooting order.
     pub checks: Vec<NodeFinding>,
 }
 
 /// The finding of one check.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NodeFinding {
-    /// The check's name, as `bowline doctor --check` takes it.
+    /// The check's name, as accepted by `bowline doctor --check`.
     pub check: String,
-    /// Its subject.
+    /// What the check covers.
     pub about: String,
     /// `ok`, `skipped`, `warn` or `fail`.
     pub status: String,
-    /// The state, and its reason if it is trouble.
+    /// The current state, or the cause of the problem.
     pub cause: String,
-    /// The figures behind it.
+    /// The supporting measurements.
     pub evidence: Vec<FindingFigure>,
     /// The command or setting that fixes it; absent if nothing is wrong.
     pub fix: Option<String>,
-    /// Whether there is nothing to check; absent if there is.
+    /// Present only if there is nothing to check.
     pub has_no_subject: Option<bool>,
 }
 
-/// A figure behind a finding.
+/// A measurement that supports a finding.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct FindingFigure {
     /// Its name.
     pub name: String,
     /// Its value with its unit.
     pub value: String,
-    /// The threshold from which on it is trouble; absent if there is none.
+    /// The threshold that indicates a problem, if any.
     pub threshold: Option<String>,
 }
 
@@ -150,7 +150,7 @@ pub struct FindingFigure {
 pub struct NodeHealth {
     /// `healthy`, `degraded` while its store is unavailable, or `draining`.
     pub status: String,
-    /// The name that operators' checks expect.
+    /// The service name expected by monitoring checks.
     pub service: String,
     /// The binary's version.
     pub version: String,
@@ -167,7 +167,7 @@ pub struct NodeHealth {
     pub pool: PoolState,
     /// Events between verification and commit.
     pub queue: QueueState,
-    /// All streams together; null while the store is unavailable.
+    /// Totals for all streams; null while the store is unavailable.
     pub streams: Option<StreamsState>,
     /// The followers of the line.
     pub followers: Vec<FollowerState>,
@@ -177,11 +177,11 @@ pub struct NodeHealth {
     pub circuit_breakers: Vec<BreakerState>,
     /// The node's roles in this process.
     pub roles: Vec<String>,
-    /// Connections of clients.
+    /// Client connections.
     pub connections: ConnectionsState,
-    /// Bounds of requests and queues, by the names of the settings under `line.limits`.
+    /// Request and queue limits, keyed by setting name under `line.limits`.
     pub limits: BTreeMap<String, u64>,
-    /// Where it listens, and who may ask.
+    /// The listen address and authentication mode.
     pub listen: ListenState,
     /// The sequencer that signs receipts here.
     pub sequencer: SequencerState,
@@ -189,7 +189,7 @@ pub struct NodeHealth {
     pub disk: DiskState,
     /// The operating system's view of the process.
     pub process: ProcessState,
-    /// The figures of each part of the node, under its own key; null while the store is unavailable.
+    /// Each subsystem's metrics, under its own key; null while the store is unavailable.
     #[serde(flatten)]
     pub parts: Map<String, Value>,
 }
@@ -199,52 +199,52 @@ pub struct NodeHealth {
 pub struct StoreState {
     /// `sqlite` or `postgres`.
     pub engine: String,
-    /// Whether it answers.
+    /// Whether the store responds.
     pub reachable: bool,
-    /// Whether it takes writes.
+    /// Whether the store accepts writes.
     pub writable: bool,
-    /// Milliseconds until it answered.
+    /// Response time in milliseconds.
     pub response_time_ms: u64,
-    /// The schema version that the binary knows.
+    /// The schema version that the binary supports.
     pub schema_version: i64,
 }
 
 /// Connections to the store.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PoolState {
-    /// At most.
+    /// The maximum number of connections.
     pub max: u64,
-    /// Open.
+    /// Open connections.
     pub open: u64,
-    /// In use.
+    /// Connections in use.
     pub active: u64,
-    /// Open and not in use.
+    /// Idle connections.
     pub idle: u64,
-    /// The part of `max` that is in use, as `12.5%`.
+    /// The percentage of `max` in use, such as `12.5%`.
     pub utilization: String,
 }
 
 /// Events between verification and commit.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct QueueState {
-    /// Waiting now.
+    /// The number currently waiting.
     pub pending_events: u64,
-    /// Waiting at most.
+    /// The queue's capacity.
     pub pending_events_max: u64,
-    /// Refused since the start because too many waited.
+    /// Rejections since startup because the queue was full.
     pub refused_total: u64,
 }
 
-/// All streams together.
+/// Totals for all streams.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StreamsState {
-    /// How many there are.
+    /// The number of streams.
     pub count: u64,
-    /// Events in them.
+    /// The total number of events.
     pub events: u64,
     /// Events that no commitment covers.
     pub uncommitted: u64,
-    /// The streams with the most of them, five at most.
+    /// Up to five streams with the most uncommitted events.
     pub most_behind: Vec<StreamLag>,
 }
 
@@ -255,11 +255,11 @@ pub struct StreamLag {
     pub tenant_id: Uuid,
     /// The stream's store.
     pub store_id: Uuid,
-    /// Its last number.
+    /// The latest sequence number.
     pub head: u64,
-    /// The last number under a commitment.
+    /// The last committed sequence number.
     pub committed: u64,
-    /// The difference.
+    /// The number of uncommitted events.
     pub uncommitted: u64,
 }
 
@@ -268,11 +268,11 @@ pub struct StreamLag {
 pub struct FollowerState {
     /// Its name.
     pub name: String,
-    /// Events that it has not taken yet.
+    /// Events not yet processed.
     pub lag_events: u64,
-    /// Pages that it failed on since the start.
+    /// Pages that failed since startup.
     pub errors: u64,
-    /// How long every one of its passes has failed; 0 if the last one succeeded.
+    /// How long it has been failing continuously; 0 if the last pass succeeded.
     pub failing_secs: u64,
 }
 
@@ -281,13 +281,13 @@ pub struct FollowerState {
 pub struct CacheState {
     /// Its name.
     pub name: String,
-    /// Entries now.
+    /// The current number of entries.
     pub entries: u64,
-    /// Entries at most.
+    /// The maximum number of entries.
     pub entries_max: Option<u64>,
-    /// Look-ups that were answered from it, since the start.
+    /// Cache hits since startup.
     pub hits: u64,
-    /// Look-ups that were not.
+    /// Cache misses since startup.
     pub misses: u64,
 }
 
@@ -298,24 +298,24 @@ pub struct BreakerState {
     pub name: String,
     /// `closed`, `half_open` or `open`.
     pub state: String,
-    /// How often it opened since the start.
+    /// The number of times it has opened since startup.
     pub opened_total: u64,
 }
 
-/// Connections of clients.
+/// Client connections.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ConnectionsState {
-    /// Open.
+    /// Open connections.
     pub open: u64,
-    /// At most.
+    /// The maximum number of connections.
     pub max: u64,
-    /// Of them, event streams.
+    /// Open event stream connections.
     pub event_streams: u64,
-    /// Event streams at most.
+    /// The maximum number of event streams.
     pub event_streams_max: u64,
 }
 
-/// Where a node listens, and who may ask.
+/// A node's listen address and authentication mode.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ListenState {
     /// Address and port.
@@ -331,30 +331,30 @@ pub struct ListenState {
 pub struct SequencerState {
     /// The sequencer's id.
     pub sequencer_id: Uuid,
-    /// Which of its keys signs.
+    /// The version of the current signing key.
     pub key_version: u32,
-    /// That key's public half, hex.
+    /// The public key, in hex.
     pub public_key: String,
 }
 
 /// The data folder's file system.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DiskState {
-    /// Bytes that the node may still write.
+    /// Bytes available to the node.
     pub free_bytes: u64,
-    /// Bytes in all.
+    /// Total size in bytes.
     pub total_bytes: u64,
 }
 
 /// The operating system's view of the process.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ProcessState {
-    /// Bytes in RAM.
+    /// Resident memory in bytes.
     pub resident_bytes: u64,
     /// Threads.
     pub threads: u64,
     /// Open files and connections.
     pub open_files: u64,
-    /// Open files and connections at most; null without a limit.
+    /// The limit on open files and connections; null if unlimited.
     pub open_files_max: Option<u64>,
 }

@@ -15,37 +15,37 @@ use utoipa::ToSchema;
 pub struct Backup {
     /// Its id.
     pub id: String,
-    /// The moment of the store that it has.
+    /// The time of the snapshot.
     #[schema(value_type = String, format = "date-time")]
     pub created_at: Timestamp,
     /// `sqlite` or `postgres`.
     pub engine: String,
     /// The store's schema version.
     pub schema_version: i64,
-    /// Streams in it.
+    /// The number of streams.
     pub streams: u64,
-    /// Events in it.
+    /// The number of events.
     pub events: u64,
-    /// Its size, packed.
+    /// The compressed size.
     pub bytes: u64,
-    /// Whether it has the node's secret keys.
+    /// Whether it includes the node's secret keys.
     pub has_keys: bool,
 }
 
-/// Something that is done with a backup. A process does one thing at a time.
+/// A backup operation. A process runs one at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct BackupWork {
     /// `create` or `verify`.
     pub kind: &'static str,
-    /// The backup's id; null until it is made.
+    /// The backup's ID; null until it is created.
     pub backup_id: Option<String>,
     /// `running`, `done` or `failed`.
     pub state: &'static str,
-    /// The outcome in words; null while it runs.
+    /// A description of the outcome; null while running.
     pub outcome: Option<String>,
-    /// Bytes that are done.
+    /// Bytes processed.
     pub done_bytes: u64,
-    /// Bytes in all, if that is known.
+    /// Total bytes, if known.
     pub all_bytes: Option<u64>,
     /// When it began.
     #[schema(value_type = String, format = "date-time")]
@@ -65,7 +65,7 @@ pub enum BackupRefusal {
     #[error("{0}")]
     NoId(String),
     /// The system gives no thread.
-    #[error("the work can't begin: {0}")]
+    #[error("the operation cannot start: {0}")]
     NoThread(String),
 }
 

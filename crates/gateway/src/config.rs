@@ -14,36 +14,36 @@ use serde::{Deserialize, Deserializer, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The address to listen on, or a name of it; the default is reachable from this machine only. `HOST` counts only as an address
-    /// or `localhost`, since shells set it to the machine's name.
+    /// The IP address or host name to listen on; the default is reachable only from this machine. `HOST` is used only if it is an IP
+    /// address or `localhost`, because shells set it to the machine's name.
     #[serde(deserialize_with = "address_of")]
     pub host: IpAddr,
     /// The port to listen on; 0 for any free one.
     pub port: u16,
-    /// The certificate; without one the API speaks plain HTTP.
+    /// The TLS certificate; without one the API uses plain HTTP.
     pub tls: TlsConfig,
     /// The origins whose pages may call the API from a browser, such as `https://app.example`; `*` for all.
     pub cors_origins: CrossOrigins,
     /// Authentication.
     pub auth: AuthConfig,
-    /// The addresses and networks from which administrators may come; any address if empty.
+    /// The addresses and networks from which administrators may connect; any address if empty.
     pub admin_ip_allowlist: Networks,
-    /// The addresses and networks that may read `/metrics`, and reconnect the approvals' chain, without a credential, besides this
-    /// machine.
+    /// The addresses and networks, in addition to this machine, that may read `/metrics` and reconnect the approvals chain without a
+    /// credential.
     pub metrics_ip_allowlist: Networks,
     /// Whether `X-Forwarded-For` is trusted from the proxies in `trust_proxy_allowlist`.
     pub trust_proxy_headers: bool,
     /// The addresses and networks of those proxies.
     pub trust_proxy_allowlist: Networks,
-    /// Whether an agent key is registered only with a signature by that key.
+    /// Whether registering an agent key requires a signature by that key (proof of possession).
     pub require_proof_of_possession: bool,
     /// Rate limits of tenants and API keys.
     pub rate_limits: RateLimitConfig,
-    /// Whether each request is a line of the log, with its id, route, status and time.
+    /// Whether to log each request with its ID, route, status and duration.
     pub log_requests: bool,
-    /// Seconds between two heartbeats on a silent event stream.
+    /// Seconds between heartbeats on an idle event stream.
     pub heartbeat_secs: u64,
-    /// Seconds that a client may take to send a request's head.
+    /// Timeout for receiving request headers, in seconds.
     pub header_secs_max: u64,
 }
 
@@ -82,11 +82,12 @@ pub fn listen_address(text: &str) -> Result<IpAddr, String> {
     if let Ok(address) = host.parse() {
         return Ok(address);
     }
-    let refuse = |problem: String| format!("`{host}` is no address and no name of one: {problem}");
+    let refuse =
+        |problem: String| format!("`{host}` is not an IP address or a resolvable host name: {problem}");
     let found = (host, 0).to_socket_addrs().map_err(|error| refuse(error.to_string()))?;
     // Of a name's addresses the one that most clients try.
     let found = found.map(|found| found.ip()).min_by_key(IpAddr::is_ipv6);
-    found.ok_or_else(|| refuse("it has none".to_owned()))
+    found.ok_or_else(|| refuse("no addresses found".to_owned()))
 }
 
 /// Longest window of rate limits, in seconds.
@@ -133,7 +134,7 @@ impl Config {
             [("heartbeat_secs", self.heartbeat_secs), ("header_secs_max", self.header_secs_max)]
         {
             if value == 0 {
-                problems.push(format!("api.{name} is 0: take 1 or more"));
+                problems.push(format!("api.{name} is 0; must be at least 1"));
             }
         }
         if !(1..=WINDOW_SECS_MAX).contains(&self.rate_limits.window_secs) {
@@ -152,7 +153,7 @@ impl Config {
         if self.trust_proxy_headers && self.trust_proxy_allowlist.is_empty() {
             problems.push(
                 "api.trust_proxy_headers (TRUST_PROXY_HEADERS) is true and api.trust_proxy_allowlist \
-                 (TRUST_PROXY_ALLOWLIST) is empty: name the proxies whose headers are to be believed"
+                 (TRUST_PROXY_ALLOWLIST) is empty: list the trusted proxies"
                     .to_owned(),
             );
         }

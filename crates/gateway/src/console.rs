@@ -60,7 +60,10 @@ async fn root(headers: HeaderMap) -> Result<Redirect, ApiError> {
     let kinds = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok());
     match kinds.is_some_and(|kinds| kinds.contains("text/html")) {
         true => Ok(Redirect::temporary("console")),
-        false => Err(ApiError::new(Code::ResourceNotFound, "no such path; `/docs` lists what there is")),
+        false => Err(ApiError::new(
+            Code::ResourceNotFound,
+            "no such path; see `/docs` for the available endpoints",
+        )),
     }
 }
 

@@ -22,7 +22,7 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The reason of a check that needs more than the node itself.
-pub(crate) const FROM_OUTSIDE: &str = "only `bowline doctor` looks at it, from beside the node";
+pub(crate) const FROM_OUTSIDE: &str = "only `bowline doctor` runs this check, from outside the node";
 
 /// The store's facts and the parts' findings.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ impl Examination {
         let Some(examiner) = &self.examiner else { return Examined::missing(FROM_OUTSIDE) };
         let look = || examine(Arc::clone(examiner), Inside(node.clone()), Arc::clone(clock));
         let found = self.recent.get(WAIT_MAX, look).await;
-        found.unwrap_or_else(|| Examined::missing("the store's answers are not there yet"))
+        found.unwrap_or_else(|| Examined::missing("the store's results are not available yet"))
     }
 }
 

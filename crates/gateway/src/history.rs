@@ -24,20 +24,20 @@ const SAMPLES_MAX: usize = 360;
 /// The share of requests that the latencies cover.
 const SHARE: f64 = 0.95;
 
-/// Rates and latencies of a few seconds.
+/// Rates and latencies over one sampling interval.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 #[schema(as = HistorySample)]
 pub(crate) struct Sample {
-    /// The end of these seconds.
+    /// The end of the interval.
     #[schema(value_type = String, format = "date-time")]
     pub(crate) at: Timestamp,
-    /// Events that arrived, a second.
+    /// Events received per second.
     received_per_sec: f64,
-    /// Events that were rejected, a second.
+    /// Events rejected per second.
     rejected_per_sec: f64,
-    /// Milliseconds within which 95 of 100 ingest requests were answered; null without a request.
+    /// The p95 ingest latency in milliseconds; null if there were no requests.
     ingest_ms: Option<f64>,
-    /// Milliseconds within which 95 of 100 commits of the store were done; null without a commit.
+    /// The p95 store commit latency in milliseconds; null if there were no commits.
     append_ms: Option<f64>,
 }
 

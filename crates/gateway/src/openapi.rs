@@ -13,14 +13,13 @@ use tokio::sync::OnceCell;
 
 /// The part of the document that belongs to no route.
 fn base() -> Value {
-    let description = "One durable, ordered, provable line of signed events. Errors are \
-        `{\"error\":{\"code\",\"numeric_code\",\"message\",\"request_id\",\"details\"}}` with a stable code; \
-        authentication errors are `{\"error\":\"text\",\"code\":\"word\"}`. `X-Error-Code` has the code of every error. \
-        A parameter or a member of a body that an operation does not know is refused with 400; `tenant_id` and `tenantId` \
-        are the same name. A body may be packed with gzip. Where a rate limit holds, an ingest of n \
-        events costs n and any other request 1; answers carry `X-RateLimit-Limit`, `X-RateLimit-Remaining` and \
-        `X-RateLimit-Reset` (seconds since 1970), and 429 carries the `Retry-After` after which the same request \
-        passes if no other request uses the budget.";
+    let description = "A durable, ordered, verifiable log of signed events. Errors are \
+     `{\"error\":{\"code\",\"numeric_code\",\"message\",\"request_id\",\"details\"}}` with a stable code; authentication \
+     errors are `{\"error\":\"text\",\"code\":\"word\"}`. Every error carries its code in `X-Error-Code`. Unknown \
+     parameters and body fields are rejected with 400; `tenant_id` and `tenantId` are interchangeable. Request bodies \
+     may be gzip-compressed. Where a rate limit applies, ingesting n events costs n units and any other request costs 1; \
+     responses carry `X-RateLimit-Limit`, `X-RateLimit-Remaining` and `X-RateLimit-Reset` (Unix time in seconds). A 429 \
+     response carries `Retry-After`, after which the same request is admitted unless other requests use the budget.";
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -42,8 +41,8 @@ fn base() -> Value {
             { "name": "ingest", "description": "Append signed events." },
             { "name": "read", "description": "Read and follow streams." },
             { "name": "prove", "description": "Commit, prove and export." },
-            { "name": "keys", "description": "Agents' keys, API keys and the sequencer's own." },
-            { "name": "schemas", "description": "Schemas of payloads." },
+            { "name": "keys", "description": "Agent keys, API keys and sequencer keys." },
+            { "name": "schemas", "description": "Payload schemas." },
             { "name": "operate", "description": "Health, metrics and dead letters." },
         ],
     })

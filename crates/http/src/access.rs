@@ -128,7 +128,7 @@ impl Access {
             tracing::error!(component = "api", "A route outside of the listener's frame was asked");
             ApiError::new(
                 Code::InternalError,
-                "the route is outside of the listener's frame; nothing was done",
+                "the route is not covered by the listener's middleware; nothing was done",
             )
         })
     }

@@ -28,7 +28,7 @@ pub(crate) async fn without_body(request: Request) -> Request {
     let (mut head, body) = request.into_parts();
     if let Some(code) = fault(body).await {
         let message =
-            format!("{} takes no body: what it asks for stands in the path and the query", head.method);
+            format!("{} does not accept a body: pass parameters in the path and query string", head.method);
         head.extensions.insert(Misplaced(ApiError::new(code, message)));
     }
     Request::from_parts(head, Body::empty())

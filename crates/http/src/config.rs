@@ -12,7 +12,7 @@ pub enum AuthMode {
     /// Every request needs a credential.
     #[default]
     Required,
-    /// Every request has all rights. Only for a loopback address.
+    /// Every request has full access. Allowed only on a loopback address.
     Disabled,
 }
 
@@ -22,7 +22,7 @@ pub enum AuthMode {
 pub struct AuthConfig {
     /// Whether requests need credentials.
     pub mode: AuthMode,
-    /// A key with all rights over every tenant, of 8 or more characters; kept only as a hash in memory.
+    /// A key with full access to all tenants, at least 8 characters long; kept only as a hash in memory.
     pub bootstrap_admin_api_key: Option<Secret>,
     /// The HS256 secret of tokens; without it no token is accepted.
     pub jwt_secret: Option<Secret>,
@@ -32,9 +32,9 @@ pub struct AuthConfig {
     pub jwt_audience: String,
     /// Seconds after which a cached API key is read again.
     pub api_key_ttl_secs: u64,
-    /// API keys kept in memory.
+    /// Maximum number of cached API keys.
     pub api_keys_cached_max: usize,
-    /// Seconds without a request after which a person signs in to the console again.
+    /// Idle timeout of console sessions, in seconds.
     pub session_idle_secs: u64,
 }
 
@@ -53,16 +53,15 @@ impl Default for AuthConfig {
     }
 }
 
-/// Rate limits; an ingest of n events counts n, any other request 1 and 1 for each further MiB of a long answer.
+/// Rate limits. Ingesting n events costs n units; any other request costs 1, plus 1 for each additional MiB of a large response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RateLimitConfig {
-    /// Units a minute of each tenant; 0 for no limit. An API key may have a limit of its own besides.
+    /// Units per minute per tenant; 0 for no limit. An API key may also have its own limit.
     pub per_minute: u64,
-    /// Seconds of the window over which units are counted: no window of that length admits more than its share of a
-    /// minute's units.
+    /// The window length in seconds. No window of this length admits more than its share of the per-minute limit.
     pub window_secs: u64,
-    /// Tenants and API keys in memory; beyond that one is evicted, and its next request reads the database.
+    /// Maximum tenants and API keys tracked in memory. Above this an entry is evicted, and its next request reads the database.
     pub entries_max: usize,
 }
 

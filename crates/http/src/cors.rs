@@ -49,8 +49,8 @@ fn origin(word: &str) -> Result<String, String> {
     match word == ANY || authority.is_some_and(is_authority) {
         true => Ok(word.to_owned()),
         false => Err(format!(
-            "`{word}` is no origin: write `https://app.example`, with the port if it is not the usual one and without a path, \
-             or `*` for every origin"
+            "`{word}` is not a valid origin: use the form `https://app.example`, with any non-default port and no path, \
+             or `*` for all origins"
         )),
     }
 }

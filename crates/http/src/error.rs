@@ -141,15 +141,15 @@ impl From<StoreError> for ApiError {
             StoreError::SchemaChanged => {
                 "this node cannot use the database's schema; nothing was done, try another node"
             }
-            StoreError::ReadOnly(_) => "the database takes no writes at present; nothing was done, try again",
+            StoreError::ReadOnly(_) => "the database is not accepting writes; nothing was done, try again",
             StoreError::OutcomeUnknown(_) => {
-                "the database broke off during the commit; send the same events again to learn the outcome"
+                "the database failed during the commit; send the same events again to learn the outcome"
             }
             StoreError::KeysChanged { .. } => {
-                "agent keys kept changing while the events were on their way; nothing was done, try again"
+                "agent keys kept changing while the events were in flight; nothing was done, try again"
             }
             StoreError::Full(_) => {
-                "the database has no room and accepts no events until it has; nothing was done, reads still work"
+                "the database is full and rejects events until space is freed; nothing was done, reads still work"
             }
             StoreError::LeaseLost(_) | StoreError::SourceMoved(_) | StoreError::CursorMoved { .. } => {
                 "another process took this work over; nothing was done, try again"
@@ -157,7 +157,7 @@ impl From<StoreError> for ApiError {
             StoreError::Unfit(_)
             | StoreError::NewerSchema { .. }
             | StoreError::NeedsMigration { .. }
-            | StoreError::Internal(_) => "the database failed; the server's log says why",
+            | StoreError::Internal(_) => "the database failed; see the server's log",
         };
         if error.is_known_absence() {
             tracing::debug!(component = "api", %error, code = code.as_str(), "Request refused, the store is unavailable");

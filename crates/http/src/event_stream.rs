@@ -146,8 +146,7 @@ impl EventStreams {
         let share = self.open.take(reader.account(), 1).ok_or_else(|| {
             counter!(SHARE_REFUSALS, "of" => "streams").increment(1);
             let message = format!(
-                "this tenant's share of the node's {} event streams is open already: close one, or raise \
-                 line.limits.stream_connections_max",
+                "this tenant has used its share of the node's {} event streams: close one, or raise line.limits.stream_connections_max",
                 self.limits.open_max
             );
             ApiError::new(Code::ServiceUnavailable, message)
@@ -215,7 +214,7 @@ impl<E: EventSource> OpenStream<E> {
                     self.check_at = tokio::time::Instant::now() + CREDENTIAL_CHECK;
                     let asked = self.reader.ask_again().await;
                     if let Some(refused) = self.refusal(asked) {
-                        return Some(self.end(refused, "the credential was revoked or has run out"));
+                        return Some(self.end(refused, "the credential was revoked or has expired"));
                     }
                 }
                 event = self.source.next() => break event,

@@ -33,7 +33,7 @@ const PACKED_BYTES: usize = 1 << 10;
 /// Packed bytes that may become nothing: an empty part is small, and takes as long to unpack as thousands of bytes.
 const PADDING_BYTES_MAX: usize = 1 << 20;
 
-/// A stream, in the query.
+/// Query parameters that identify a stream.
 #[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct StreamQuery {
@@ -90,7 +90,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
 /// Refuses a NUL character, which no text in a store has: PostgreSQL would fail on it.
 fn refuse_nul(packed: &str) -> Result<(), ApiError> {
     match packed.contains("%00") {
-        true => Err(ApiError::new(Code::InvalidFieldValue, "the address has a NUL character, `%00`")),
+        true => Err(ApiError::new(Code::InvalidFieldValue, "the URL contains a NUL character, `%00`")),
         false => Ok(()),
     }
 }
@@ -148,7 +148,7 @@ impl RawBody {
         let mut body = request.into_body();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| {
-                let problem = format!("the body did not arrive whole: {error}");
+                let problem = format!("the body is incomplete: {error}");
                 ApiError::new(Code::InvalidRequestBody, problem)
             })?;
             let Some(piece) = frame.data_ref() else { continue };
@@ -184,7 +184,7 @@ pub(crate) fn is_packed(headers: &HeaderMap) -> Result<bool, ApiError> {
         "" | "identity" => Ok(false),
         "gzip" | "x-gzip" => Ok(true),
         _ => {
-            let message = "Content-Encoding: send the body as it is, or packed with gzip";
+            let message = "Content-Encoding: send the body uncompressed or compressed with gzip";
             Err(ApiError::new(Code::UnsupportedEncoding, message))
         }
     }
@@ -227,7 +227,8 @@ pub(crate) async fn unpacked(packed: &[u8], max: usize, incoming: IncomingBody) 
         written.map_err(|error| not_unpacked(unpacked.get_mut(), &error))?;
         padding += piece.len().saturating_sub(unpacked.get_ref().body.len() - before);
         if padding > PADDING_BYTES_MAX {
-            let message = "the packed body is mostly padding: pack it as a whole, or send it as it is";
+            let message =
+                "the compressed body is mostly padding: compress it in one piece, or send it uncompressed";
             return Err(ApiError::new(Code::InvalidRequestBody, message));
         }
         tokio::task::yield_now().await;
@@ -243,7 +244,7 @@ fn not_unpacked(unpacked: &mut Unpacked, error: &io::Error) -> ApiError {
 }
 
 fn no_gzip(error: &io::Error) -> ApiError {
-    ApiError::new(Code::InvalidRequestBody, format!("the body can't be unpacked: {error}"))
+    ApiError::new(Code::InvalidRequestBody, format!("the body cannot be decompressed: {error}"))
 }
 
 /// The body as JSON; the content type does not matter. The memory of its values counts for its tenant until the answer.
@@ -270,7 +271,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// The body of an operation that takes no wishes: nothing, or an object without members.
+/// The body of an operation without parameters: either empty or an empty object.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoMembers {}

@@ -73,8 +73,11 @@ async fn frame(
         Ok(Err(_)) => {
             counter!(PANICS).increment(1);
             tracing::error!(component = "api", %request_id, %method, %path, "Request panicked");
-            ApiError::new(Code::InternalError, "a defect of this server; its log has the request id")
-                .into_response()
+            ApiError::new(
+                Code::InternalError,
+                "internal server error; search the server's log for the request ID",
+            )
+            .into_response()
         }
         Err(_) => {
             let message = format!("the request took more than {} s", time_max.as_secs());

@@ -33,7 +33,7 @@ impl LastEventId {
     pub fn following(self, head: u64) -> Result<u64, ApiError> {
         let Self(last) = self;
         if last > head {
-            let problem = format!("is {last}, and the stream ends with event {head}");
+            let problem = format!("is {last}, but the stream ends with event {head}");
             let details = json!({ "field": HEADER, "head_sequence": head });
             return Err(ApiError::field(HEADER, problem).with_details(details));
         }

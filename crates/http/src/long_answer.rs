@@ -97,7 +97,7 @@ impl Reader {
                 }
                 Err(Refused { refusal: Refusal::Store(error), .. }) => return Err(error.into()),
                 Err(Refused { refusal: Refusal::Never { .. }, .. }) => {
-                    return Err(ApiError::new(Code::RateLimitExceeded, "the rate limit admits no unit"));
+                    return Err(ApiError::new(Code::RateLimitExceeded, "the rate limit allows no requests"));
                 }
             }
         }

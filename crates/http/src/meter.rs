@@ -310,7 +310,7 @@ fn error(refusal: Refusal, is_authentication: bool) -> ApiError {
         Refusal::Later { scope, limit, wait_us } => {
             let seconds = wait_us.max(1).unsigned_abs().div_ceil(1_000_000);
             let message =
-                format!("the limit of this {} is {}; come back in {seconds} s", words(scope), per(limit));
+                format!("the limit of this {} is {}; try again in {seconds} s", words(scope), per(limit));
             let refused = match is_authentication {
                 true => ApiError::auth(Code::RateLimitExceeded, "rate_limited", message),
                 false => ApiError::new(Code::RateLimitExceeded, message),
@@ -319,7 +319,7 @@ fn error(refusal: Refusal, is_authentication: bool) -> ApiError {
         }
         Refusal::Never { scope, limit, cost } => {
             let message = format!(
-                "the batch has {cost} events and the limit of this {} is {}: it can never pass; send {} at most",
+                "the batch has {cost} events, but the limit of this {} is {}: it can never be accepted; send {} at most",
                 words(scope),
                 per(limit),
                 limit.units

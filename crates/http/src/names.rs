@@ -63,7 +63,7 @@ pub(crate) fn query_of(uri: &Uri, names: Names, common: Names) -> Result<Option<
 /// The refusal of a parameter that an operation does not have.
 pub(crate) fn unknown_parameter(name: &str, names: Names) -> ApiError {
     let (shown, advice) = (shown(name), advice(name, names));
-    let message = format!("there is no parameter `{shown}`{advice}");
+    let message = format!("unknown parameter `{shown}`{advice}");
     ApiError::new(Code::InvalidFieldValue, message).with_details(json!({ "field": shown }))
 }
 
@@ -123,9 +123,9 @@ fn advice(given: &str, names: Names) -> String {
     let given = snake_case(&shown(given));
     let scored = names.iter().map(|name| (strsim::jaro_winkler(&given, &snake_case(name)), name));
     match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
-        None => ", and none is taken here".to_owned(),
+        None => "; this operation accepts none".to_owned(),
         Some((score, near)) if score >= NEAR_MIN => format!(": did you mean `{near}`?"),
-        Some(_) => format!(": take one of `{}`", names.join("`, `")),
+        Some(_) => format!("; expected one of `{}`", names.join("`, `")),
     }
 }
 
@@ -228,7 +228,7 @@ mod tests {
             assert_eq!((wanted.tenant_id.as_deref(), wanted.limit), (Some("a"), Some(3)));
         }
         assert!(read(r#"{"tenantid":"a"}"#).unwrap_err().contains("did you mean `tenantId`?"));
-        assert!(read(r#"{"qqq":"a"}"#).unwrap_err().contains("take one of `tenantId`, `limit`"));
+        assert!(read(r#"{"qqq":"a"}"#).unwrap_err().contains("expected one of `tenantId`, `limit`"));
         assert!(read(r#"["a",3]"#).unwrap_err().contains("expected an object"));
     }
 

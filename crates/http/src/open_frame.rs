@@ -110,7 +110,7 @@ async fn serve(State(frame): State<Frame>, request: Request, next: Next) -> Resp
         answered.unwrap_or_else(|_| {
             counter!(PANICS).increment(1);
             tracing::error!(component = "api", "Request panicked");
-            refuse(StatusCode::INTERNAL_SERVER_ERROR, "a defect of this server; its log has the cause")
+            refuse(StatusCode::INTERNAL_SERVER_ERROR, "internal server error; see the server's log")
         })
     };
     let time_max = Duration::from_secs(frame.limits.request_secs_max);
@@ -127,7 +127,10 @@ async fn serve(State(frame): State<Frame>, request: Request, next: Next) -> Resp
 /// The refusal of an address whose earlier answers leave no memory for this one; it is counted here.
 fn no_room() -> Response {
     counter!(SHARE_REFUSALS, "of" => "memory").increment(1);
-    refuse(StatusCode::SERVICE_UNAVAILABLE, "unread answers of this address hold its memory: read them")
+    refuse(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "unread responses have exhausted this client address's memory quota: read them first",
+    )
 }
 
 impl Frame {
@@ -135,15 +138,18 @@ impl Frame {
     async fn read(&self, account: Account, headers: &HeaderMap, mut body: Body) -> Result<Bytes, Response> {
         let mut incoming = IncomingBody::new(&self.under_way, account);
         while let Some(frame) = body.frame().await {
-            let frame =
-                frame.map_err(|_| refuse(StatusCode::BAD_REQUEST, "the body did not arrive whole"))?;
+            let frame = frame.map_err(|_| refuse(StatusCode::BAD_REQUEST, "the body is incomplete"))?;
             let Some(piece) = frame.data_ref() else { continue };
             if incoming.len() + piece.len() > self.limits.body_bytes_max {
                 let message = format!("the body is larger than {} bytes", self.limits.body_bytes_max);
                 return Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, &message));
             }
-            let busy =
-                |_| refuse(StatusCode::SERVICE_UNAVAILABLE, "requests of this address hold its memory");
+            let busy = |_| {
+                refuse(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "other requests have exhausted this client address's memory quota",
+                )
+            };
             incoming.push(piece).map_err(busy)?;
         }
         let body = incoming.finish();

@@ -23,18 +23,18 @@ use crate::under_way::KeptAnswer;
 
 /// The refusals that any operation with a credential may answer with.
 const REFUSALS: [(&str, &str); 6] = [
-    ("400", "A parameter or a member of the body is unknown or has an invalid value"),
+    ("400", "A parameter or body field is unknown or has an invalid value"),
     ("401", "No valid credential"),
-    ("403", "The credential does not reach as far"),
+    ("403", "The credential lacks the required permission or scope"),
     ("429", "`RATE_LIMIT_EXCEEDED`"),
-    ("500", "A defect, or a failure of the database; the server's log has the request's id"),
+    ("500", "An internal error or database failure; search the server's log for the request ID"),
     ("503", "Overloaded, draining, or an unavailable database: nothing was done"),
 ];
 
 /// The refusals that any operation with a body may answer with.
 const REFUSALS_OF_BODIES: [(&str, &str); 2] = [
-    ("413", "The body, or what it takes as values, is larger than the limits allow"),
-    ("415", "`UNSUPPORTED_ENCODING`: the body is packed, and not with gzip"),
+    ("413", "The body exceeds the size limit, either as sent or when parsed"),
+    ("415", "`UNSUPPORTED_ENCODING`: the body uses an encoding other than gzip"),
 ];
 
 /// One subsystem's part of a listener's description.
@@ -193,7 +193,7 @@ fn add_error_responses(operation: &mut Value, schema: &Value) {
             continue;
         }
         if matches!(status.as_str(), "429" | "503") {
-            let about = "Seconds after which the same request may pass";
+            let about = "Seconds to wait before retrying";
             response["headers"]["Retry-After"] =
                 json!({ "schema": { "type": "integer" }, "description": about });
         }

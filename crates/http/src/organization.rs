@@ -47,7 +47,7 @@ impl Member {
         let named = headers.get(HEADER).map(|value| value.to_str().unwrap_or_default().trim());
         let organization = match named {
             Some(text) => {
-                let id = text.parse().map_err(|_| ApiError::field(HEADER, "is no UUID"))?;
+                let id = text.parse().map_err(|_| ApiError::field(HEADER, "is not a UUID"))?;
                 if !principal.scope.includes_tenant(TenantId::new(id)) {
                     return Err(ApiError::field("tenant_id", format!("differs from {HEADER}")));
                 }
@@ -72,7 +72,7 @@ impl Member {
         }
         // A trigger sees and affects every store of the organization.
         if !self.principal.store_ids.is_empty() {
-            let message = "the credential is for single stores, and triggers are the whole organization's";
+            let message = "the credential is restricted to specific stores, but triggers belong to the whole organization";
             return Err(ApiError::auth(Code::InsufficientPermissions, "store_access_denied", message));
         }
         Ok(self.organization)
@@ -84,7 +84,7 @@ impl Member {
     /// As of [`Self::any`]; and `MISSING_REQUIRED_FIELD` if the credential is for all organizations.
     pub fn one(&self, permission: Permission) -> Result<TenantId, ApiError> {
         self.any(permission)?.ok_or_else(|| {
-            let problem = "name the organization: this credential is for all of them";
+            let problem = "specify the organization: this credential covers all organizations";
             ApiError::new(Code::MissingRequiredField, format!("{HEADER}: {problem}"))
                 .with_details(json!([{ "field": HEADER, "problem": problem }]))
         })

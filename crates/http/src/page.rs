@@ -49,14 +49,14 @@ pub struct Page<T> {
     pub next: Option<u64>,
 }
 
-/// A page's place in its list.
+/// Pagination details.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Pagination {
-    /// Items on the list.
+    /// The total number of items.
     pub total: u64,
-    /// Items on a page.
+    /// Page size.
     pub limit: usize,
-    /// Items before the page.
+    /// The number of items before this page.
     pub offset: u64,
     /// Whether more items follow.
     pub has_more: bool,
@@ -110,9 +110,9 @@ impl<T: ToSchema> ToSchema for Page<T> {
 #[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct PageQuery {
-    /// Items on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before, which is the number of items to skip. Also called `offset`.
+    /// The `next` value from the previous page, which is the number of items to skip. Alias: `offset`.
     #[serde(default, alias = "offset")]
     cursor: u64,
 }
@@ -160,6 +160,6 @@ impl PageQuery {
 pub fn limit(given: Option<usize>) -> Result<usize, ApiError> {
     match given.unwrap_or(LIMIT_DEFAULT) {
         limit @ 1..=LIMIT_MAX => Ok(limit),
-        limit => Err(ApiError::field("limit", format!("is {limit}: take 1 to {LIMIT_MAX}"))),
+        limit => Err(ApiError::field("limit", format!("is {limit}; must be 1 to {LIMIT_MAX}"))),
     }
 }

@@ -100,7 +100,11 @@ impl<S: Clone + Send + Sync + 'static> Route<S> {
     fn on_erased(mut self, annotation: fn() -> Annotation, handler: ErasedHandler<S>) -> Self {
         let annotation = annotation();
         let path = annotation.path.clone();
-        debug_assert!(self.path.is_empty() || self.path == path, "{} and {path} are one route", self.path);
+        debug_assert!(
+            self.path.is_empty() || self.path == path,
+            "{} and {path} are the same route",
+            self.path
+        );
         for method in &annotation.methods {
             self.methods = self.methods.on(method.to_method_filter(), handler.clone());
         }

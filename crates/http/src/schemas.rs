@@ -8,64 +8,64 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-/// The body of a refusal. The header `X-Error-Code` has its code, whatever the shape.
+/// An error response body. In every format, the `X-Error-Code` header contains the code.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Refusal {
-    /// The standard shape.
+    /// The standard format.
     Standard(StandardRefusal),
-    /// That of a credential, a permission, or a credential's rate limit.
+    /// The format for authentication, permission and credential rate limit errors.
     Credential(CredentialRefusal),
-    /// That of the agents' endpoints.
+    /// The format used by the agent endpoints.
     Agents(AgentsRefusal),
 }
 
-/// A refusal in the standard shape.
+/// An error response in the standard format.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StandardRefusal {
-    /// The problem.
+    /// The error.
     pub error: RefusalReason,
 }
 
-/// A problem of a request.
+/// A request error.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RefusalReason {
     /// A stable code, such as `EVENT_NOT_FOUND`.
     pub code: String,
-    /// The code's number.
+    /// The numeric error code.
     pub numeric_code: u16,
-    /// For people.
+    /// A human-readable message.
     pub message: String,
-    /// The request's id, which the server's log has, too.
+    /// The request ID, which also appears in the server's log.
     pub request_id: String,
-    /// For programs; its form depends on the code.
+    /// Machine-readable details; the structure depends on the code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub details: Option<Value>,
-    /// Seconds after which the same request may pass.
+    /// Seconds to wait before retrying.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u64>,
 }
 
-/// The refusal of a credential.
+/// A credential error.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CredentialRefusal {
-    /// For people.
+    /// A human-readable message.
     pub error: String,
-    /// A stable word, such as `invalid_api_key`.
+    /// A stable code, such as `invalid_api_key`.
     pub code: String,
     /// The request's id.
     pub request_id: String,
 }
 
-/// A refusal of an agent's endpoint.
+/// An error from an agent endpoint.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AgentsRefusal {
     /// `false`.
     pub success: bool,
-    /// For people.
+    /// A human-readable message.
     pub error: String,
     /// A stable code.
     pub code: String,
@@ -82,7 +82,7 @@ pub struct Stream {
     pub store_id: Uuid,
 }
 
-/// An endpoint of a chain.
+/// A chain's RPC endpoint.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Endpoint {
     /// Its name.
@@ -91,10 +91,10 @@ pub struct Endpoint {
     pub breaker: String,
 }
 
-/// An event as its agent signed it. Other members are taken, and neither kept nor signed.
+/// An event as signed by its agent. Other fields are accepted, but are neither stored nor signed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Envelope {
-    /// The version of the byte rules: 1.
+    /// The encoding version: 1.
     pub ves_version: u32,
     /// The event's id, chosen by its author.
     pub event_id: Uuid,
@@ -104,7 +104,7 @@ pub struct Envelope {
     pub store_id: Uuid,
     /// The agent that signed.
     pub source_agent_id: Uuid,
-    /// Which of the agent's keys signed.
+    /// The ID of the agent's signing key.
     pub agent_key_id: u32,
     /// The type of the entity that the event is about, 1 to 128 bytes.
     pub entity_type: String,
@@ -112,7 +112,7 @@ pub struct Envelope {
     pub entity_id: String,
     /// The type of the event, 1 to 256 bytes.
     pub event_type: String,
-    /// The author's time, RFC 3339; signed byte for byte, and never used for order.
+    /// The author's timestamp, RFC 3339; signed byte for byte, and never used for ordering.
     pub created_at: String,
     /// 0 for a plain payload, 1 for an encrypted one.
     pub payload_kind: u32,
@@ -132,7 +132,7 @@ pub struct Envelope {
     /// 0, 1 or absent: Ed25519.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agent_signature_scheme: Option<u32>,
-    /// The command that the event answers; not signed.
+    /// The command that caused the event; not signed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_id: Option<Uuid>,
     /// The version of the entity that the author saw; not signed.
@@ -140,10 +140,10 @@ pub struct Envelope {
     pub base_version: Option<u64>,
 }
 
-/// An event of the line: the envelope with its number and its time.
+/// A sequenced event: the envelope with its sequence number and time.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SequencedEvent {
-    /// The version of the byte rules: 1.
+    /// The encoding version: 1.
     pub ves_version: u32,
     /// The event's id, chosen by its author.
     pub event_id: Uuid,
@@ -153,7 +153,7 @@ pub struct SequencedEvent {
     pub store_id: Uuid,
     /// The agent that signed.
     pub source_agent_id: Uuid,
-    /// Which of the agent's keys signed.
+    /// The ID of the agent's signing key.
     pub agent_key_id: u32,
     /// The type of the entity that the event is about.
     pub entity_type: String,
@@ -161,7 +161,7 @@ pub struct SequencedEvent {
     pub entity_id: String,
     /// The type of the event.
     pub event_type: String,
-    /// The author's time, as it was signed.
+    /// The author's timestamp, as signed.
     pub created_at: String,
     /// 0 for a plain payload, 1 for an encrypted one.
     pub payload_kind: u32,
@@ -184,42 +184,42 @@ pub struct SequencedEvent {
     /// 0, 1 or absent: Ed25519.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agent_signature_scheme: Option<u32>,
-    /// The command that the event answers.
+    /// The command that caused the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_id: Option<Uuid>,
     /// The version of the entity that the author saw.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_version: Option<u64>,
-    /// Its number in the stream, from 1.
+    /// Its sequence number in the stream, starting at 1.
     pub sequence_number: u64,
-    /// The time at which it got its number.
+    /// When the event was sequenced.
     #[schema(format = "date-time")]
     pub sequenced_at: String,
-    /// Its receipt, if the request asks for it.
+    /// Its receipt, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receipt: Option<Receipt>,
 }
 
-/// The sequencer's signed statement that an event has its number since its time. Hashes and signatures are bare hex.
+/// The sequencer's signed statement of an event's sequence number and when it was assigned. Hashes and signatures are unprefixed hex.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Receipt {
-    /// The sequencer that gave the number.
+    /// The sequencer that assigned the sequence number.
     pub sequencer_id: Uuid,
     /// The event.
     pub event_id: Uuid,
-    /// Its number in the stream.
+    /// Its sequence number in the stream.
     pub sequence_number: u64,
-    /// The time at which it got its number.
+    /// When the event was sequenced.
     #[schema(format = "date-time")]
     pub sequenced_at: String,
-    /// The hash of stream, event, number and signing hash.
+    /// The hash of the stream, event, sequence number and signing hash.
     pub receipt_hash: String,
     /// `ed25519`.
     pub signature_alg: String,
     /// The signature over `receiptHash`.
     pub sequencer_signature: String,
-    /// Which of the sequencer's keys signed.
+    /// The version of the sequencer's signing key.
     pub sequencer_key_version: u32,
     /// 1: Ed25519.
     pub receipt_signature_scheme: u32,
@@ -227,11 +227,11 @@ pub struct Receipt {
     pub tenant_id: Uuid,
     /// The stream's store.
     pub store_id: Uuid,
-    /// The signature over the time, which the other one leaves open.
+    /// A second signature that covers the time, which the first does not.
     pub attestation: Attestation,
 }
 
-/// A signature over number, time, sequencer and key version of a receipt.
+/// A signature over a receipt's sequence number, time, sequencer and key version.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Attestation {
     /// 2 if the signature covers `hash` itself, 3 if it covers the root that `path` leads to.
@@ -245,7 +245,7 @@ pub struct Attestation {
     pub signature: String,
 }
 
-/// A Merkle root over a range of a stream, chained to the commitment before it. Roots are bare hex.
+/// A Merkle root over a range of a stream, chained to the previous commitment. Roots are unprefixed hex.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Commitment {
     /// Its id.
@@ -254,40 +254,40 @@ pub struct Commitment {
     pub tenant_id: Uuid,
     /// The stream's store.
     pub store_id: Uuid,
-    /// The version of the byte rules.
+    /// The encoding version.
     pub ves_version: u32,
     /// Levels of the tree above its leaves.
     pub tree_depth: u32,
     /// Events in the tree.
     pub leaf_count: u32,
-    /// Leaves of the tree with its padding.
+    /// The number of leaves, including padding.
     pub padded_leaf_count: u32,
     /// The root over the events.
     pub merkle_root: String,
-    /// `new_state_root` of the commitment before it.
+    /// The `new_state_root` of the previous commitment.
     pub prev_state_root: String,
-    /// The state of the chain after this commitment.
+    /// The state root after this commitment.
     pub new_state_root: String,
-    /// The first event's number.
+    /// The first sequence number.
     pub sequence_start: u64,
-    /// The last event's number.
+    /// The last sequence number.
     pub sequence_end: u64,
-    /// The time at which it was made.
+    /// When it was created.
     #[schema(format = "date-time")]
     pub committed_at: String,
-    /// The wrong commitment that this one replaces.
+    /// The incorrect commitment that this one replaces.
     pub corrects: Option<Uuid>,
-    /// The commitment that replaces this one, which is wrong.
+    /// The correction that replaces this commitment.
     pub corrected_by: Option<Uuid>,
-    /// The reason of the correction.
+    /// The reason for the correction.
     pub correction_reason: Option<String>,
     /// `valid`, or `corrected`.
     pub status: String,
     /// Its position in the stream's chain of commitments, from 1.
     pub chain_position: u64,
-    /// Its author: a client, or the node by itself.
+    /// Whether a client requested it or the node created it automatically.
     pub origin: String,
-    /// The outside chain that has its anchor.
+    /// The external chain on which it is anchored.
     pub chain_id: Option<u64>,
     /// The anchor's transaction.
     pub chain_tx_hash: Option<String>,
@@ -296,11 +296,11 @@ pub struct Commitment {
     /// The time of the anchor.
     #[schema(format = "date-time")]
     pub anchored_at: Option<String>,
-    /// Whether it is anchored on an outside chain.
+    /// Whether it is anchored on an external chain.
     pub is_anchored: bool,
 }
 
-/// A commitment in a proof, without the members that the node adds later. Roots are bare hex.
+/// A commitment in a proof, without the fields that the node adds later. Roots are unprefixed hex.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ProvenCommitment {
     /// Its id.
@@ -309,28 +309,28 @@ pub struct ProvenCommitment {
     pub tenant_id: Uuid,
     /// The stream's store.
     pub store_id: Uuid,
-    /// The version of the byte rules.
+    /// The encoding version.
     pub ves_version: u32,
     /// Levels of the tree above its leaves.
     pub tree_depth: u32,
     /// Events in the tree.
     pub leaf_count: u32,
-    /// Leaves of the tree with its padding.
+    /// The number of leaves, including padding.
     pub padded_leaf_count: u32,
     /// The root over the events.
     pub merkle_root: String,
-    /// `new_state_root` of the commitment before it.
+    /// The `new_state_root` of the previous commitment.
     pub prev_state_root: String,
-    /// The state of the chain after this commitment.
+    /// The state root after this commitment.
     pub new_state_root: String,
-    /// The first event's number.
+    /// The first sequence number.
     pub sequence_start: u64,
-    /// The last event's number.
+    /// The last sequence number.
     pub sequence_end: u64,
-    /// The time at which it was made.
+    /// When it was created.
     #[schema(format = "date-time")]
     pub committed_at: String,
-    /// The wrong commitment that this one replaces; absent if it replaces none.
+    /// The incorrect commitment that this one replaces; absent if it is not a correction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corrects: Option<Uuid>,
 }

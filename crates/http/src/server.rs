@@ -52,7 +52,7 @@ pub enum Error {
         cause: io::Error,
     },
     /// The certificate or its key can't be used.
-    #[error("no TLS: {0}")]
+    #[error("TLS setup failed: {0}")]
     Tls(String),
     /// Connections were still open when the time to drain was over.
     #[error("connections were still open {0} s after the drain began")]
@@ -294,7 +294,7 @@ impl Ends {
                 tracing::debug!(component = "api", %error, %peer, "Connection ended early");
             }
             None => {
-                let cause = "a newer one needed its place, or its client read too slowly";
+                let cause = "evicted for a newer connection, or the client read too slowly";
                 tracing::debug!(component = "api", %peer, cause, "Connection closed");
             }
         }

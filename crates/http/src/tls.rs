@@ -23,11 +23,11 @@ const READ_AGAIN: Duration = Duration::from_secs(2);
 /// HTTP/2 as the handshake names it.
 pub(crate) const HTTP_2: &[u8] = b"h2";
 
-/// The files of a certificate and its key; without both the listener speaks plain HTTP.
+/// The certificate and key files; if neither is set, the listener uses plain HTTP.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsConfig {
-    /// The certificate in PEM, with those of its issuers behind it. A new one is taken within seconds, without a restart.
+    /// The PEM certificate, followed by its issuer chain. Changes are loaded within seconds, without a restart.
     pub certificate_file: Option<PathBuf>,
     /// The private key of the certificate in PEM.
     pub key_file: Option<PathBuf>,
@@ -37,8 +37,8 @@ impl TlsConfig {
     /// The fault of these settings; none if there is no fault.
     pub fn problem(&self) -> Option<&'static str> {
         match (&self.certificate_file, &self.key_file) {
-            (Some(_), None) => Some("key_file (TLS_KEY_FILE) is missing beside certificate_file"),
-            (None, Some(_)) => Some("certificate_file (TLS_CERTIFICATE_FILE) is missing beside key_file"),
+            (Some(_), None) => Some("key_file (TLS_KEY_FILE) is required with certificate_file"),
+            (None, Some(_)) => Some("certificate_file (TLS_CERTIFICATE_FILE) is required with key_file"),
             _ => None,
         }
     }
@@ -144,7 +144,7 @@ fn read(certificate_file: &Path, key_file: &Path) -> Result<CertifiedKey, String
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
         .map_err(|error| refuse(certificate_file, error.to_string()))?;
     if chain.is_empty() {
-        return Err(refuse(certificate_file, "it holds no certificate in PEM".to_owned()));
+        return Err(refuse(certificate_file, "it contains no certificate in PEM format".to_owned()));
     }
     let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| refuse(key_file, error.to_string()))?;
     CertifiedKey::from_der(chain, key, &default_provider())

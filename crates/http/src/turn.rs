@@ -69,7 +69,7 @@ impl Access {
             Ok(share) => Ok(Turn { _share: share }),
             Err(_) => {
                 counter!(SHARE_REFUSALS, "of" => "turns").increment(1);
-                let message = "this tenant's other requests of this kind are still worked on: send fewer at a time; nothing was done";
+                let message = "this tenant has too many requests of this kind in progress: send fewer at a time; nothing was done";
                 Err(ApiError::new(Code::ServiceUnavailable, message))
             }
         }

@@ -53,8 +53,7 @@ pub(crate) fn busy(shortage: Shortage) -> ApiError {
     counter!(SHARE_REFUSALS, "of" => "memory").increment(1);
     let Shortage { account, held, is_own, unmoved } = shortage;
     if !is_own {
-        let message = "the requests and unread answers of others hold the memory that this request needs; nothing was done, try \
-                       again";
+        let message = "other clients' requests and unread responses are using the memory that this request needs; nothing was done, try again";
         return ApiError::new(Code::ServiceUnavailable, message);
     }
     let (holder, details) = match account {
@@ -63,8 +62,7 @@ pub(crate) fn busy(shortage: Shortage) -> ApiError {
         Account::Operators => ("node's administrators", json!({ "bytes_held": held })),
     };
     let message = format!(
-        "the requests and unread answers of this {holder} hold all the memory that it may have here: read or close them; nothing \
-         was done"
+        "the requests and unread responses of this {holder} have exhausted the memory quota: read or close them; nothing was done"
     );
     let refused = ApiError::new(Code::ServiceUnavailable, message).with_details(details);
     refused.with_retry_after(unmoved.as_secs().clamp(1, RETRY_SECS_MAX))

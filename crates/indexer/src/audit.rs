@@ -111,7 +111,7 @@ impl<'t> Pass<'t> {
             return;
         }
         if self.trace.blocks.last().is_none_or(|(_, _, head)| *head < number) {
-            let expected = "no event of the indexer behind its checkpoint";
+            let expected = "no indexer event after its checkpoint";
             let found = || self.trace.at(Some(number), expected, event.envelope.event_type.clone());
             self.found.entry(None).or_insert_with(found);
         } else if let Ok(says) = serde_json::from_str::<Says>(event.envelope.payload.text()) {
@@ -162,7 +162,7 @@ impl<'t> Pass<'t> {
         let blocks = &self.trace.blocks;
         let (height, _, head) = blocks.get(covering)?;
         if says.block_number > *height {
-            return Some((*head, *height, format!("nothing above block {height} that is not taken back")));
+            return Some((*head, *height, format!("only retracted events above block {height}")));
         }
         let at = blocks.binary_search_by_key(&says.block_number, |(height, ..)| *height).ok()?;
         let (height, hash, head) = blocks.get(at)?;

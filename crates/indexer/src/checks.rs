@@ -53,8 +53,8 @@ fn own_state<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ChainS
 
 /// Every check of the indexer.
 pub const CHECKS: &[Check<IndexerFacts>] = &[
-    Check { name: "indexer_lag", about: "chains' logs are on the line as they come", judge: lag },
-    Check { name: "indexer_endpoints", about: "chains' endpoints answer", judge: endpoints },
+    Check { name: "indexer_lag", about: "chain indexing is up to date", judge: lag },
+    Check { name: "indexer_endpoints", about: "RPC endpoints are responding", judge: endpoints },
 ];
 
 /// The checks' thresholds, with the unit in the name.
@@ -67,10 +67,10 @@ mod threshold {
     pub(super) const STILL_FAIL_SECS: i64 = 3_600;
 }
 
-const RESTART: &str = "bowline doctor --check indexer_endpoints; if they are well: docker compose restart ponder-indexers \
-                       (systemctl restart bowline-ponder-indexers), which goes on where it was";
+const RESTART: &str = "bowline doctor --check indexer_endpoints; if they are healthy: docker compose restart ponder-indexers (systemctl \
+ restart bowline-ponder-indexers), which resumes from the checkpoint";
 
-const STOPPED: &str = "fix the cause; the indexer continues by itself (bowline doctor --check indexer_endpoints tells of endpoints)";
+const STOPPED: &str = "fix the cause; the indexer resumes automatically (for endpoint status: bowline doctor --check indexer_endpoints)";
 
 fn lag(facts: &IndexerFacts) -> Finding {
     let sources = match &facts.sources {
@@ -89,26 +89,26 @@ fn lag(facts: &IndexerFacts) -> Finding {
     let oldest = sources.iter().map(still).max().unwrap_or(0);
     let behind = chains.iter().filter_map(|chain| chain.lag_blocks).max().unwrap_or(0);
     let stopped = chains.iter().find_map(|chain| {
-        let cause = chain.last_error.as_deref().unwrap_or("it does not say why");
+        let cause = chain.last_error.as_deref().unwrap_or("no reason was reported");
         (chain.state == Some(ChainState::Away))
-            .then(|| format!("chain {} stands still: {cause}", chain.chain_id))
+            .then(|| format!("chain {} is stalled: {cause}", chain.chain_id))
     });
     let finding = if let Some(cause) = stopped {
         Finding::fail(cause, STOPPED)
     } else if oldest >= threshold::STILL_FAIL_SECS {
-        Finding::fail("nothing of a chain has come onto the line for an hour", RESTART)
+        Finding::fail("indexing of a chain has not advanced for an hour", RESTART)
     } else if oldest >= threshold::STILL_WARN_SECS {
-        Finding::warn("nothing of a chain has come onto the line for minutes", RESTART)
+        Finding::warn("indexing of a chain has not advanced for minutes", RESTART)
     } else if behind > threshold::LAG_BLOCKS {
         Finding::warn(
             "a chain is behind",
-            "wait while it catches up (bowline indexer status tells how long); else give it a faster endpoint",
+            "wait for it to catch up (bowline indexer status shows an estimate), or configure a faster endpoint",
         )
     } else {
-        Finding::ok("chains are on the line as they come")
+        Finding::ok("chain indexing is up to date")
     };
     let finding = finding.held_against("blocks behind, at most", behind, threshold::LAG_BLOCKS).held_against(
-        "seconds that a checkpoint stands still",
+        "seconds since a checkpoint advanced",
         oldest,
         threshold::STILL_WARN_SECS,
     );
@@ -129,21 +129,22 @@ fn endpoints(facts: &IndexerFacts) -> Finding {
     let mine: Vec<&ChainFacts> = chains.iter().filter(|chain| !chain.endpoints.is_empty()).collect();
     if mine.is_empty() {
         return Finding::skipped(
-            "the process that was asked indexes no chain: give the indexer's address with --listener indexer=URL or INDEXER_STATUS_URL",
+            "the queried process indexes no chain: specify the indexer's address with --listener indexer=URL or INDEXER_STATUS_URL",
         );
     }
     let is_away = |endpoint: &&EndpointState| endpoint.breaker == BreakerState::Open;
     let away = mine.iter().flat_map(|chain| chain.endpoints.iter().filter(is_away)).count();
     let cut_off = mine.iter().find(|chain| chain.endpoints.iter().all(|one| is_away(&one)));
-    let fix =
-        "check <NET>_RPC_URL and the endpoints' limits, or add an endpoint; the indexer goes on by itself";
+    let fix = "check <NET>_RPC_URL and the endpoints' limits, or add an endpoint; the indexer resumes automatically";
     let finding = match cut_off {
         Some(chain) => {
-            let error = chain.last_error.as_deref().unwrap_or("it does not answer");
-            Finding::fail(format!("no endpoint of chain {} answers: {error}", chain.chain_id), fix)
+            let error = chain.last_error.as_deref().unwrap_or("it does not respond");
+            Finding::fail(format!("no endpoint of chain {} responds: {error}", chain.chain_id), fix)
         }
-        None if away > 0 => Finding::warn("endpoints are unavailable; others replace them", fix),
-        None => Finding::ok("chains' endpoints answer"),
+        None if away > 0 => {
+            Finding::warn("some endpoints are unavailable; others are being used instead", fix)
+        }
+        None => Finding::ok("RPC endpoints are responding"),
     };
     let finding = finding.held_against("unavailable endpoints", away, 1);
     mine.iter()

@@ -32,11 +32,11 @@ pub struct Config {
     pub chains: Vec<ChainConfig>,
     /// Seconds after which a chain is taken over from a process that died.
     pub lease_secs: u64,
-    /// Seconds that an endpoint may take to answer.
+    /// RPC timeout in seconds.
     pub call_secs_max: u64,
-    /// Seconds that an endpoint which failed is left alone at first; five times as long at most.
+    /// Initial backoff for a failed endpoint, in seconds; it grows to at most five times this value.
     pub breaker_open_secs: u64,
-    /// The address of the indexer's own status listener, without a credential: 127.0.0.1:42069; none if absent.
+    /// The address of the indexer's unauthenticated status listener, such as 127.0.0.1:42069; disabled if omitted.
     pub status_address: Option<SocketAddr>,
 }
 
@@ -57,41 +57,40 @@ impl Default for Config {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ChainConfig {
-    /// Its id by EIP-155.
+    /// The EIP-155 chain ID.
     pub chain_id: u64,
-    /// Its name for people; a known chain has one.
+    /// The display name; known chains have a default.
     pub name: Option<String>,
-    /// Addresses of its JSON-RPC endpoints, with commas between them. They may hold keys, so they are never shown.
+    /// Comma-separated URLs of its JSON-RPC endpoints. They may contain keys, so they are never shown.
     pub rpc_urls: Secret,
-    /// The first block, if the chain was not indexed before; 0 stands for the registries' first block where that is known.
+    /// The first block, if the chain has not been indexed before; 0 means the registries' first block, where known.
     pub start_block: u64,
-    /// Blocks on top that a block must have before it is read. If absent, a known chain has its own number, at which
-    /// its blocks count as final, and other chains have 0.
+    /// Confirmations required before a block is indexed. Defaults to the finality depth for known chains, and to 0 for others.
     pub confirmations: Option<u64>,
-    /// Whether only blocks are read that the chain calls final.
+    /// Whether to index only blocks that the chain reports as finalized.
     pub finalized: bool,
-    /// Where the ERC-8004 registries are, if not where this chain has them.
+    /// Overrides for the chain's ERC-8004 registry addresses.
     pub registries: Registries,
-    /// Whether the registries of 2025 are read too, where a known chain has them.
+    /// Whether to also index the 2025 registries, on known chains that have them.
     pub legacy: bool,
     /// Other contracts.
     pub contracts: Vec<ContractConfig>,
-    /// Contracts that make others, whose logs are followed from then on; 5,000 of them at most.
+    /// Factory contracts. The logs of up to 5,000 contracts that they create are indexed from creation onward.
     pub factories: Vec<FactoryConfig>,
-    /// Transfers of the chain's own currency: 64 kinds at most. The first one that fits a transaction names its event.
+    /// Up to 64 filters for native currency transfers. The first that matches a transaction names its event.
     pub transfers: Vec<TransferConfig>,
-    /// Events each so many blocks: 64 at most.
+    /// Up to 64 block intervals that emit periodic events.
     pub intervals: Vec<IntervalConfig>,
-    /// Functions that are asked while the chain is live: 64 at most.
+    /// Up to 64 contract functions to poll while the chain is live.
     pub reads: Vec<ReadConfig>,
-    /// The first block in which calls, transfers and intervals are followed. Each block with calls or transfers costs a request, so a
-    /// late one spares the past.
+    /// The first block in which calls, transfers and intervals are indexed. Each block with calls or transfers costs a request, so a
+    /// later start reduces backfill.
     pub follow_start_block: u64,
-    /// Blocks that are asked for at once at most; fewer if an endpoint can't answer so many.
+    /// Maximum blocks per request; reduced if an endpoint cannot return that many.
     pub range_max: u64,
-    /// Requests a second to each endpoint; 0 is any number.
+    /// Maximum requests per second to each endpoint; 0 for no limit.
     pub requests_per_sec: u32,
-    /// Milliseconds between two looks at the chain's head.
+    /// Milliseconds between polls of the chain's head.
     pub poll_ms: u64,
 }
 
@@ -119,7 +118,7 @@ impl Default for ChainConfig {
     }
 }
 
-/// Addresses of the registries. What is absent is where a known chain has it; the zero address leaves one out.
+/// Registry addresses. Omitted ones use a known chain's defaults; the zero address disables a registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Registries {
@@ -131,17 +130,17 @@ pub struct Registries {
     pub validation: Option<String>,
 }
 
-/// A contract that is no ERC-8004 registry.
+/// A contract other than an ERC-8004 registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContractConfig {
     /// The value of `registry` in its events.
     pub name: String,
-    /// Where it is.
+    /// The contract's address.
     pub address: String,
-    /// Its ABI: the JSON array, a compiler's object with one under `abi`, or the path of a file with either.
+    /// The ABI: a JSON array, a compiler artifact with an `abi` field, or the path to a file containing either.
     pub abi: Value,
-    /// Whether transactions that are sent to it have events too, by the functions of its ABI.
+    /// Whether transactions sent to the contract also produce events, decoded with its ABI.
     #[serde(default)]
     pub calls: bool,
 }
@@ -170,7 +169,7 @@ impl Config {
         for (index, chain) in self.chains.iter().enumerate() {
             if !seen.insert(chain.chain_id) {
                 problems
-                    .push(format!("indexer.chains[{index}]: the chain {} is there twice", chain.chain_id));
+                    .push(format!("indexer.chains[{index}]: the chain {} is listed twice", chain.chain_id));
             }
             let of_chain = chain.problems();
             problems.extend(of_chain.into_iter().map(|problem| format!("indexer.chains[{index}].{problem}")));
@@ -214,7 +213,7 @@ impl ChainConfig {
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.chain_id == 0 || self.chain_id > CHAIN_ID_MAX {
-            problems.push(format!("chain_id: no chain has the id {}", self.chain_id));
+            problems.push(format!("chain_id: {} is not a valid chain ID", self.chain_id));
         }
         if let Err(problem) = endpoint_addresses(&self.rpc_urls) {
             problems.push(format!("rpc_urls: {problem}"));
@@ -297,7 +296,9 @@ impl ChainConfig {
 pub(crate) fn check_name(name: &str, place: &str) -> Result<(), String> {
     let is_taken = Decoder::is_registry(name) || TAKEN_NAMES.contains(&name);
     if name.is_empty() || name.len() > NAME_BYTES_MAX || is_taken {
-        return Err(format!("{place}.name must be 1 to {NAME_BYTES_MAX} bytes and no registry's"));
+        return Err(format!(
+            "{place}.name must be 1 to {NAME_BYTES_MAX} bytes and must not be a registry name"
+        ));
     }
     Ok(())
 }

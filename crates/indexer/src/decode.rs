@@ -130,7 +130,7 @@ impl Decoder {
     fn insert(&mut self, address: EvmAddress, contract: Contract) -> Result<(), String> {
         match self.contracts.insert(address, contract) {
             None => Ok(()),
-            Some(_) => Err(format!("{address} is there twice")),
+            Some(_) => Err(format!("{address} is listed twice")),
         }
     }
 

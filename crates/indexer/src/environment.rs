@@ -88,7 +88,7 @@ impl Config {
             match value("FINALIZED").as_deref() {
                 Some("true") => chain.finalized = true,
                 Some("false") => chain.finalized = false,
-                Some(_) => problems.push(format!("{network}_FINALIZED is neither true nor false")),
+                Some(_) => problems.push(format!("{network}_FINALIZED must be true or false")),
                 None => {}
             }
         }

@@ -403,7 +403,7 @@ fn raw(log: &Log) -> Map<String, Value> {
 pub(crate) fn payload_fields(payload: &str) -> Result<Map<String, Value>, String> {
     match json_value(payload) {
         Ok(Value::Object(fields)) => Ok(fields),
-        Ok(_) => Err("a payload is no object".to_owned()),
+        Ok(_) => Err("a payload is not an object".to_owned()),
         Err(error) => Err(format!("a payload can't be read: {error}")),
     }
 }

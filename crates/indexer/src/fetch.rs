@@ -54,7 +54,10 @@ pub(crate) async fn header(rpc: &Rpc, number: u64) -> Result<Block, Halt> {
     let block = rpc.block(number).await?;
     let block = block.ok_or_else(|| Halt::unserved(rpc.name(), format!("has no block {number}")))?;
     if block.number() != number {
-        return Err(Halt::unserved(rpc.name(), format!("gives block {} for {number}", block.number())));
+        return Err(Halt::unserved(
+            rpc.name(),
+            format!("returned block {} instead of {number}", block.number()),
+        ));
     }
     Ok(block)
 }
@@ -106,7 +109,7 @@ impl BlockReader {
         let logs = self.logs(Span::Range(from, to)).await?;
         let others = self.other_events(from, &last).await?;
         if header(rpc, to).await?.hash() != last.hash() {
-            return Err(Halt::unserved(rpc.name(), format!("changed its mind about block {to}")));
+            return Err(Halt::unserved(rpc.name(), format!("returned conflicting data for block {to}")));
         }
         let logs = in_order(logs);
         self.check(&logs)?;
@@ -118,7 +121,10 @@ impl BlockReader {
             let (hash, _) =
                 *known.entry(log.block_number()).or_insert((log.block_hash(), log.block_timestamp()));
             if !is_inside || hash != log.block_hash() {
-                return Err(Halt::unserved(rpc.name(), format!("mixes blocks in {from} to {to}")));
+                return Err(Halt::unserved(
+                    rpc.name(),
+                    format!("returned inconsistent blocks in {from} to {to}"),
+                ));
             }
         }
         let events = logs.iter().map(Log::block_number).chain(others.iter().map(|event| event.block.number));
@@ -131,7 +137,7 @@ impl BlockReader {
         for block in &blocks {
             if let Some((hash, time)) = known.get_mut(&block.number()) {
                 if *hash != block.hash() {
-                    let problem = format!("has logs of another block {}", block.number());
+                    let problem = format!("returned logs from a different block {}", block.number());
                     return Err(Halt::unserved(rpc.name(), problem));
                 }
                 *time = Some(block.timestamp());
@@ -169,7 +175,7 @@ impl BlockReader {
         for pair in blocks.windows(2) {
             if pair[1].parent_hash() != pair[0].hash() {
                 let problem =
-                    format!("has a block {} that does not follow on the one before it", pair[1].number());
+                    format!("returned a block {} that does not link to its predecessor", pair[1].number());
                 return Err(Halt::unserved(self.rpc.name(), problem));
             }
         }
@@ -189,7 +195,10 @@ impl BlockReader {
             blocks.iter().any(|block| (block.number(), block.hash()) == (of.number, of.hash))
         };
         if !others.iter().all(is_of_them) {
-            return Err(Halt::unserved(self.rpc.name(), format!("changed its mind about blocks up to {to}")));
+            return Err(Halt::unserved(
+                self.rpc.name(),
+                format!("returned conflicting data for blocks up to {to}"),
+            ));
         }
         Ok(in_steps(from, first.parent_hash(), marks, merged(entries(logs), others)))
     }
@@ -205,7 +214,7 @@ impl BlockReader {
         let made = factories.addresses();
         self.progress.made(made.len());
         if made.len() >= MADE_MAX {
-            let problem = format!("they have made {MADE_MAX} contracts; further ones are not followed");
+            let problem = format!("they have created {MADE_MAX} contracts; further ones are not indexed");
             self.progress.serves("factories", Some(problem));
         }
         for made in made.chunks(ADDRESSES_AT_ONCE) {
@@ -235,7 +244,7 @@ impl BlockReader {
         let logs = logs.map_err(|error| match error {
             // It may not have that block any more, or not yet.
             RpcError::Refused { message, .. } => {
-                Halt::unserved(rpc.name(), format!("has no logs of a block: {message}"))
+                Halt::unserved(rpc.name(), format!("did not return a block's logs: {message}"))
             }
             error => error.into(),
         })?;
@@ -244,7 +253,10 @@ impl BlockReader {
         let is_of_block =
             |log: &Log| log.block_hash() == block.hash() && log.block_number() == block.number();
         if !logs.iter().all(is_of_block) {
-            return Err(Halt::unserved(rpc.name(), format!("has logs of another block {}", block.number())));
+            return Err(Halt::unserved(
+                rpc.name(),
+                format!("returned logs from a different block {}", block.number()),
+            ));
         }
         Ok(self.whole(block, &logs).await?.unwrap_or(logs))
     }
@@ -273,9 +285,9 @@ impl BlockReader {
     fn check(&self, logs: &[Log]) -> Result<(), Halt> {
         let is_followed = |log: &Log| self.decoder.follows(log.address(), log.block_number());
         let problem = if !logs.iter().all(is_followed) {
-            "gives logs of contracts that were not asked for"
+            "returned logs of contracts that were not requested"
         } else if logs.iter().any(Log::is_removed) {
-            "gives logs that it says are taken back"
+            "returned logs marked as removed"
         } else {
             return Ok(());
         };

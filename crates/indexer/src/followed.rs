@@ -71,7 +71,7 @@ impl Followed {
                 CalledContract::new(&contract.name, &abi).map_err(|e| format!("{place}.abi: {e}"))?;
             let at = address(&contract.address, &format!("{place}.address"))?;
             if calls.insert(at, called).is_some() {
-                return Err(format!("{place}: {at} is there twice"));
+                return Err(format!("{place}: {at} is listed twice"));
             }
         }
         let counts = [
@@ -80,7 +80,7 @@ impl Followed {
             ("reads", config.reads.len()),
         ];
         if let Some((name, count)) = counts.into_iter().find(|(_, count)| *count > FOLLOWED_MAX) {
-            return Err(format!("{name} has {count} entries; {FOLLOWED_MAX} are taken"));
+            return Err(format!("{name} has {count} entries; the maximum is {FOLLOWED_MAX}"));
         }
         let of = |(index, config)| Transfers::new(config, &format!("transfers[{index}]"));
         let transfers = config.transfers.iter().enumerate().map(of).collect::<Result<_, _>>()?;
@@ -229,16 +229,19 @@ impl Transfers {
         let TransferConfig { name, accounts, min_wei } = config;
         check_name(name, place)?;
         if accounts.len() > ACCOUNTS_MAX {
-            return Err(format!("{place}.accounts has {}; {ACCOUNTS_MAX} are taken", accounts.len()));
+            return Err(format!(
+                "{place}.accounts has {} entries; the maximum is {ACCOUNTS_MAX}",
+                accounts.len()
+            ));
         }
         let accounts = accounts.iter().map(|account| address(account, &format!("{place}.accounts")));
         let accounts: BTreeSet<EvmAddress> = accounts.collect::<Result<_, _>>()?;
         let digits = if min_wei.is_empty() { "0" } else { min_wei.as_str() };
         let min_wei = whole_number(digits)
-            .ok_or_else(|| format!("{place}.min_wei is no number of wei: write its digits"))?;
+            .ok_or_else(|| format!("{place}.min_wei must be an amount of wei, written in digits"))?;
         if accounts.is_empty() && min_wei.is_zero() {
             return Err(format!(
-                "{place}: name accounts, or a min_wei; else each transfer of the chain counts"
+                "{place}: specify accounts or min_wei; otherwise every transfer on the chain would match"
             ));
         }
         Ok(Self { name: name.as_str().into(), accounts, min_wei })

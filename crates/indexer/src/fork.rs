@@ -93,8 +93,8 @@ impl ChainIndexer<'_> {
             }
         }
         let ancestor = ancestor.ok_or_else(|| {
-            let problem = "the chain has no block in common with what is on the line: it is another chain, or went \
-                           back further than what is known of it";
+            let problem = "the chain has no block in common with the indexed history: it is a different chain, or a reorg went deeper \
+             than the stored blocks";
             Halt::Stuck(problem.to_owned())
         })?;
         if block.number - ancestor.number <= LINKS_MAX {
@@ -102,13 +102,16 @@ impl ChainIndexer<'_> {
             let mut parent = ancestor.hash;
             for header in &headers {
                 if header.parent_hash() != parent {
-                    return Err(Halt::unserved(rpc.name(), "has blocks that do not follow on each other"));
+                    return Err(Halt::unserved(rpc.name(), "returned blocks that do not link to each other"));
                 }
                 parent = header.hash();
             }
         }
         if fetch::header(rpc, block.number).await?.hash() != found.hash() {
-            return Err(Halt::unserved(rpc.name(), format!("changed its mind about block {}", block.number)));
+            return Err(Halt::unserved(
+                rpc.name(),
+                format!("returned conflicting data for block {}", block.number),
+            ));
         }
         Ok(ancestor)
     }

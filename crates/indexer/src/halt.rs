@@ -19,7 +19,7 @@ pub(crate) enum Halt {
         problem: String,
     },
     /// An endpoint leaves out logs that a block has.
-    #[error("{endpoint} leaves out logs of block {number}")]
+    #[error("{endpoint} omits logs of block {number}")]
     Incomplete {
         /// Which.
         endpoint: String,
@@ -30,7 +30,7 @@ pub(crate) enum Halt {
         is_proven: bool,
     },
     /// The endpoint's blocks do not follow on the checkpoint.
-    #[error("{endpoint} has another block {number} than the checkpoint")]
+    #[error("{endpoint} has a block {number} that differs from the checkpoint")]
     Unlinked {
         /// Which.
         endpoint: String,
@@ -49,15 +49,15 @@ impl Halt {
     /// The cause for the public status: no endpoint is named, and no endpoint's answer is quoted.
     pub(crate) fn public_cause(&self) -> String {
         let cause = match self {
-            Self::Rpc(RpcError::Away { .. }) => "no endpoint of the chain answers",
-            Self::Rpc(RpcError::OtherChain { .. }) => "the endpoints are of another chain",
-            Self::Rpc(RpcError::Refused { .. } | RpcError::TooWide { .. }) => {
-                "the endpoints refuse to answer"
+            Self::Rpc(RpcError::Away { .. }) => "no endpoint of the chain responds",
+            Self::Rpc(RpcError::OtherChain { .. }) => "the endpoints serve a different chain",
+            Self::Rpc(RpcError::Refused { .. } | RpcError::TooWide { .. }) => "the endpoints reject requests",
+            Self::Unserved { .. } => {
+                "the endpoints lack blocks that they report, or return inconsistent data"
             }
-            Self::Unserved { .. } => "the endpoints lack blocks that they tell of, or contradict themselves",
-            Self::Incomplete { .. } => "the endpoints leave out logs",
-            Self::Unlinked { .. } => "the endpoints disagree about a block that is on the line",
-            Self::Store(_) => "the store does not take the chain's events",
+            Self::Incomplete { .. } => "the endpoints omit logs",
+            Self::Unlinked { .. } => "the endpoints disagree about an indexed block",
+            Self::Store(_) => "the store rejects the chain's events",
             Self::Stuck(cause) => cause,
         };
         cause.to_owned()

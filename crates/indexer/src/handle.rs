@@ -37,62 +37,63 @@ pub enum ChainState {
     Idle,
 }
 
-/// How a chain is doing.
+/// A chain's indexing status.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ChainStatus {
     /// Its id.
     pub chain_id: u64,
-    /// Its name for people.
+    /// The display name.
     pub name: String,
-    /// The stream that its logs are on.
+    /// The stream that contains its logs.
     #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
     /// The state of its indexer.
     #[schema(value_type = String)]
     pub state: ChainState,
-    /// The first block by the settings.
+    /// The configured first block.
     pub start_block: u64,
-    /// The last block whose logs are on the line.
+    /// The last indexed block.
     pub block: Option<u64>,
     /// That block's hash.
     #[schema(value_type = Option<String>)]
     pub block_hash: Option<EvmHash>,
-    /// When that block was made, seconds since 1970; none until this process has seen it.
+    /// That block's Unix time in seconds, once this process has seen it.
     pub block_timestamp: Option<u64>,
-    /// How many reorganizations were written down.
+    /// The number of recorded reorgs.
     pub generation: u64,
-    /// The chain's last block, as far as an endpoint said.
+    /// The chain's latest block, as reported by an endpoint.
     pub head: Option<u64>,
-    /// The last block that counts: with so many confirmations, or final.
+    /// The latest block eligible for indexing: sufficiently confirmed, or finalized.
     pub target: Option<u64>,
-    /// Blocks that count and are not on the line yet.
+    /// Eligible blocks not yet indexed.
     pub lag_blocks: Option<u64>,
-    /// How much of the way from the first block to the last one is done.
+    /// Indexing progress from the first block to the last.
     pub percent: Option<f64>,
-    /// Blocks a second, of late.
+    /// The recent rate in blocks per second.
     pub blocks_per_sec: f64,
-    /// Logs a second, of late.
+    /// The recent rate in logs per second.
     pub logs_per_sec: f64,
-    /// Seconds until all that counts is on the line, at that speed.
+    /// Estimated seconds to catch up at that rate.
     pub eta_secs: Option<u64>,
     /// The endpoints and their circuit breakers.
     #[schema(value_type = Vec<schemas::Endpoint>)]
     pub endpoints: Vec<EndpointState>,
     /// Why the last round ended early, if it did.
     pub last_error: Option<String>,
-    /// Why the chain stands still, in words that name no endpoint; none while it moves, or has nothing to do.
+    /// Why indexing is stalled, without identifying endpoints; not set while it is progressing or idle.
     #[serde(default)]
     pub stopped: Option<String>,
-    /// What is followed and can't be served: a method that an endpoint lacks, a function that gives no value. It stops nothing else.
+    /// Configured items that cannot be indexed, because an endpoint lacks a method or a function returns no value. Other indexing
+    /// continues.
     #[serde(default)]
     pub unserved: Vec<String>,
-    /// Contracts that factories have made and that are followed.
+    /// Factory-created contracts being indexed.
     #[serde(default)]
     pub made_contracts: usize,
     /// When the checkpoint last moved.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub updated_at: Option<Timestamp>,
-    /// When an endpoint last told this process where the chain is: without answers no lag in blocks grows.
+    /// When an endpoint last reported the chain's head to this process. The block lag does not grow while no endpoint responds.
     #[serde(default)]
     #[schema(value_type = Option<String>, format = "date-time")]
     pub answered_at: Option<Timestamp>,

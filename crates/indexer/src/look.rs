@@ -29,7 +29,7 @@ impl ChainIndexer<'_> {
     pub(crate) async fn look(&mut self) -> Result<Vec<HeadView>, Halt> {
         let (first, others) = match self.chain.each.split_first() {
             Some((first, others)) => (first, others),
-            None => return Err(Halt::Stuck("no endpoint is given".to_owned())),
+            None => return Err(Halt::Stuck("no endpoint is configured".to_owned())),
         };
         let mut answers = vec![self.chain.look_at(first).await];
         self.asked_all = self.ask_all || answers[0].is_err() || self.same_head_looks >= SAME_HEAD_LOOKS;

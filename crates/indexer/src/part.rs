@@ -70,7 +70,7 @@ impl Part for IndexerPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        let about = "What happened on the chains that are indexed.";
+        let about = "Events from indexed chains.";
         Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged("chains", about))
     }
 
@@ -133,11 +133,11 @@ impl Part for IndexerPart {
 
 /// The node's status has its chains in a list, the indexer's own listener has them by their names.
 fn chains(status: &Value) -> Fact<Vec<ChainFacts>> {
-    let unread = |error: serde_json::Error| format!("its status is not understood: {error}");
+    let unread = |error: serde_json::Error| format!("its status cannot be parsed: {error}");
     if let Some(list) = status.pointer("/data/chains") {
         return serde_json::from_value(list.clone()).map_err(unread);
     }
-    let by_name = status.as_object().ok_or("it tells of no chains")?;
+    let by_name = status.as_object().ok_or("it reports no chains")?;
     let chain = |(name, chain): (&String, &Value)| {
         let facts: ChainFacts = serde_json::from_value(chain.clone()).map_err(unread)?;
         Ok(ChainFacts { name: name.clone(), ..facts })

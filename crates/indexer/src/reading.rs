@@ -156,12 +156,12 @@ impl ChainIndexer<'_> {
 /// The value that a function returns at the end of a block, or why there is none.
 async fn ask(each: &[Rpc], read: &Read, block: BlockRef) -> Result<Value, String> {
     let asked = tokio::time::timeout(ANSWER_TIME_MAX, ask_each(each, read, block));
-    asked.await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+    asked.await.unwrap_or_else(|_| Err("timed out".to_owned()))
 }
 
 /// The answer of the first endpoint that has one.
 async fn ask_each(each: &[Rpc], read: &Read, block: BlockRef) -> Result<Value, String> {
-    let mut problem = "no endpoint is given".to_owned();
+    let mut problem = "no endpoint is configured".to_owned();
     for rpc in each {
         match rpc.call_in_block(read.contract, read.data.clone(), block.hash).await {
             Ok(answer) => {

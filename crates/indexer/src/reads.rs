@@ -75,14 +75,14 @@ impl Read {
         let data = function.abi_encode_input(&given).map_err(|e| format!("{place}.arguments: {e}"))?;
         let Some(kind) = outputs.get(*output) else {
             return Err(format!(
-                "{place}.output is {output}; the function returns {} values: write them behind `returns`",
+                "{place}.output is {output}; the function returns {} values: declare them after `returns`",
                 outputs.len()
             ));
         };
         let is_number = matches!(kind, DynSolType::Int(_) | DynSolType::Uint(_));
         let bound = bound.as_deref().map(|text| Number::parse(text).filter(|_| is_number));
         if bound == Some(None) {
-            return Err(format!("{place}.bound is no whole number, or the value is none"));
+            return Err(format!("{place}.bound and the returned value must both be integers"));
         }
         Ok(Self {
             name: name.as_str().into(),

@@ -227,7 +227,7 @@ impl ChainIndexer<'_> {
 
     fn tip(&self) -> Result<BlockMark, Halt> {
         let tip = self.position()?.block;
-        tip.ok_or_else(|| Halt::Stuck("nothing of the chain is on the line yet".to_owned()))
+        tip.ok_or_else(|| Halt::Stuck("no blocks of the chain have been indexed yet".to_owned()))
     }
 
     async fn mend(&mut self, step: BlockRange, scope: Scope) -> Result<Mended, Halt> {

@@ -129,7 +129,7 @@ impl Term for Indexing<'_> {
 
     fn failed(&mut self, error: &StoreError) {
         let (chain_id, progress) = (self.chain.config.chain_id, &self.chain.progress);
-        progress.stopped("the store does not answer".to_owned());
+        progress.stopped("the store does not respond".to_owned());
         progress.failed(Some(error.to_string()));
         if !error.is_known_absence() {
             tracing::warn!(component = "indexer", chain_id, %error, "Lease can't be taken");

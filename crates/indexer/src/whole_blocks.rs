@@ -51,7 +51,10 @@ impl BlockReader {
         let blocks: Vec<WholeBlock> = asked.try_collect().await?;
         let is_linked = blocks.windows(2).all(|pair| pair[1].parent == pair[0].block.hash);
         if !is_linked || blocks.last().is_none_or(|block| block.block.hash != last.hash()) {
-            return Err(Halt::unserved(self.rpc.name(), format!("changed its mind about blocks up to {to}")));
+            return Err(Halt::unserved(
+                self.rpc.name(),
+                format!("returned conflicting data for blocks up to {to}"),
+            ));
         }
         let events = blocks.into_iter().flat_map(|WholeBlock { block, events, .. }| {
             events.into_iter().chain(followed.intervals_at(block)).collect::<Vec<_>>()
@@ -63,7 +66,7 @@ impl BlockReader {
         let found = self.rpc.full_block(number).await.map_err(|error| match error {
             // Of fewer blocks at once it would say the same.
             RpcError::Refused { message, .. } => {
-                Halt::unserved(self.rpc.name(), format!("does not give block {number}: {message}"))
+                Halt::unserved(self.rpc.name(), format!("did not return block {number}: {message}"))
             }
             error => error.into(),
         })?;
@@ -95,7 +98,7 @@ impl BlockReader {
         }
         let Some(succeeded) = found? else {
             let problem = format!(
-                "{} has no receipts, so calls and transfers are left out; add an endpoint that has eth_getBlockReceipts",
+                "{} has no receipts, so calls and transfers are skipped; add an endpoint that supports eth_getBlockReceipts",
                 self.rpc.name()
             );
             self.progress.serves("transactions", Some(problem));

@@ -35,8 +35,7 @@ const SHARED_GROUP_EVENTS_MAX: usize = 256;
 pub enum AppendError {
     /// Too many events wait for their commit, of this tenant or of all; nothing was done.
     #[error(
-        "the tenant's share of the {pending_max} events that may wait for their commit is in use; try again in \
-         {retry_after_secs} s"
+        "the tenant has used its share of the commit queue of {pending_max} events; try again in {retry_after_secs} s"
     )]
     Overloaded {
         /// The limit for all tenants.

@@ -51,7 +51,7 @@ pub enum CommitError {
         given: u64,
     },
     /// A commitment begins there already, with another end.
-    #[error("a commitment of {start} to {end} exists already")]
+    #[error("a commitment of {start} to {end} already exists")]
     Exists {
         /// Its first number.
         start: u64,
@@ -59,7 +59,7 @@ pub enum CommitError {
         end: u64,
     },
     /// The range has no events, or ends beyond the head.
-    #[error("the range {start} to {end} is not all there: the stream's head is {head}")]
+    #[error("the range {start} to {end} is incomplete: the stream's head is {head}")]
     OutOfRange {
         /// First number of the requested range.
         start: u64,
@@ -83,7 +83,7 @@ pub enum CommitError {
         max: u64,
     },
     /// Other commitments of the same stream were faster each time.
-    #[error("other commitments of the stream were faster {RACES_MAX} times; try again")]
+    #[error("conflicted with concurrent commitments of the stream {RACES_MAX} times; try again")]
     Raced,
     /// The parts do not fit together, which is a defect.
     #[error(transparent)]
@@ -143,7 +143,7 @@ pub enum ProveError {
     },
     /// The stored levels and leaves do not give the stored root.
     #[error(
-        "the stored tree of commitment {0} does not give its root: see `bowline commitments check`, and correct it"
+        "the stored tree of commitment {0} does not match its root: see `bowline commitments check`, and correct it"
     )]
     Corrupt(BatchId),
     /// The named commitment is wrong, and another one replaces it.

@@ -17,12 +17,13 @@ pub struct Config {
     pub poll_ms: u64,
     /// Seconds after which a cached agent key is read again.
     pub agent_key_ttl_secs: u64,
-    /// Seconds after an agent key's last moment in which events are still accepted that were made before it. A
-    /// revoked key has no such grace.
+    /// Grace period in seconds after an agent key expires, during which events created before the expiry are still accepted. Does not
+    /// apply to revoked keys.
     pub agent_key_grace_secs: u64,
-    /// Agent keys kept in memory.
+    /// Maximum number of cached agent keys.
     pub agent_keys_cached_max: usize,
-    /// Percent of the writer's time for tenants with large requests while others keep it a quarter busy with small appends. More raises the p99 of those appends.
+    /// The percentage of writer time given to tenants with large requests while other tenants' small appends use a quarter of it.
+    /// Higher values raise the p99 latency of those appends.
     pub bulky_share_percent: u32,
     /// The newest attestation version in new receipts: 3, or 2 for verifiers that support only version 2. Version 2 costs one more signature per event.
     pub attestation_version: u32,
@@ -65,9 +66,9 @@ pub enum AutoCommit {
 pub struct CommitmentPolicy {
     /// The streams with automatic commitments.
     pub auto: AutoCommit,
-    /// Uncommitted events that make a commitment due.
+    /// The number of uncommitted events that triggers a commitment.
     pub events: u64,
-    /// Seconds that the oldest uncommitted event may wait before one is due.
+    /// The age in seconds of the oldest uncommitted event that triggers a commitment.
     pub age_secs: u64,
 }
 
@@ -81,24 +82,25 @@ impl Default for CommitmentPolicy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeadLetterConfig {
-    /// Letters of one stream. Beyond it the oldest resolved ones are deleted; if there are none, new letters are
-    /// refused and counted.
+    /// Maximum dead letters per stream. At the limit the oldest resolved ones are deleted; if there are none, new dead letters are
+    /// dropped and counted.
     pub stream_max: u64,
-    /// Letters of one tenant, and the same part of the bytes; beyond it the same, with its own resolved ones.
+    /// Maximum dead letters per tenant, with a proportional share of `bytes_max`. Enforced like the per-stream limit, deleting the
+    /// tenant's own resolved dead letters.
     pub tenant_max: u64,
-    /// Letters of one tenant that are kept also if all streams together have too many, and the same part of the bytes.
+    /// Dead letters guaranteed to each tenant even when the total limit is reached, with a proportional share of `bytes_max`.
     pub tenant_min: u64,
-    /// Letters of all streams; beyond it the same.
+    /// Maximum dead letters across all streams. Enforced like the per-stream limit.
     pub total_max: u64,
-    /// Bytes of all letters' events; beyond it the same.
+    /// Maximum total bytes of dead letter events. Enforced like the per-stream limit.
     pub bytes_max: u64,
-    /// Days after which a letter is deleted, unless its event was rejected again.
+    /// Days after which a dead letter is deleted, unless its event was rejected again.
     pub days_max: u64,
-    /// Retries after which a letter has failed.
+    /// Retries after which a dead letter is marked as failed.
     pub retries_max: u32,
-    /// Letters in memory that wait to be written; further ones are counted and dropped.
+    /// Maximum dead letters buffered in memory for writing; further ones are counted and dropped.
     pub waiting_max: usize,
-    /// Bytes of the letters in memory; beyond it the same.
+    /// Maximum bytes of dead letters buffered in memory; further ones are counted and dropped.
     pub waiting_bytes_max: usize,
 }
 

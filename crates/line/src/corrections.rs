@@ -48,7 +48,7 @@ pub enum CorrectError {
     #[error("there is no commitment {0}")]
     NoBatch(BatchId),
     /// It was corrected before.
-    #[error("commitment {batch_id} was corrected already: {corrected_by} replaces it")]
+    #[error("commitment {batch_id} was already corrected: {corrected_by} replaces it")]
     Corrected {
         /// The commitment.
         batch_id: BatchId,
@@ -57,7 +57,7 @@ pub enum CorrectError {
     },
     /// It is right.
     #[error(
-        "commitment {0} is right: its root is that of the stored events and its state root follows; nothing to correct"
+        "commitment {0} is valid: its root matches the stored events and its state root is consistent; nothing to correct"
     )]
     Intact(BatchId),
     /// Its range does not fit between its neighbours.
@@ -69,10 +69,10 @@ pub enum CorrectError {
         problem: String,
     },
     /// The reason is empty or too long.
-    #[error("the reason has {0} characters; 1 to {CORRECTION_REASON_CHARS_MAX} are due")]
+    #[error("the reason has {0} characters; expected 1 to {CORRECTION_REASON_CHARS_MAX}")]
     Reason(usize),
     /// Other commitments of the same stream were faster each time.
-    #[error("other commitments of the stream were faster {RACES_MAX} times; try again")]
+    #[error("conflicted with concurrent commitments of the stream {RACES_MAX} times; try again")]
     Raced,
     /// The parts do not fit together, which is a defect.
     #[error(transparent)]
@@ -183,8 +183,7 @@ impl Commitments {
         let head = self.store.head(stream).await?.map_or(0, |head| head.head);
         let width_max = u64::from(u32::MAX >> 1) + 1;
         if start == 0 || end < start || end > head || end - start >= width_max {
-            problems
-                .push(format!("the range {start} to {end} is not all there: the stream's head is {head}"));
+            problems.push(format!("the range {start} to {end} is incomplete: the stream's head is {head}"));
             return Ok((None, problems));
         }
         let sealed = self.seal_leaves(stream, start, end, commitment.prev_state_root).await?;
@@ -197,11 +196,13 @@ impl Commitments {
         };
         if right.merkle_root != commitment.merkle_root {
             let (computed, found) = (right.merkle_root, commitment.merkle_root);
-            problems.push(format!("the stored events have Merkle root {computed}, it says {found}"));
+            problems.push(format!(
+                "the stored events have Merkle root {computed}, but the commitment has {found}"
+            ));
         }
         let stored = self.store.commitment_upper_levels(commitment.batch_id).await?;
         if stored.is_none_or(|stored| stored != levels) {
-            problems.push("its stored tree is not that of the stored events".to_owned());
+            problems.push("its stored tree does not match the stored events".to_owned());
         }
         Ok((Some(right.merkle_root), problems))
     }
@@ -223,7 +224,8 @@ impl Commitments {
             self.before(&before).await?.map_or(Hash::ZERO, |earlier| earlier.commitment.new_state_root);
         let at_fault =
             before.commitment.prev_state_root != earlier || !self.own_problems(&before).await?.1.is_empty();
-        let problem = || format!("its previous state root is {found}, the commitment before it has {due}");
+        let problem =
+            || format!("its previous state root is {found}, but the preceding commitment has {due}");
         Ok((!at_fault).then(problem))
     }
 
@@ -241,9 +243,7 @@ impl Commitments {
         let head = self.store.head(stream).await?.map_or(0, |head| head.head);
         let (start, end) = (wrong.sequence_start, wrong.sequence_end);
         if start == 0 || end < start || end > head {
-            return refuse(format!(
-                "its range {start} to {end} is not all there, the stream's head is {head}"
-            ));
+            return refuse(format!("its range {start} to {end} is incomplete: the stream's head is {head}"));
         }
         if start > 1 {
             let before = self.store.commitment_covering(stream, start - 1).await?;

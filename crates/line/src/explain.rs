@@ -160,7 +160,7 @@ impl ChapterSource for LineChapters {
         let commitment = &record.commitment;
         let (start, end) = (commitment.sequence_start, commitment.sequence_end);
         let by = record.origin.as_str();
-        let told = format!("events {start} to {end} were committed, asked for by: {by}");
+        let told = format!("events {start} to {end} were committed, requested by: {by}");
         chapters.push(
             Chapter::done("committed", Some(commitment.committed_at), told)
                 .with("batch_id", &commitment.batch_id)
@@ -182,7 +182,7 @@ impl ChapterSource for LineChapters {
 fn created(subject: &Subject) -> Chapter {
     let envelope = &subject.event.envelope;
     let (agent, key) = (envelope.source_agent_id, envelope.agent_key_id);
-    let told = format!("agent {agent} made it and signed it with its key {key}");
+    let told = format!("agent {agent} created it and signed it with key {key}");
     // The signature covers this text, whether or not it parses as a time.
     Chapter::done("created", envelope.created_at.parse().ok(), told)
         .with("created_at", &envelope.created_at)
@@ -199,17 +199,18 @@ fn sequenced(subject: &Subject, key: Option<&SequencerKeyRecord>) -> Chapter {
     let at = Some(receipt.sequenced_at);
     let public_key = key.and_then(|key| AgentPublicKey::from_bytes(&key.public_key).ok());
     let done = |under: &str| {
-        Chapter::done("sequenced", at, format!("it became number {number} of its stream, under {under}"))
+        Chapter::done("sequenced", at, format!("it was assigned sequence number {number}, with {under}"))
     };
-    let wrong =
-        |problem: &str| Chapter::wrong("sequenced", at, format!("it is number {number}, and {problem}"));
+    let wrong = |problem: &str| {
+        Chapter::wrong("sequenced", at, format!("it has sequence number {number}, but {problem}"))
+    };
     let chapter = match (&public_key, receipt.signed()) {
         (_, None) if receipt.is_of(signing_hash) => done("a receipt that is signed on request"),
-        (_, None) => wrong("its receipt is of another event"),
+        (_, None) => wrong("its receipt belongs to another event"),
         (None, Some(_)) => wrong("the sequencer's key is not known"),
         (Some(public_key), Some(signed)) => match signed.verify(Some(signing_hash), public_key) {
             Ok(()) => done("a signed receipt"),
-            Err(error) => wrong(&format!("its receipt does not hold: {error}")),
+            Err(error) => wrong(&format!("its receipt is invalid: {error}")),
         },
     };
     let chapter = chapter
@@ -231,11 +232,7 @@ fn verified(subject: &Subject, key: Option<&AgentKeyRecord>) -> Chapter {
     let public_key = key.and_then(|key| AgentPublicKey::from_bytes(&key.public_key).ok());
     let Some(public_key) = public_key else {
         let (agent, id) = (envelope.source_agent_id, envelope.agent_key_id);
-        return Chapter::wrong(
-            "verified",
-            at,
-            format!("key {id} of agent {agent} is not registered any more"),
-        );
+        return Chapter::wrong("verified", at, format!("key {id} of agent {agent} is no longer registered"));
     };
     let checked =
         check_stored_hashes(envelope, receipt.signatures.as_ref().map(|signed| &signed.attestation))
@@ -251,14 +248,17 @@ fn verified(subject: &Subject, key: Option<&AgentKeyRecord>) -> Chapter {
             format!("it is valid under the rules of an earlier release; warning: {warning}"),
         ),
         Ok(None) if same_hash && envelope.payload == Payload::Removed => {
-            let told = "its agent's signature is right; its old payload was removed, and its hash is left";
+            let told =
+                "its agent's signature is valid; its old payload was removed, and only the hash remains";
             Chapter::done("verified", at, told)
         }
         Ok(None) if same_hash => {
-            Chapter::done("verified", at, "its hashes and its agent's signature are right")
+            Chapter::done("verified", at, "its hashes and its agent's signature are valid")
         }
-        Ok(_) => Chapter::wrong("verified", at, "the stored signing hash is not that of the event"),
-        Err(problem) => Chapter::wrong("verified", at, format!("what is stored does not verify: {problem}")),
+        Ok(_) => Chapter::wrong("verified", at, "the stored signing hash does not match the event"),
+        Err(problem) => {
+            Chapter::wrong("verified", at, format!("the stored event does not verify: {problem}"))
+        }
     };
     let chapter = chapter
         .with("algorithm", "ed25519")
@@ -276,10 +276,12 @@ fn proven(subject: &Subject, answer: &crate::ProofAnswer) -> Chapter {
     let at = Some(answer.commitment.committed_at);
     let holds = leaf == answer.proof.leaf_hash && answer.proof.verify(&answer.commitment.merkle_root).is_ok();
     let chapter = match holds {
-        true => {
-            Chapter::done("proven", at, "its leaf leads to the commitment's Merkle root, checked just now")
-        }
-        false => Chapter::wrong("proven", at, "the leaf under the commitment is not this event's"),
+        true => Chapter::done(
+            "proven",
+            at,
+            "its inclusion proof was just verified against the commitment's Merkle root",
+        ),
+        false => Chapter::wrong("proven", at, "the leaf in the commitment does not match this event"),
     };
     chapter
         .with("leaf_hash", &leaf)

@@ -81,20 +81,20 @@ impl RingKey {
             AgentKeyStatus::Active => {}
         }
         if let Some(from) = valid_from.filter(|from| now < *from) {
-            let text = format!("key {id} of agent {agent} is not valid yet, but from {from}");
+            let text = format!("key {id} of agent {agent} is not valid yet; it becomes valid at {from}");
             return Some(KeyObjection::NotValidYet(text));
         }
         let to = valid_to.filter(|to| now > *to)?;
         let grace_micros = i64::try_from(grace.as_micros()).unwrap_or(i64::MAX);
         if now.micros() > to.micros().saturating_add(grace_micros) {
-            let text = format!("key {id} of agent {agent} is not valid any more since {to}");
+            let text = format!("key {id} of agent {agent} is not valid after {to}");
             return Some(KeyObjection::Invalid(text));
         }
         let made_in_time =
             created_at().is_some_and(|made| made <= to && valid_from.is_none_or(|from| made >= from));
         (!made_in_time).then(|| {
             KeyObjection::Invalid(format!(
-                "key {id} of agent {agent} is not valid any more since {to}, and created_at is not before that"
+                "key {id} of agent {agent} is not valid after {to}, and created_at is not before that"
             ))
         })
     }

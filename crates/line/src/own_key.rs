@@ -12,7 +12,7 @@ const KEYS_MAX: usize = 10_000;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum OwnKeyError {
     /// An administrator revoked the key.
-    #[error("the key is revoked: give the process another one")]
+    #[error("the key is revoked: configure a new key for the process")]
     Revoked,
     /// The agent has used up all numbers of keys.
     #[error("no key id is left")]

@@ -45,8 +45,8 @@ pub enum DataError {
     },
     /// Another process has it, and the line is kept in it.
     #[error(
-        "the data folder {0} is in use by another node, and the embedded database in it belongs to one process: to run \
-         roles in processes of their own, keep the line in PostgreSQL (store.url, DATABASE_URL)"
+        "the data folder {0} is in use by another node, and its embedded database supports only one process: to run \
+         roles in separate processes, use PostgreSQL (store.url, DATABASE_URL)"
     )]
     NotShared(PathBuf),
     /// A key file does not hold a key.

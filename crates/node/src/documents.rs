@@ -29,7 +29,7 @@ pub(crate) fn open(config: &DocumentsConfig) -> Result<Arc<dyn DocumentArchive>,
     };
     match Destination::open(&options) {
         Ok(Destination::Bucket { bucket, prefix }) => Ok(Arc::new(Bucket { bucket: bucket.store, prefix })),
-        Ok(Destination::Folder(_)) => Err("takes s3://BUCKET/PREFIX".to_owned()),
+        Ok(Destination::Folder(_)) => Err("must be s3://BUCKET/PREFIX".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }

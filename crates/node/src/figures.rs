@@ -59,7 +59,7 @@ impl FiguresReader {
             // The store tells of its own absence.
             Ok(Err(error)) if error.is_known_absence() => self.is_away = true,
             Ok(Err(error)) => self.failed(&error.to_string()),
-            Err(_) => self.failed("no answer in time"),
+            Err(_) => self.failed("timed out"),
         }
     }
 

@@ -68,5 +68,8 @@ pub async fn open_store(
             Err(cause) => return Err(StoreOpenError { engine: "PostgreSQL", cause }),
         }
     }
-    Err(StoreOpenError { engine: "PostgreSQL", cause: StoreError::Unavailable("no try was made".to_owned()) })
+    Err(StoreOpenError {
+        engine: "PostgreSQL",
+        cause: StoreError::Unavailable("no attempt was made".to_owned()),
+    })
 }

@@ -40,7 +40,7 @@ impl TraceExporter {
         let address = format!("{}/v1/traces", endpoint.trim_end_matches('/'));
         let collector = Url::parse(&address).map_err(|error| refuse(error.to_string()))?;
         if !["http", "https"].contains(&collector.scheme()) {
-            return Err(refuse("take an address that begins with http:// or https://".to_owned()));
+            return Err(refuse("must be a URL that begins with http:// or https://".to_owned()));
         }
         // A second installation is refused, and the first one serves.
         let _ = rustls::crypto::ring::default_provider().install_default();

@@ -70,7 +70,7 @@ pub enum PartError {
     #[error(transparent)]
     Listen(#[from] bowline_http::Error),
     /// It needs the handle of a part that is not built yet, which is a defect of the node's list.
-    #[error("a part of this node is built before {giver}, which it needs")]
+    #[error("a subsystem was initialized before {giver}, which it depends on")]
     NotBuilt {
         /// The part that was to be built first.
         giver: &'static str,

@@ -64,7 +64,7 @@ impl Aside {
         (self.count)(&letters, kept);
         if kept.refused > 0 {
             let problem =
-                format!("event {number} can't be put aside, there is no room for its letter: {problem}");
+                format!("event {number} cannot be set aside because dead letter storage is full: {problem}");
             return Err(ProjectError::Retry(problem));
         }
         self.failing.remove(&stream);

@@ -50,7 +50,7 @@ pub struct Settings {
 /// A projection can't be rebuilt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the projection `{0}` holds what the line does not, so it can't be rebuilt; restore it from a backup"
+    "the projection `{0}` contains data that is not on the line, so it can't be rebuilt; restore it from a backup"
 )]
 pub struct NotRebuildable(pub &'static str);
 

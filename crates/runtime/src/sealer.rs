@@ -12,13 +12,13 @@ const NONCE_BYTES: usize = 24;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// The system gives no random bytes.
-    #[error("no randomness: {0}")]
+    #[error("random number generation failed: {0}")]
     NoRandomness(String),
     /// It is too long.
     #[error("a secret can't be encrypted")]
     TooLong,
     /// It was sealed with another key or for another place, or was changed.
-    #[error("the secret was sealed with another key or for another place, or was changed")]
+    #[error("the secret was encrypted with a different key or for a different context, or was modified")]
     NotOpened,
 }
 

@@ -109,7 +109,7 @@ impl Tasks {
         }
         ended.map_err(|_| TaskError {
             task: "drain",
-            cause: format!("{} tasks still ran after {} s", self.tracker.len(), grace.as_secs()),
+            cause: format!("{} tasks were still running after {} s", self.tracker.len(), grace.as_secs()),
         })
     }
 }

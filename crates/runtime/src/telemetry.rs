@@ -35,7 +35,7 @@ pub enum TelemetryError {
         cause: String,
     },
     /// Another recorder is in place.
-    #[error("metrics are installed already, by another recorder")]
+    #[error("another metrics recorder is already installed")]
     Installed,
 }
 

@@ -44,10 +44,12 @@ pub(crate) fn objection(compatibility: SchemaCompatibility, old: &Value, new: &V
     let backward = || widens(new, old, "").err().map(|why| format!("not backward compatible: {why}"));
     let forward = || {
         let why = widens(old, new, "").err()?;
-        Some(format!("not forward compatible, seen from the version before it: {why}"))
+        Some(format!("not forward compatible, from the previous version's perspective: {why}"))
     };
     if compatibility != SchemaCompatibility::None && old.get("$schema") != new.get("$schema") {
-        return Some("$schema names another draft, under which the same words mean other things".to_owned());
+        return Some(
+            "$schema specifies a different draft, in which keywords have different meanings".to_owned(),
+        );
     }
     match compatibility {
         SchemaCompatibility::Backward => backward(),
@@ -62,7 +64,7 @@ fn widens(wide: &Value, narrow: &Value, at: &str) -> Result<(), String> {
     let empty = Map::new();
     let (wide, narrow) = match (wide, narrow) {
         (_, Value::Bool(false)) | (Value::Bool(true), _) => return Ok(()),
-        (Value::Bool(false), _) => return Err(format!("{} accepts nothing any more", place(at))),
+        (Value::Bool(false), _) => return Err(format!("{} no longer accepts any value", place(at))),
         (Value::Object(wide), Value::Object(narrow)) => (wide, narrow),
         (Value::Object(wide), _) => (wide, &empty),
         _ => return Err(format!("{} is not a schema", place(at))),
@@ -72,13 +74,13 @@ fn widens(wide: &Value, narrow: &Value, at: &str) -> Result<(), String> {
     }
     for keyword in ["unevaluatedProperties", "unevaluatedItems"] {
         if wide.contains_key(keyword) || narrow.contains_key(keyword) {
-            return Err(format!("{} uses `{keyword}`, beside which nothing can be compared", place(at)));
+            return Err(format!("{} uses `{keyword}`, which prevents comparison", place(at)));
         }
     }
     for row in ENTANGLED {
         let used = wide.contains_key(row[0]) || narrow.contains_key(row[0]);
         if used && row.iter().any(|keyword| wide.get(*keyword) != narrow.get(*keyword)) {
-            return Err(format!("{} uses `{}`: keep {} as they are", place(at), row[0], row.join(" and ")));
+            return Err(format!("{} uses `{}`: keep {} unchanged", place(at), row[0], row.join(" and ")));
         }
     }
     // A reference means the same as its target in `$defs`.
@@ -188,7 +190,7 @@ fn additional(
     }
     match (new, narrow.get("additionalProperties")) {
         (Value::Bool(false), None | Some(Value::Bool(true))) => {
-            Err(format!("{} no longer accepts properties that it does not name", place(at)))
+            Err(format!("{} no longer accepts additional properties", place(at)))
         }
         (_, old) => widens(new, old.unwrap_or(&Value::Bool(true)), &format!("{at}/additionalProperties")),
     }

@@ -2,38 +2,38 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Treatment of a payload that breaks its schema.
+/// How to handle a payload that violates its schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
     /// Nothing is validated.
     Disabled,
-    /// The event is taken, counted and logged.
+    /// The event is accepted, and the violation is counted and logged.
     Warn,
-    /// The event is rejected. An event type without a schema takes any payload.
+    /// The event is rejected. An event type without a schema accepts any payload.
     #[default]
     Enforce,
-    /// The event is rejected, also if its type has no schema.
+    /// The event is rejected, as is any event whose type has no schema.
     Required,
 }
 
-/// Settings of the registry.
+/// Schema registry settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Treatment of a payload that breaks its schema.
+    /// How to handle a payload that violates its schema.
     pub mode: Mode,
-    /// Bytes of one schema; a larger one is refused.
+    /// Maximum size of a schema in bytes; larger ones are rejected.
     pub schema_bytes_max: usize,
-    /// Schemas of one tenant; one more is refused.
+    /// Maximum schemas per tenant; further ones are rejected.
     pub schemas_per_tenant_max: usize,
-    /// Bytes of one tenant's schemas together; a schema beyond them is refused.
+    /// Maximum total bytes of a tenant's schemas; a schema that would exceed it is rejected.
     pub tenant_bytes_max: u64,
-    /// Event types in the cache, with or without a schema; beyond that one is evicted.
+    /// Maximum cached event types, with or without a schema; entries are evicted above this.
     pub cached_max: usize,
-    /// Bytes of memory that the cache takes, about; beyond that the same.
+    /// Approximate cache memory limit in bytes; entries are evicted above this.
     pub cached_bytes_max: usize,
-    /// Seconds after which a cached schema is read again, also without a change.
+    /// Seconds after which a cached schema is reloaded, even if unchanged.
     pub cached_secs: u64,
 }
 

@@ -57,7 +57,7 @@ impl Document {
         let schema: Value =
             parse_foreign(text.as_bytes()).map_err(|error| format!("it is not JSON: {error}"))?;
         if !matches!(schema, Value::Object(_) | Value::Bool(_)) {
-            return Err("a schema is a JSON object, or true or false".to_owned());
+            return Err("a schema must be a JSON object, true or false".to_owned());
         }
         let found = Patterns::of(&schema)?;
         let extent = measure(&schema, &found)?;
@@ -142,7 +142,7 @@ impl Document {
         // The library lists all faults at once. Each has a copy of its place, and may have one of its rule.
         let bytes_of_value = self.extent.values * longest_path(&value) + self.extent.bytes;
         if work > EXPLAINED_WORK_MAX || values.saturating_mul(bytes_of_value) > EXPLAINED_BYTES_MAX {
-            let problem = "it does not fit, and is too large to say where".to_owned();
+            let problem = "it does not match the schema, and is too large to locate the error".to_owned();
             return vec![Fault { path: String::new(), problem }];
         }
         self.validator.iter_errors(&value).take(faults_max.max(1)).map(|error| fault(&error)).collect()
@@ -287,7 +287,7 @@ mod tests {
         let wide = format!("[{}0]", "0,".repeat(50_000));
         assert!(faults(schema.clone(), &wide)[0].problem.contains("too large for its schema"));
         let long = format!("[{}-1]", "0,".repeat(500));
-        assert!(faults(schema, &long)[0].problem.contains("too large to say where"));
+        assert!(faults(schema, &long)[0].problem.contains("too large to locate the error"));
         let pairs = format!("[{}[]]", "[],".repeat(30_000));
         assert!(faults(json!({"type": "array"}), &pairs).is_empty());
         assert!(faults(json!({"uniqueItems": true}), &pairs)[0].problem.contains("too large for its schema"));
@@ -300,7 +300,9 @@ mod tests {
         for (schema, payload) in
             [(of_lists.clone(), json!({&long: zeros})), (json!({"items": {"const": long}}), json!(zeros))]
         {
-            assert!(faults(schema, &payload.to_string())[0].problem.contains("too large to say where"));
+            assert!(
+                faults(schema, &payload.to_string())[0].problem.contains("too large to locate the error")
+            );
         }
         assert_eq!(faults(of_lists.clone(), &json!({"k": zeros}).to_string())[0].path, "/k/0");
         assert!(faults(of_lists, &json!({&long: [0]}).to_string())[0].path.len() < 1_000);

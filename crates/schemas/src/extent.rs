@@ -45,7 +45,7 @@ pub(crate) fn measure(schema: &Value, patterns: &Patterns) -> Result<Extent, Str
         let name = draft.as_str().unwrap_or_default().trim_end_matches('#');
         let name = name.strip_prefix("https://").or_else(|| name.strip_prefix("http://"));
         if !name.is_some_and(|name| DRAFTS.contains(&name)) {
-            return Err("$schema: only the drafts 2020-12, 2019-09, 07 and 06 are taken".to_owned());
+            return Err("$schema: only the drafts 2020-12, 2019-09, 07 and 06 are supported".to_owned());
         }
     }
     let mut walk = Walk { root: schema, known: HashMap::new(), open: HashSet::new(), patterns };
@@ -67,7 +67,7 @@ impl<'a> Walk<'a> {
             return Ok(*extent);
         }
         if self.open.len() >= DEPTH_MAX as usize {
-            return Err(format!("it is nested more than {DEPTH_MAX} levels deep, references followed"));
+            return Err(format!("it is nested more than {DEPTH_MAX} levels deep after resolving references"));
         }
         if !self.open.insert(address) {
             return Err("it refers back to itself; a schema must not be recursive".to_owned());
@@ -118,12 +118,15 @@ impl<'a> Walk<'a> {
 
     fn keyword(&self, key: &str, text: &str) -> Result<(), String> {
         match key {
-            "$dynamicRef" | "$recursiveRef" => Err(format!("{key} is not taken; use $ref within the schema")),
+            "$dynamicRef" | "$recursiveRef" => {
+                Err(format!("{key} is not supported; use $ref within the schema"))
+            }
             "$id" if self.open.len() > 1 => {
-                Err("$id is taken at the top only; it would change where references lead".to_owned())
+                Err("$id is allowed only at the top level; elsewhere it would change how references resolve"
+                    .to_owned())
             }
             "format" if text == "regex" => {
-                Err("format `regex` is not taken: payloads would bring patterns to compile".to_owned())
+                Err("format `regex` is not supported: it would compile patterns from payloads".to_owned())
             }
             _ => Ok(()),
         }
@@ -134,20 +137,20 @@ impl<'a> Walk<'a> {
         let pointer = match reference.strip_prefix('#') {
             Some(pointer) if pointer.is_empty() || pointer.starts_with('/') => pointer,
             _ => {
-                return Err(format!("$ref `{shown}` leads out of the schema; only `#/…` is taken"));
+                return Err(format!("$ref `{shown}` points outside the schema; only `#/…` is supported"));
             }
         };
         if pointer.contains('%') {
-            return Err(format!("$ref `{shown}` is percent-encoded; write the pointer as it is"));
+            return Err(format!("$ref `{shown}` is percent-encoded; use an unencoded pointer"));
         }
-        self.root.pointer(pointer).ok_or_else(|| format!("$ref `{shown}` leads nowhere"))
+        self.root.pointer(pointer).ok_or_else(|| format!("$ref `{shown}` cannot be resolved"))
     }
 
     fn include(&mut self, extent: Extent, value: &'a Value) -> Result<Extent, String> {
         let inner = self.value(value)?;
         let depth = extent.depth.max(inner.depth + 1);
         if depth > DEPTH_MAX {
-            return Err(format!("it is nested more than {DEPTH_MAX} levels deep, references followed"));
+            return Err(format!("it is nested more than {DEPTH_MAX} levels deep after resolving references"));
         }
         let values = bounded(extent.values.saturating_add(inner.values))?;
         let states = extent.states.saturating_add(inner.states);
@@ -166,7 +169,7 @@ impl<'a> Walk<'a> {
 
 fn bounded(values: u64) -> Result<u64, String> {
     if values > VALUES_MAX {
-        return Err(format!("it has more than {VALUES_MAX} values, references followed"));
+        return Err(format!("it has more than {VALUES_MAX} values after resolving references"));
     }
     Ok(values)
 }
@@ -208,12 +211,12 @@ mod tests {
             (chain, "levels deep"),
             (json!({"properties": {"child": {"$ref": "#"}}}), "recursive"),
             (json!({"$defs": {"a": {"$ref": "#/$defs/b"}, "b": {"$ref": "#/$defs/a"}}}), "recursive"),
-            (json!({"$ref": "https://example.com/schema.json"}), "leads out"),
-            (json!({"$ref": "file:///etc/passwd"}), "leads out"),
-            (json!({"$ref": "other.json#/x"}), "leads out"),
-            (json!({"$ref": "#anchor"}), "leads out"),
+            (json!({"$ref": "https://example.com/schema.json"}), "points outside"),
+            (json!({"$ref": "file:///etc/passwd"}), "points outside"),
+            (json!({"$ref": "other.json#/x"}), "points outside"),
+            (json!({"$ref": "#anchor"}), "points outside"),
             (json!({"$ref": "#/%24defs/x"}), "percent"),
-            (json!({"$ref": "#/$defs/none"}), "nowhere"),
+            (json!({"$ref": "#/$defs/none"}), "cannot be resolved"),
             (json!({"$dynamicRef": "#node"}), "$dynamicRef"),
             (json!({"properties": {"a": {"$id": "https://example.com/a"}}}), "$id"),
             (json!({"$schema": "https://example.com/meta"}), "drafts"),

@@ -143,7 +143,10 @@ fn rejection(fault: Fault, rule: Option<&Rule>) -> Rejection {
         None => problem,
         Some(rule) => {
             let place = if path.is_empty() { "payload".to_owned() } else { format!("payload{path}") };
-            format!("{place}: {problem}, by version {} of its schema ({})", rule.version, rule.schema_id)
+            format!(
+                "{place}: {problem}, according to version {} of its schema ({})",
+                rule.version, rule.schema_id
+            )
         }
     };
     Rejection::SchemaValidation { field, problem }

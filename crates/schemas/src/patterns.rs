@@ -90,7 +90,7 @@ impl Patterns {
             return Err(format!("it has more than {PATTERNS_MAX} patterns"));
         }
         if text.len() > PATTERN_BYTES_MAX {
-            return Err(format!("a pattern has {} bytes and may have {PATTERN_BYTES_MAX}", text.len()));
+            return Err(format!("a pattern has {} bytes; the maximum is {PATTERN_BYTES_MAX}", text.len()));
         }
         if self.known.contains_key(text) {
             return Ok(());
@@ -133,7 +133,7 @@ impl Patterns {
         }
         let bytes = self.bytes - self.large_bytes;
         (bytes > MEMORY_MAX).then(|| {
-            format!("its patterns take {bytes} bytes of memory and may take {MEMORY_MAX}: shorten their repetitions")
+            format!("its patterns need {bytes} bytes of memory, but the maximum is {MEMORY_MAX}: shorten their repetitions")
         })
     }
 
@@ -152,7 +152,7 @@ impl Patterns {
         collect(payload, &mut texts);
         self.known.iter().find_map(|(text, pattern)| {
             let is_slow = pattern.is_slow(&texts, STEPS_MAX / uses.max(1));
-            is_slow.then(|| format!("its texts take too long to hold against the pattern `{text}` of the schema: shorten them, or the pattern"))
+            is_slow.then(|| format!("its strings take too long to match against the pattern `{text}` of the schema: shorten them or the pattern"))
         })
     }
 }

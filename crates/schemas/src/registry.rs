@@ -83,7 +83,7 @@ pub enum RegisterError {
         problem: String,
     },
     /// The schema is larger than the limit.
-    #[error("schemaJson has {bytes} bytes and may have {max}")]
+    #[error("schemaJson has {bytes} bytes; the maximum is {max}")]
     TooLarge {
         /// Its bytes.
         bytes: usize,
@@ -91,12 +91,12 @@ pub enum RegisterError {
         max: usize,
     },
     /// The text is not an acceptable schema.
-    #[error("schemaJson can't be taken: {0}")]
+    #[error("schemaJson is invalid: {0}")]
     Unusable(String),
     /// It breaks its compatibility promise to readers of the previous version.
     #[error(
-        "it can't follow version {version} of `{event_type}`: {problem}; change it, or register it with the \
-         compatibility `none`"
+        "the schema is incompatible with version {version} of `{event_type}`: {problem}; change it, or register it with \
+         the compatibility `none`"
     )]
     Incompatible {
         /// The event type.
@@ -110,10 +110,10 @@ pub enum RegisterError {
     #[error("the tenant has {0} schemas, which is the limit; delete some that are not needed")]
     TooMany(usize),
     /// The tenant's schemas would take too many bytes.
-    #[error("the tenant's schemas would take more than {0} bytes together; delete some that are not needed")]
+    #[error("the tenant's schemas would exceed {0} bytes in total; delete some that are not needed")]
     NoRoom(u64),
     /// Concurrent registrations of the same event type kept overtaking this one.
-    #[error("others register versions of the same event type; try again")]
+    #[error("other versions of this event type are being registered concurrently; try again")]
     Overtaken,
 }
 
@@ -366,16 +366,16 @@ impl Registry {
         }
         let refuse = |field, problem| Err(RegisterError::Field { field, problem });
         if new.event_type.is_empty() || new.event_type.len() > EVENT_TYPE_BYTES_MAX {
-            return refuse("eventType", format!("1 to {EVENT_TYPE_BYTES_MAX} bytes"));
+            return refuse("eventType", format!("must be 1 to {EVENT_TYPE_BYTES_MAX} bytes"));
         }
         let description = new.description.as_deref().unwrap_or_default();
         if description.chars().count() > DESCRIPTION_CHARS_MAX {
-            return refuse("description", format!("{DESCRIPTION_CHARS_MAX} characters at most"));
+            return refuse("description", format!("must be at most {DESCRIPTION_CHARS_MAX} characters"));
         }
         // A database can't store it.
         for (field, text) in [("eventType", new.event_type.as_str()), ("description", description)] {
             if text.contains('\0') {
-                return refuse(field, "it holds a NUL character".to_owned());
+                return refuse(field, "must not contain a NUL character".to_owned());
             }
         }
         Ok(())

@@ -285,7 +285,7 @@ where
     let mut tx = Tx { connection: TxConnection::Sqlite(connection), raised: Vec::new() };
     let polled = pin!(work(&mut tx)).poll(&mut Context::from_waker(Waker::noop()));
     let Poll::Ready(done) = polled else {
-        let text = "a transaction waited for something else than its own statements";
+        let text = "a transaction awaited something other than its own statements";
         return Err(StoreError::Internal(text.to_owned()).into());
     };
     let (done, kinds) = (done?, tx.raised);

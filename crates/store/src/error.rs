@@ -11,21 +11,21 @@ pub enum StoreError {
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
     /// The store did not answer a moment ago and was not asked: its circuit breaker is open, and probes go on.
-    #[error("the store is unavailable: its circuit breaker is open, probes go on")]
+    #[error("the store is unavailable: its circuit breaker is open until a probe succeeds")]
     BreakerOpen,
     /// Another process has changed the schema to one that this binary cannot use. Another node may serve the call.
     #[error("the database's schema has changed, and this binary cannot use it")]
     SchemaChanged,
     /// The connection's server takes no writes: it is a standby since a fail-over, or read-only on purpose. Nothing was done,
     /// and a new connection may lead to another server.
-    #[error("the database takes no writes: {0}")]
+    #[error("the database is not accepting writes: {0}")]
     ReadOnly(String),
     /// The connection broke during a commit: the change may or may not be durable. Replaying the same
     /// events finds out, since ingest is exactly-once.
-    #[error("the store broke off during a commit, whose outcome is unknown: {0}")]
+    #[error("the store failed during a commit, whose outcome is unknown: {0}")]
     OutcomeUnknown(String),
     /// The disk or the database's quota is full; nothing was done.
-    #[error("the store has no room left: {0}")]
+    #[error("the store is out of space: {0}")]
     Full(String),
     /// Agent keys have changed since the batch was verified: nothing was done, and it must be verified again.
     #[error("agent keys have changed since the events were verified (epoch {epoch})")]
@@ -48,12 +48,12 @@ pub enum StoreError {
         expected: u64,
     },
     /// The database, or the way to it, can't keep the line; the text says what does.
-    #[error("the database can't keep the line: {0}")]
+    #[error("the database cannot be used: {0}")]
     Unfit(String),
     /// The database holds a schema that this binary does not know.
     #[error(
-        "the database has schema version {found} and this binary knows {known}: run the newer binary that \
-         migrated it, or restore a backup from before"
+        "the database has schema version {found}, but this binary supports {known}: run the newer binary that migrated \
+         it, or restore an earlier backup"
     )]
     NewerSchema {
         /// The database's version.

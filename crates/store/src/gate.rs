@@ -53,8 +53,8 @@ impl WriteGate {
     pub(crate) fn pass(&self) -> Result<(), StoreError> {
         match self.room() {
             Room::Enough => Ok(()),
-            Room::Low => Err(StoreError::Full("the disk has less free room than it must have".to_owned())),
-            Room::Full => Err(StoreError::Full("the disk was found full".to_owned())),
+            Room::Low => Err(StoreError::Full("free disk space is below the required minimum".to_owned())),
+            Room::Full => Err(StoreError::Full("the disk is full".to_owned())),
         }
     }
 }

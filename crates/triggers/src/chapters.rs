@@ -34,7 +34,8 @@ impl ChapterSource for TriggerChapters {
         if let Some(viewer) = subject.viewer.filter(|_| stream.tenant_id == public_tenant()) {
             let behind = self.tables.behind(stream).await?;
             if behind.iter().any(|(tenant_id, place)| *tenant_id == viewer && *place < number) {
-                let held = "the organization's triggers wait until workers have delivered some of its jobs";
+                let held =
+                    "the organization's triggers are paused until workers have delivered some of its jobs";
                 return Ok(vec![Chapter::pending("matched", held)]);
             }
         }
@@ -42,7 +43,7 @@ impl ChapterSource for TriggerChapters {
             let is_past = self.store.cursor(FOLLOWER, stream).await? >= number;
             // Most organizations have no triggers on their own streams; on a chain's every event is matched.
             let is_expected = stream.tenant_id == public_tenant() && !is_past;
-            let pending = Chapter::pending("matched", "no process has held triggers against it yet");
+            let pending = Chapter::pending("matched", "triggers have not been evaluated for it yet");
             return Ok(if is_expected { vec![pending] } else { Vec::new() });
         };
         let at = Some(row.processed_at);
@@ -52,7 +53,7 @@ impl ChapterSource for TriggerChapters {
             Some(problem) => {
                 Chapter::wrong("matched", at, format!("it can't be matched and was set aside: {problem}"))
             }
-            None if !is_unrestricted => Chapter::done("matched", at, "triggers were held against it"),
+            None if !is_unrestricted => Chapter::done("matched", at, "triggers were evaluated for it"),
             None => {
                 let (matched, jobs) = (row.triggers_matched, row.actions_enqueued);
                 let triggers = if matched == 1 { "trigger" } else { "triggers" };
@@ -60,7 +61,7 @@ impl ChapterSource for TriggerChapters {
                 Chapter::done(
                     "matched",
                     at,
-                    format!("{matched} {triggers} matched it, and {jobs} {came} came of it"),
+                    format!("{matched} {triggers} matched it, creating {jobs} {came}"),
                 )
             }
         };

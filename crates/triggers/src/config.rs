@@ -12,23 +12,23 @@ const FAILING_DAYS_MAX: u64 = 365;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Triggers that one organization may have.
+    /// Maximum triggers per organization.
     pub per_tenant_max: u64,
-    /// Bytes of memory that one organization's triggers take in each process that matches, about.
+    /// Approximate memory limit in bytes for one organization's triggers in each matching process.
     pub tenant_bytes_max: u64,
-    /// Bytes of memory that the enabled triggers of all organizations take in each process that matches, about. One
-    /// organization may have twice of what is free.
+    /// Approximate memory limit in bytes for all organizations' enabled triggers in each matching process. One organization may use
+    /// up to twice the amount that is free.
     pub bytes_max: u64,
-    /// Days for which every attempt to reach an endpoint may fail before it is disabled; 0 for ever.
+    /// Days of continuous failure after which an endpoint is disabled; 0 for never.
     pub endpoint_failing_days_max: u64,
-    /// Back-tests that this process runs at a time; one organization may have half of them.
+    /// Maximum concurrent back-tests in this process; one organization may use half.
     pub backtests_max: usize,
-    /// The key under which the secrets of actions are kept: 32 bytes in hex or base64, the same in every process of a
-    /// store. Made on the first start and kept in the data folder if absent.
+    /// The key that encrypts action secrets: 32 bytes in hex or base64, identical in every process that shares a store. If omitted,
+    /// it is generated on first start and stored in the data folder.
     pub secrets_key: Option<Secret>,
-    /// How they are matched.
+    /// Matching settings.
     pub matching: MatchingConfig,
-    /// How their jobs are delivered.
+    /// Delivery settings.
     pub delivery: bowline_deliveries::Config,
 }
 
@@ -51,31 +51,31 @@ impl Default for Config {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MatchingConfig {
-    /// Events that one step takes at most.
+    /// Maximum events per matching step.
     pub page_events: usize,
-    /// Payload bytes that one step takes at most.
+    /// Maximum payload bytes per matching step.
     pub page_bytes: usize,
-    /// Jobs that one transaction writes at most.
+    /// Maximum jobs written per transaction.
     pub step_jobs_max: usize,
-    /// Milliseconds between two looks at streams of which no wake-up came.
+    /// Milliseconds between polls of streams that have had no wake-up.
     pub poll_ms: u64,
     /// Seconds after which a process that died is replaced.
     pub lease_secs: u64,
-    /// Seconds that one step may take; one that takes longer is tried again with half of its events.
+    /// Step timeout in seconds; a step that times out is retried with half as many events.
     pub step_secs_max: u64,
-    /// Tries at an event that fails, panics or takes too long alone before it is set aside.
+    /// Attempts before an event that fails, panics or times out on its own is set aside.
     pub tries_max: u32,
-    /// Waiting jobs from which on a warning is logged.
+    /// The number of waiting jobs at which a warning is logged.
     pub queue_high_depth: u64,
-    /// Waiting jobs from which on nothing more is matched until there are fewer.
+    /// The number of waiting jobs at which matching pauses until the queue shrinks.
     pub queue_critical_depth: u64,
-    /// Waiting jobs that one organization keeps: when the queue reaches its critical depth, those of an
-    /// organization with more that circuit breakers bar or that were tried before become dead letters, the oldest first.
-    /// Below `queue_critical_depth`; 0 for two fifths of it.
+    /// Waiting jobs that each organization may keep when the queue reaches its critical depth. Excess jobs that are blocked by a
+    /// circuit breaker or were already attempted become dead letters, oldest first. Must be below `queue_critical_depth`; 0 means two
+    /// fifths of it.
     pub queue_tenant_depth: u64,
-    /// Days that it is remembered which events were matched.
+    /// Days to keep the record of which events were matched.
     pub processed_keep_days: u64,
-    /// Whether every event gets a line in the log, a hundred a second at most.
+    /// Whether to log every event, up to 100 per second.
     pub log_each_event: bool,
 }
 
@@ -133,13 +133,14 @@ impl Config {
             ("matching.processed_keep_days", self.matching.processed_keep_days),
         ] {
             if value == 0 || value > max {
-                problems.push(format!("triggers.{name} is {value}: take 1 to {max}"));
+                problems.push(format!("triggers.{name} is {value}; must be 1 to {max}"));
             }
         }
         if self.endpoint_failing_days_max > FAILING_DAYS_MAX {
             let found = self.endpoint_failing_days_max;
-            problems
-                .push(format!("triggers.endpoint_failing_days_max is {found}: take 0 to {FAILING_DAYS_MAX}"));
+            problems.push(format!(
+                "triggers.endpoint_failing_days_max is {found}; must be 0 to {FAILING_DAYS_MAX}"
+            ));
         }
         if queue_high_depth > queue_critical_depth {
             problems.push("triggers.matching.queue_high_depth is above queue_critical_depth".to_owned());
@@ -147,7 +148,7 @@ impl Config {
         let queue_tenant_depth = self.matching.queue_tenant_depth;
         if queue_tenant_depth != 0 && queue_tenant_depth >= queue_critical_depth {
             problems.push(format!(
-                "triggers.matching.queue_tenant_depth is {queue_tenant_depth}: take less than queue_critical_depth"
+                "triggers.matching.queue_tenant_depth is {queue_tenant_depth}; must be less than queue_critical_depth"
             ));
         }
         problems.extend(self.delivery.problems());
@@ -176,7 +177,7 @@ mod tests {
         assert_eq!(depth(1_000, 999), (999, Vec::new()));
         assert_eq!(
             depth(1_000, 1_000).1,
-            ["triggers.matching.queue_tenant_depth is 1000: take less than queue_critical_depth"]
+            ["triggers.matching.queue_tenant_depth is 1000; must be less than queue_critical_depth"]
         );
     }
 }

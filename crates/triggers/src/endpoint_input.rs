@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::input::{given, object, yes};
 use crate::tables::{DisabledEndpoint, TriggerRecord};
 
-/// An endpoint to be, as a whole.
+/// A complete endpoint definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EndpointInput {
@@ -22,11 +22,11 @@ pub struct EndpointInput {
     /// 1,000 characters at most.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// The types of the organization's own events that it gets, such as `order.paid` or `order.*`; without any it gets what
-    /// triggers hand to it.
+    /// The organization's event types to subscribe to, such as `order.paid` or `order.*`. If empty, the endpoint receives only
+    /// deliveries from triggers.
     #[serde(default)]
     pub event_types: Vec<String>,
-    /// Whether anything is sent to it.
+    /// Whether the endpoint is enabled.
     #[serde(default = "yes")]
     pub enabled: bool,
     /// The settings of a `rest` action: `url`, `headers`, `body_template`, `signing_secrets`, `retry_secs`,
@@ -34,7 +34,7 @@ pub struct EndpointInput {
     pub config: Map<String, Value>,
 }
 
-/// Changes of an endpoint: a field that is absent stays, and `null` removes the description.
+/// An endpoint update. Omitted fields are unchanged, and `null` removes the description.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct EndpointChanges {
@@ -44,68 +44,68 @@ pub struct EndpointChanges {
     #[serde(deserialize_with = "given")]
     #[schema(value_type = Option<String>)]
     pub description: Option<Option<String>>,
-    /// All event types.
+    /// Replaces all event types.
     pub event_types: Option<Vec<String>>,
-    /// Whether anything is sent to it.
+    /// Whether the endpoint is enabled.
     pub enabled: Option<bool>,
-    /// All settings.
+    /// Replaces all settings.
     pub config: Option<Map<String, Value>>,
 }
 
-/// An endpoint as it is shown; secrets are masked.
+/// An endpoint, with secrets masked.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct EndpointView {
-    /// Its name for machines, which its deliveries have as `trigger_id`.
+    /// The endpoint's ID, which appears as `trigger_id` in its deliveries.
     pub id: Uuid,
-    /// Its name for people.
+    /// The display name.
     pub name: String,
-    /// Its purpose, in words.
+    /// The description.
     pub description: Option<String>,
-    /// The types of the organization's own events that it gets.
+    /// The organization's event types that it subscribes to.
     pub event_types: Vec<String>,
-    /// Whether anything is sent to it.
+    /// Whether the endpoint is enabled.
     pub enabled: bool,
     /// The settings.
     pub config: Map<String, Value>,
-    /// How its last deliveries went.
+    /// The health of recent deliveries.
     pub health: EndpointHealth,
-    /// Why the node has disabled it; none if it is enabled, or was disabled by its organization.
+    /// Why the node disabled it; not set if it is enabled or was disabled by its organization.
     pub outage: Option<EndpointOutage>,
-    /// When it was made.
+    /// When it was created.
     #[schema(value_type = String, format = "date-time")]
     pub created_at: Timestamp,
     /// When it was last changed.
     #[schema(value_type = String, format = "date-time")]
     pub updated_at: Timestamp,
-    /// Grows with every change.
+    /// Increases with every change.
     pub revision: u64,
 }
 
-/// How the last deliveries to an endpoint went.
+/// The health of an endpoint's recent deliveries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct EndpointHealth {
-    /// `healthy`; `failing` after a failure; `blocked` while its circuit breaker is open, and `recovering` while that one is
-    /// tried out.
+    /// `healthy`; `failing` after a failure; `blocked` while its circuit breaker is open; or `recovering` while the breaker is half
+    /// open.
     pub state: &'static str,
     /// Failures since the last success.
     pub failures_in_a_row: u32,
-    /// The time of the last failure that is remembered.
+    /// The time of the last recorded failure.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub last_failure_at: Option<Timestamp>,
-    /// The time since which nothing is sent to it.
+    /// When deliveries to it stopped.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub blocked_since: Option<Timestamp>,
 }
 
-/// Why the node disabled an endpoint. It goes on once it is enabled.
+/// Why the node disabled an endpoint. Deliveries resume when it is enabled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct EndpointOutage {
-    /// `gone`: the receiver answered 410; `failing`: every attempt failed for days.
+    /// `gone`: the receiver returned 410; `failing`: every attempt failed for days.
     pub reason: &'static str,
     /// When it was disabled.
     #[schema(value_type = String, format = "date-time")]
     pub disabled_at: Timestamp,
-    /// The time since which every attempt had failed.
+    /// When the continuous failures began.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub failing_since: Option<Timestamp>,
 }

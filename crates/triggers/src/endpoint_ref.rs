@@ -36,7 +36,7 @@ pub(crate) fn problems(config: &Map<String, Value>) -> Vec<FieldProblem> {
         .keys()
         .filter(|key| ![SETTING, RETRACTIONS].contains(&key.as_str()))
         .map(|key| {
-            let problem = format!("unknown; known are {SETTING} and {RETRACTIONS}");
+            let problem = format!("unknown setting; expected {SETTING} or {RETRACTIONS}");
             FieldProblem::new(format!("config.{key}"), problem)
         })
         .collect();

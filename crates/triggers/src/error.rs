@@ -42,27 +42,27 @@ pub enum TriggerError {
     #[error("there is no such {0}")]
     Absent(Missing),
     /// Another call changed it since.
-    #[error("the trigger was changed meanwhile: it has the revision {revision} now")]
+    #[error("the trigger was modified concurrently: it is now at revision {revision}")]
     Changed {
         /// Its present revision.
         revision: u64,
     },
     /// The organization has as many triggers as it may have.
-    #[error("there may be {max} triggers, and there are as many")]
+    #[error("the limit of {max} triggers has been reached")]
     TooMany {
         /// The limit.
         max: u64,
     },
     /// The organization's triggers would take more memory than they may.
     #[error(
-        "the triggers would take more than the {max} bytes of memory that there are for them: shorten lists and templates, or delete some"
+        "the triggers would exceed their limit of {max} bytes of memory: shorten lists and templates, or delete some triggers"
     )]
     TooLarge {
         /// The limit.
         max: u64,
     },
     /// As many back-tests run as may at a time, of all organizations or of one.
-    #[error("{running} back-tests run, as many as may at a time; try again in {retry_after_secs} s")]
+    #[error("{running} back-tests are running, which is the limit; try again in {retry_after_secs} s")]
     Busy {
         /// Back-tests that run.
         running: usize,

@@ -70,7 +70,7 @@ pub struct ConditionState {
     pub subject: String,
     /// Its state.
     pub state: Value,
-    /// Since when.
+    /// When the state was last updated.
     #[schema(value_type = String, format = "date-time")]
     pub updated_at: Timestamp,
 }

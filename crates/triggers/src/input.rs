@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::tables::{ConditionRecord, TriggerRecord};
 
-/// A trigger to be, as a whole.
+/// A complete trigger definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TriggerInput {
@@ -21,37 +21,36 @@ pub struct TriggerInput {
     /// 1,000 characters at most.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// Only events of that chain; of every chain if absent.
+    /// Match only events from this chain. Defaults to all chains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chain_id: Option<u64>,
-    /// Only events of that registry; of every registry of the chains if absent. `line` means the organization's own
-    /// streams, which nothing else matches.
+    /// Match only events from this registry. Defaults to all chain registries. Only `line` matches the organization's own streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
-    /// Whether it is matched.
+    /// Whether the trigger is enabled.
     #[serde(default = "yes")]
     pub enabled: bool,
-    /// All must hold; none matches every event.
+    /// Conditions that must all hold; an empty list matches every event.
     #[serde(default)]
     pub conditions: Vec<ConditionInput>,
     /// The actions.
     #[serde(default)]
     pub actions: Vec<ActionInput>,
-    /// When its circuit breaker opens and closes; the defaults if absent.
+    /// Circuit breaker settings; defaults apply if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breaker: Option<BreakerInput>,
 }
 
-/// A condition to be.
+/// A condition definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Condition)]
 #[serde(deny_unknown_fields)]
 pub struct ConditionInput {
-    /// The condition that this one replaces: it keeps its name and what it remembers. One that is equal to a present
-    /// one keeps both without this.
+    /// The condition to replace, preserving its ID and state. A condition identical to an existing one preserves both without this
+    /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<Uuid>,
-    /// `agent_id_equals` and so on.
+    /// The condition type, such as `agent_id_equals`.
     pub condition_type: String,
     /// The field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -62,23 +61,23 @@ pub struct ConditionInput {
     /// The value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Value>,
-    /// Everything else.
+    /// Additional settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<Map<String, Value>>,
 }
 
-/// An action to be.
+/// An action definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Action)]
 #[serde(deny_unknown_fields)]
 pub struct ActionInput {
-    /// The action that this one replaces: it keeps its name and the secrets that are given back masked.
+    /// The action to replace, preserving its ID and any secrets that are sent back masked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<Uuid>,
     /// `rest`, `telegram`, `slack`, `discord`, `pagerduty`, `email`, `mcp`, `nats`, or `endpoint` for one of the organization's
     /// endpoints.
     pub action_type: String,
-    /// Among the organization's jobs higher goes first, -10 to 10.
+    /// Priority among the organization's jobs, -10 to 10; higher values run first.
     #[serde(default)]
     pub priority: i32,
     /// Its settings.
@@ -86,23 +85,23 @@ pub struct ActionInput {
     pub config: Map<String, Value>,
 }
 
-/// When a trigger's circuit breaker opens and closes; what is absent stays, or is the default.
+/// A trigger's circuit breaker settings. Omitted fields keep their current or default values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BreakerSettings)]
 #[serde(deny_unknown_fields)]
 pub struct BreakerInput {
-    /// Failures in a row that open it, 1 to 1,000.
+    /// Consecutive failures that open the breaker, 1 to 1,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure_threshold: Option<u32>,
     /// Seconds until it is half open, 60 to 604,800.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_timeout_seconds: Option<u32>,
-    /// Deliveries that try out a half-open one, 1 to 10.
+    /// Trial deliveries allowed while half open, 1 to 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub half_open_max_calls: Option<u32>,
 }
 
-/// Changes of a trigger: a field that is absent stays, and `null` removes a chain, a registry or a description.
+/// A trigger update. Omitted fields are unchanged, and `null` removes the chain, registry or description.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TriggerChanges {
@@ -120,46 +119,46 @@ pub struct TriggerChanges {
     #[serde(deserialize_with = "given")]
     #[schema(value_type = Option<String>)]
     pub registry: Option<Option<String>>,
-    /// Whether it is matched.
+    /// Whether the trigger is enabled.
     pub enabled: Option<bool>,
-    /// All conditions.
+    /// Replaces all conditions.
     pub conditions: Option<Vec<ConditionInput>>,
-    /// All actions.
+    /// Replaces all actions.
     pub actions: Option<Vec<ActionInput>>,
     /// The circuit breaker.
     pub breaker: Option<BreakerInput>,
 }
 
-/// A trigger as it is shown; secrets are masked.
+/// A trigger, with secrets masked.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct TriggerView {
-    /// Its name for machines.
+    /// The trigger's ID.
     pub id: Uuid,
-    /// Its name for people.
+    /// The display name.
     pub name: String,
-    /// Its purpose, in words.
+    /// The description.
     pub description: Option<String>,
-    /// Only events of that chain.
+    /// The chain filter.
     pub chain_id: Option<u64>,
-    /// Only events of that registry.
+    /// The registry filter.
     pub registry: Option<String>,
-    /// Whether it is matched.
+    /// Whether the trigger is enabled.
     pub enabled: bool,
-    /// Whether a condition remembers something.
+    /// Whether any condition is stateful.
     pub is_stateful: bool,
-    /// All must hold.
+    /// Conditions that must all hold.
     pub conditions: Vec<ConditionInput>,
     /// The actions.
     pub actions: Vec<ActionInput>,
-    /// When its circuit breaker opens and closes.
+    /// Circuit breaker settings.
     pub breaker: BreakerInput,
-    /// When it was made.
+    /// When it was created.
     #[schema(value_type = String, format = "date-time")]
     pub created_at: Timestamp,
     /// When it was last changed.
     #[schema(value_type = String, format = "date-time")]
     pub updated_at: Timestamp,
-    /// Grows with every change.
+    /// Increases with every change.
     pub revision: u64,
 }
 

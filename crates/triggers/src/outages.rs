@@ -199,7 +199,7 @@ impl Outages {
                 Some(AppendOutcome::Accepted(_) | AppendOutcome::Replayed(_)) | None => Ok(()),
             });
         }
-        Err(StoreError::Unavailable("agents' keys change all the time".to_owned()))
+        Err(StoreError::Unavailable("agent keys kept changing".to_owned()))
     }
 
     fn not_told(&self, disabled: &DisabledEndpoint, problem: &dyn std::fmt::Display) {

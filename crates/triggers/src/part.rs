@@ -111,7 +111,7 @@ impl Part for TriggerPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        let about = "Rules over the line, and what they set off.";
+        let about = "Rules that match events, and the actions that they run.";
         Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged("triggers", about))
     }
 

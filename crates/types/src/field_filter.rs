@@ -12,7 +12,7 @@ const CONDITIONS_MAX: usize = 16;
 /// A text that is no filter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{given}` is no condition: write FIELD=VALUE with =, !=, <, <=, >, >= or ~, and 16 at most with commas between them"
+    "`{given}` is not a valid condition: use FIELD=VALUE with =, !=, <, <=, >, >= or ~, and separate up to 16 conditions with commas"
 )]
 pub struct ParseFilterError {
     given: String,

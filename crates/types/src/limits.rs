@@ -3,40 +3,39 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Limits of one request, one batch and one process.
+/// Per-request, per-batch and per-process limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Events in one ingest request; more answers 413 `BATCH_TOO_LARGE`.
+    /// Maximum events per ingest request; exceeding it returns 413 `BATCH_TOO_LARGE`.
     pub batch_events_max: usize,
-    /// Bytes of one event's payload as sent; more rejects that event as `payload_too_large`.
+    /// Maximum size of an event's payload as sent, in bytes; a larger event is rejected as `payload_too_large`.
     pub event_payload_bytes_max: usize,
-    /// Bytes of one request body; more answers 413 `PAYLOAD_TOO_LARGE`.
+    /// Maximum request body size in bytes; exceeding it returns 413 `PAYLOAD_TOO_LARGE`.
     pub body_bytes_max: usize,
-    /// Bytes of all request bodies and unread answers in this process, shared between tenants; a tenant with more than
-    /// its share gets 503 with `Retry-After`. Large answers count before they are made. Never less than two of the largest bodies.
+    /// Maximum total bytes of request bodies and unread responses in this process, shared between tenants; a tenant that exceeds its
+    /// share gets 503 with `Retry-After`. Large responses are counted before they are built. Never less than twice the maximum body
+    /// size.
     pub bytes_under_way_max: usize,
-    /// Verified events that wait for their commit in this process, shared between tenants; more answers 503 with
-    /// `Retry-After`.
+    /// Maximum verified events awaiting commit in this process, shared between tenants; exceeding it returns 503 with `Retry-After`.
     pub pending_events_max: usize,
-    /// Events of one group commit; more wait for the next one, and a larger batch takes several. While several tenants
-    /// append, a group has 256 at most, so that no tenant's event waits long for another's batch.
+    /// Maximum events per group commit; further events wait for the next one, and a larger batch spans several. While several tenants
+    /// are appending, groups are limited to 256 so that one tenant's batch does not delay the others for long.
     pub group_events_max: usize,
-    /// Seconds one request may take; more answers 504 `TIMEOUT`.
+    /// Request timeout in seconds; exceeding it returns 504 `TIMEOUT`.
     pub request_secs_max: u64,
-    /// Events on one page of a read; a larger `limit` is lowered to this.
+    /// Maximum events per page; a larger `limit` is reduced to this.
     pub page_events_max: usize,
-    /// Bytes of payload on one page of a read; a page ends early rather than exceed it.
+    /// Maximum payload bytes per page; a page ends early rather than exceed it.
     pub page_bytes_max: usize,
-    /// Events under one commitment; a wider range answers 400.
+    /// Maximum events per commitment; a larger range returns 400.
     pub commitment_events_max: u64,
-    /// Open `text/event-stream` connections, shared between tenants; one more answers 503 with `Retry-After`.
+    /// Maximum open `text/event-stream` connections, shared between tenants; exceeding it returns 503 with `Retry-After`.
     pub stream_connections_max: usize,
-    /// Seconds that a client may refuse bytes before its connection is closed, and as many that it may take for each 256 KiB of an
-    /// answer.
+    /// Seconds that a client may stop reading before its connection is closed; also the time allowed for each 256 KiB of a response.
     pub slow_reader_secs_max: u64,
-    /// Connections that are served, shared between addresses; requests of further ones wait, but for health and
-    /// operators.
+    /// Maximum connections served at once, shared between client addresses; requests on further connections wait, except health
+    /// checks and operator requests.
     pub connections_max: usize,
 }
 

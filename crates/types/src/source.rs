@@ -14,8 +14,8 @@ const NAME_BYTES_MAX: usize = 128;
 /// A text that can't be a source's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{given}` is no name of a source: it takes 1 to {NAME_BYTES_MAX} of a-z, 0-9, `/`, `-`, `_` and `.`, and begins with \
-     a letter or a digit"
+    "`{given}` is not a valid source name: use 1 to {NAME_BYTES_MAX} characters from a-z, 0-9, `/`, `-`, `_` and `.`, \
+     starting with a letter or digit"
 )]
 pub struct ParseSourceError {
     given: String,

@@ -50,7 +50,7 @@ impl Timestamp {
         let text = String::deserialize(deserializer)?;
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
         if fraction.bytes().take_while(u8::is_ascii_digit).skip(6).any(|digit| digit != b'0') {
-            return Err(D::Error::custom("a signed time has whole microseconds"));
+            return Err(D::Error::custom("a signed timestamp must be in whole microseconds"));
         }
         text.parse().map_err(D::Error::custom)
     }

@@ -27,7 +27,7 @@ pub enum CanonicalError {
         problem: String,
     },
     /// A number whose canonical form would denote another number.
-    #[error("the number {literal} has more digits than a double keeps")]
+    #[error("the number {literal} has more digits than a double can represent")]
     NumberNotExact {
         /// The literal as it was sent, shortened to 64 characters.
         literal: String,

@@ -85,7 +85,7 @@ impl Chain {
             ));
         }
         if new.sequence_end.checked_add(1) != Some(position.next) {
-            return refuse(format!("it stands after event {}", position.next - 1));
+            return refuse(format!("it appears after event {}", position.next - 1));
         }
         let count =
             position.next.checked_sub(new.sequence_start).and_then(|count| usize::try_from(count).ok());
@@ -94,7 +94,7 @@ impl Chain {
             return refuse("it covers events that are not in the file".to_owned());
         };
         if self.by_id.contains_key(&new.batch_id) {
-            return refuse("its id stands in the file twice".to_owned());
+            return refuse("its id appears in the file twice".to_owned());
         }
         let root = merkle::root(leaves);
         let problem = self.problem(&new, Some(root));
@@ -167,10 +167,10 @@ impl Chain {
         position: ReadPosition,
     ) -> Result<Option<Hash>, String> {
         if new.sequence_end >= position.next {
-            return Err("it corrects a commitment to events that have not come yet".to_owned());
+            return Err("it corrects a commitment to events that have not appeared yet".to_owned());
         }
         if self.by_id.contains_key(&new.batch_id) {
-            return Err("its id stands in the file twice".to_owned());
+            return Err("its id appears in the file twice".to_owned());
         }
         let Some(wrong) = self.by_id.get_mut(&corrects) else {
             if new.sequence_start >= position.first {
@@ -185,7 +185,7 @@ impl Chain {
             ));
         }
         if let Some(other) = wrong.corrected_by {
-            return Err(format!("commitment {corrects} is corrected by {other} already"));
+            return Err(format!("commitment {corrects} is already corrected by {other}"));
         }
         wrong.corrected_by = Some(new.batch_id);
         self.corrected.push(Corrected {
@@ -214,7 +214,7 @@ impl Chain {
         };
         (!self.last_is_wrong() && !self.links(new)).then(|| {
             format!(
-                "it does not continue the chain: its previous state root is {}, the commitment before has {}",
+                "it does not continue the chain: its previous state root is {}, but the preceding commitment has {}",
                 new.prev_state_root, last.new_state_root
             )
         })
@@ -246,7 +246,7 @@ impl Chain {
 
 fn root_problem(new: &Commitment, root: Option<Hash>) -> Option<String> {
     root.filter(|root| *root != new.merkle_root)
-        .map(|root| format!("the events have Merkle root {root}, it says {}", new.merkle_root))
+        .map(|root| format!("the events have Merkle root {root}, but the commitment has {}", new.merkle_root))
 }
 
 pub(crate) fn bad(commitment: &Commitment, line: u64, problem: String) -> ExportError {

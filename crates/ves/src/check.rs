@@ -157,7 +157,7 @@ pub(crate) fn check_hashes_by(envelope: &Envelope, rules: Rules) -> Result<(), R
             Ok(())
         }
         Payload::Removed if envelope.stream.tenant_id != public_tenant() => {
-            Err(malformed(PAYLOAD_REMOVED, "only a chain's event may be without its payload"))
+            Err(malformed(PAYLOAD_REMOVED, "only a chain event may omit its payload"))
         }
         Payload::Removed if envelope.payload_cipher_hash != Hash::ZERO => Err(Rejection::InvalidCipherHash),
         Payload::Removed => Ok(()),

@@ -37,7 +37,7 @@ pub enum CommitmentError {
         leaf_count: u64,
     },
     /// Depth or padded leaf count are not those of the leaf count.
-    #[error("depth {tree_depth} and {padded_leaf_count} padded leaves are not those of {leaf_count} leaves")]
+    #[error("depth {tree_depth} and {padded_leaf_count} padded leaves do not match {leaf_count} leaves")]
     Shape {
         /// Depth found.
         tree_depth: u32,
@@ -47,7 +47,7 @@ pub enum CommitmentError {
         leaf_count: u32,
     },
     /// The new state root is not the hash of the other fields.
-    #[error("the state root is {found}, the fields give {computed}")]
+    #[error("the state root is {found}, but the fields hash to {computed}")]
     StateRoot {
         /// The root found.
         found: Hash,
@@ -195,7 +195,7 @@ impl Commitment {
         }
         if prev.new_state_root != self.prev_state_root {
             return refuse(format!(
-                "its previous state root is {}, the commitment before has {}",
+                "its previous state root is {}, but the preceding commitment has {}",
                 self.prev_state_root, prev.new_state_root
             ));
         }

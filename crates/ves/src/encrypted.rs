@@ -34,7 +34,7 @@ pub enum EncryptedError {
     },
     /// `enc_version` is not 1.
     #[error(
-        "enc_version {found} is not supported; this sequencer takes 1 (X25519, HKDF-SHA256, AES-256-GCM)"
+        "enc_version {found} is not supported; this sequencer accepts 1 (X25519, HKDF-SHA256, AES-256-GCM)"
     )]
     Version {
         /// The version that was sent.
@@ -216,7 +216,7 @@ fn recipients(wire: &[WireRecipient]) -> Result<Vec<Recipient>, EncryptedError> 
         return refuse("expected at least one");
     }
     if !wire.is_sorted_by(|a, b| a.recipient_kid < b.recipient_kid) {
-        return refuse("recipient_kid must ascend strictly");
+        return refuse("recipient_kid must be strictly ascending");
     }
     wire.iter()
         .map(|one| {

@@ -340,9 +340,7 @@ impl RawEnvelope<'_> {
             (0, Some(plain), None) => match self.payload_removed.map(RawValue::get) {
                 None => Ok(Payload::Plain(plain.get().into())),
                 Some("true") if plain.get() == "null" => Ok(Payload::Removed),
-                Some(_) => {
-                    Err(malformed(PAYLOAD_REMOVED, "must be true beside a payload of null, or absent"))
-                }
+                Some(_) => Err(malformed(PAYLOAD_REMOVED, "must be absent, or true with a null payload")),
             },
             (1, _, _) if self.payload_removed.is_some() => {
                 Err(malformed(PAYLOAD_REMOVED, "must be absent if payload_kind is 1"))

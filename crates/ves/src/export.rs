@@ -116,8 +116,7 @@ pub struct ExportWriter<W> {
 impl<W: Write> ExportWriter<W> {
     /// Starts a file: writes the header.
     pub fn new(sink: W, header: &ExportHeader) -> io::Result<Self> {
-        let event_count =
-            header.event_count().ok_or_else(|| misuse("the range of the header is impossible"))?;
+        let event_count = header.event_count().ok_or_else(|| misuse("the header's range is invalid"))?;
         let mut writer = Self {
             sink,
             content: Sha256::new(),
@@ -159,7 +158,7 @@ impl<W: Write> ExportWriter<W> {
             return Err(misuse("the event is not the next one of the range"));
         }
         if envelope.stream != self.stream || envelope.event_id != receipt.event_id {
-            return Err(misuse("event and receipt do not belong together"));
+            return Err(misuse("the event and receipt do not match"));
         }
         self.line.extend_from_slice(b"{\"event\":");
         envelope.write_sequenced_json(&mut self.line, receipt.sequence_number, receipt.sequenced_at);

@@ -25,7 +25,7 @@ pub enum KeyError {
     #[error("the Ed25519 public key is weak or not canonically encoded")]
     Weak,
     /// The operating system gave no random bytes.
-    #[error("no randomness: {0}")]
+    #[error("random number generation failed: {0}")]
     NoRandomness(String),
 }
 

@@ -19,7 +19,7 @@ use crate::preimage::{attestation_hash, receipt_hash};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptError {
     /// The receipt hash is not the one of the event and the number.
-    #[error("the receipt hash is not that of this event at sequence number {sequence_number}")]
+    #[error("the receipt hash does not match this event at sequence number {sequence_number}")]
     Hash {
         /// The number that the receipt gives.
         sequence_number: u64,
@@ -235,7 +235,7 @@ impl Receipt {
         if version != expected || !attestation.is_short() {
             let hashes = attestation.path.len();
             return Err(malformed(format!(
-                "an attestation of version {version} has no path of {hashes} hashes"
+                "a version {version} attestation cannot have a path of {hashes} hashes"
             )));
         }
         let receipt = Self {

@@ -148,11 +148,13 @@ impl Rejection {
             Self::MalformedEvent { field, problem } => format!("{field}: {problem}"),
             Self::UnsupportedVersion { found } => format!("ves_version {found} is not supported; send 1"),
             Self::UnsupportedScheme { scheme } => {
-                format!("signature scheme {scheme} is not supported; this sequencer takes Ed25519 (scheme 1)")
+                format!(
+                    "signature scheme {scheme} is not supported; this sequencer accepts Ed25519 (scheme 1)"
+                )
             }
             Self::InexactNumber { literal } => format!(
-                "payload: the number {literal} has more digits than a double keeps, so the payload hash would not \
-                 bind it; send it as a string"
+                "payload: the number {literal} has more digits than a double can represent, so the payload hash would \
+                 not bind it; send it as a string"
             ),
             Self::DuplicateName { name } => {
                 format!(
@@ -160,7 +162,7 @@ impl Rejection {
                 )
             }
             Self::PayloadTooLarge { bytes, max } => {
-                format!("the payload has {bytes} bytes and may have {max}")
+                format!("the payload has {bytes} bytes; the maximum is {max}")
             }
             Self::AgentMismatch => "source_agent_id is not the agentId of the request".to_owned(),
             Self::InvalidPayloadHash => {

@@ -102,7 +102,7 @@ pub enum ExportError {
     },
     /// The file ends before its end line; everything up to the last event was right.
     #[error(
-        "the file is cut off after line {line}: {}",
+        "the file is truncated after line {line}: {}",
         due(*last_sequence, *sequence_end)
     )]
     Truncated {
@@ -114,7 +114,7 @@ pub enum ExportError {
         sequence_end: u64,
     },
     /// Every part is right, but the bytes are not the written ones.
-    #[error("the content hash is {computed}, the end line says {expected}")]
+    #[error("the content hash is {computed}, but the end line has {expected}")]
     ContentHash {
         /// The hash over the bytes that were read.
         computed: Hash,
@@ -203,7 +203,7 @@ struct Verifier<'p> {
 impl<'p> Verifier<'p> {
     fn open<R: BufRead>(lines: &mut Lines<R>, pinned: &'p TrustedKeys) -> Result<Self, ExportError> {
         let bad = |problem: String| ExportError::BadHeader { problem };
-        let line = lines.next()?.ok_or_else(|| bad("the file has no whole line".to_owned()))?;
+        let line = lines.next()?.ok_or_else(|| bad("the file has no complete line".to_owned()))?;
         let header = parse_header(line.text).map_err(bad)?;
         let sequencer_keys = SequencerKeys::accept(&header.sequencer_keys, pinned)
             .map_err(|problem| ExportError::BadKey { line: line.number, problem })?;
@@ -275,13 +275,13 @@ impl<'p> Verifier<'p> {
     fn out_of_order(&self, line: u64, found: u64) -> ExportError {
         let due = self.next;
         if found < due {
-            return self.bad_event(found, line, format!("stands where {due} is due"));
+            return self.bad_event(found, line, format!("appears where {due} was expected"));
         }
         if due > self.header.sequence_end {
             let end = self.header.sequence_end;
-            return self.bad_event(found, line, format!("the header announces no event after {end}"));
+            return self.bad_event(found, line, format!("the header declares no event after {end}"));
         }
-        self.bad_event(due, line, format!("is missing; {found} stands in its place"))
+        self.bad_event(due, line, format!("is missing; found {found} instead"))
     }
 
     /// Everything about one event; returns its leaf.
@@ -289,7 +289,7 @@ impl<'p> Verifier<'p> {
         let envelope = Envelope::parse_stored(event).map_err(in_line)?;
         self.check_members(event, envelope.payload == Payload::Removed)?;
         if envelope.stream != self.header.stream {
-            return Err(format!("it is of stream {}", envelope.stream));
+            return Err(format!("it belongs to stream {}", envelope.stream));
         }
         let receipt = Receipt::parse(receipt).map_err(in_line)?;
         if check_stored_hashes(&envelope, Some(&receipt.attestation)).map_err(|e| e.to_string())?.is_some() {
@@ -305,7 +305,7 @@ impl<'p> Verifier<'p> {
             || receipt.event_id != envelope.event_id
             || receipt.sequence_number != sequenced.sequence_number
         {
-            return Err("the receipt is of another event".to_owned());
+            return Err("the receipt belongs to another event".to_owned());
         }
         if receipt.sequenced_at != sequenced.sequenced_at {
             return Err("event and receipt differ in sequenced_at".to_owned());
@@ -340,7 +340,7 @@ impl<'p> Verifier<'p> {
         let commitment =
             Commitment::from_json(text).map_err(|e| ExportError::BadLine { line, problem: in_line(e) })?;
         if let Some(name) = unknown_members(text, &MEMBERS).unwrap_or_default().first() {
-            let problem = format!("a commitment has no member `{name}`");
+            let problem = format!("unknown commitment member `{name}`");
             return Err(ExportError::BadLine { line, problem });
         }
         for name in ["commitment.batch_id", "commitment.committed_at"] {
@@ -355,7 +355,7 @@ impl<'p> Verifier<'p> {
             ));
         }
         if commitment.stream != self.header.stream {
-            let problem = format!("it is of stream {}", commitment.stream);
+            let problem = format!("it belongs to stream {}", commitment.stream);
             return Err(bad(&commitment, line, problem));
         }
         let (first, next) = (self.header.sequence_start, self.next);
@@ -398,7 +398,7 @@ impl<'p> Verifier<'p> {
             return Err(ExportError::ContentHash { computed: content_hash, expected: end.content_hash });
         }
         if lines.next()?.is_some() || !lines.buffer.is_empty() {
-            let problem = "the file goes on after its end line".to_owned();
+            let problem = "the file continues after its end line".to_owned();
             return Err(ExportError::BadLine { line: line + 1, problem });
         }
         Ok(ExportReport {
@@ -439,8 +439,8 @@ fn in_line(error: impl fmt::Display) -> String {
 /// The missing part of a file that breaks off.
 fn due(last_sequence: u64, sequence_end: u64) -> String {
     match last_sequence == sequence_end {
-        true => "all events are there, and the end line is missing".to_owned(),
-        false => format!("{last_sequence} was the last event, {sequence_end} is due"),
+        true => "all events are present, but the end line is missing".to_owned(),
+        false => format!("{last_sequence} was the last event, expected {sequence_end}"),
     }
 }
 
@@ -452,7 +452,7 @@ fn parse_header(text: &str) -> Result<ExportHeader, String> {
     }
     let Version { bowline_export } = serde_json::from_str(text).map_err(|e| e.to_string())?;
     if bowline_export != EXPORT_VERSION {
-        return Err(format!("format version {bowline_export}; this verifier knows {EXPORT_VERSION}"));
+        return Err(format!("format version {bowline_export}; this verifier supports {EXPORT_VERSION}"));
     }
     let wire: WireHeader = serde_json::from_str(text).map_err(|e| e.to_string())?;
     let header = ExportHeader {

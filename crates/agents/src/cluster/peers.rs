@@ -47,7 +47,7 @@ pub(crate) async fn call_json<T: DeserializeOwned>(
     let request = serde_json::to_vec(request).map_err(|error| CallError::Failed(error.to_string()))?;
     let response = cluster.call(node, service, request.into(), time_max).await?;
     serde_json::from_slice(&response)
-        .map_err(|error| CallError::OutcomeUnknown(format!("the response of {node} is malformed: {error}")))
+        .map_err(|error| CallError::OutcomeUnknown(format!("the response from {node} is malformed: {error}")))
 }
 
 impl ClusterMember {

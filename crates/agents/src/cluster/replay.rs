@@ -92,6 +92,6 @@ impl ClusterMember {
     ) -> Result<T, String> {
         let member = self.clone();
         let result = compute(move || work(&member.0.queue)).await.map_err(|error| error.to_string())?;
-        result.map_err(|error| format!("the queue of writes: {error}"))
+        result.map_err(|error| format!("write queue: {error}"))
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn request(host: &Host, request: &DeployRequest) -> Result<Option<Str
 pub(super) fn first(host: &Host, agent: &Agent) -> Result<(), HostError> {
     match instances::first_of(host.agents(), agent) {
         Some(first) => {
-            Err(HostError::Failed(format!("the agent is an instance of {first}: deploy that one")))
+            Err(HostError::Failed(format!("the agent is an instance of {first}; deploy that agent instead")))
         }
         None => Ok(()),
     }

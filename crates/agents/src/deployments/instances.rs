@@ -56,10 +56,11 @@ pub(super) fn check_names(
     let problem = |problem| ManifestError { field: "scaling.instances", problem };
     for number in 2..=count {
         let name = instance_name(name, number);
-        let name = name.ok_or_else(|| problem("the agent's name is too long to be numbered".to_owned()))?;
+        let name = name
+            .ok_or_else(|| problem("the agent's name is too long to append an instance number".to_owned()))?;
         let present = registry.find(tenant_id, name.as_str());
         if present.is_some_and(|present| present.id() != instance_id(first, number)) {
-            return Err(problem(format!("there is another agent of the name {name}")));
+            return Err(problem(format!("another agent is already named {name}")));
         }
     }
     Ok(())

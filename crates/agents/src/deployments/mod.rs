@@ -103,7 +103,7 @@ impl Deployments {
         let host = self.host()?;
         let halt = self.registry().halt_of(id);
         if let Some(halt) = halt {
-            halt.ask(format!("{by} took it back"));
+            halt.ask(format!("{by} rolled it back"));
             halt.ended().await;
             let ended = self.known(id)?;
             // It may have been done already when it was asked to end.
@@ -116,7 +116,7 @@ impl Deployments {
             self.registry().put(done);
             return Err(error);
         }
-        let (former, problem) = (done.former, Some(format!("{by} took it back")));
+        let (former, problem) = (done.former, Some(format!("{by} rolled it back")));
         self.end(&host, DeploymentRecord { state: DeploymentState::RolledBack, problem, ..done }, former);
         self.known(id)
     }
@@ -140,7 +140,7 @@ impl Deployments {
         let known = agent.record();
         let kept = |version: u32| known.versions.iter().find(|kept| kept.version == version);
         let former = kept(known.current).and_then(|current| current.former).and_then(kept);
-        let none = || HostError::Failed("the agent has no version before the current one".to_owned());
+        let none = || HostError::Failed("the agent has no previous version".to_owned());
         let former = former.ok_or_else(none)?;
         let record = DeploymentRecord {
             id: Uuid::new_v4(),
@@ -249,12 +249,12 @@ impl Deployments {
     }
 
     fn known(&self, id: Uuid) -> Result<Deployment, HostError> {
-        let gone = || HostError::Failed("the deployment is no longer known".to_owned());
+        let gone = || HostError::Failed("the deployment record is no longer available".to_owned());
         self.get(None, id).ok_or_else(gone)
     }
 
     fn host(&self) -> Result<Host, HostError> {
-        self.0.host.upgrade().ok_or_else(|| HostError::Failed("the node stops".to_owned()))
+        self.0.host.upgrade().ok_or_else(|| HostError::Failed("the node is shutting down".to_owned()))
     }
 
     fn registry(&self) -> MutexGuard<'_, DeploymentRegistry> {
@@ -287,8 +287,8 @@ fn event(
 async fn undo(host: &Host, done: &DeploymentRecord) -> Result<(), HostError> {
     let agent = host.agents().get(done.agent_id).ok_or(HostError::NoSuchAgent)?;
     if agent.record().current != done.version {
-        return Err(HostError::Failed(format!("version {} no longer runs", done.version)));
+        return Err(HostError::Failed(format!("version {} is no longer running", done.version)));
     }
-    let none = || HostError::Failed("the agent has no version before this one".to_owned());
+    let none = || HostError::Failed("the agent has no earlier version".to_owned());
     Box::pin(switch_all(host, &group(host, &agent), done.former.ok_or_else(none)?)).await
 }

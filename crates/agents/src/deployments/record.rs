@@ -10,64 +10,64 @@ use uuid::Uuid;
 
 use crate::model::AgentName;
 
-/// How a new version takes over from the current one. For a new agent it has no effect.
+/// How a new version replaces the current one. Ignored for a new agent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[schema(as = AgentDeploymentStrategy)]
 pub(crate) enum Strategy {
-    /// In all instances at once.
+    /// Replaces all instances at once.
     Immediate,
-    /// In one instance after the other.
+    /// Replaces one instance at a time.
     #[default]
     Rolling,
-    /// It gets copies of some messages first, and then takes over in all instances at once.
+    /// Mirrors some messages to the new version, then replaces all instances at once.
     BlueGreen,
-    /// It gets a growing share of the conversations.
+    /// Routes an increasing share of conversations to the new version.
     Canary(Canary),
-    /// It gets copies of all messages for some time, and its effects are compared and dropped. It does not take over.
+    /// Mirrors all messages to the new version for a period, and compares and discards its effects. The current version stays active.
     Shadow(Shadow),
 }
 
-/// The growing share of a new version.
+/// Canary rollout settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentCanary)]
 pub(crate) struct Canary {
-    /// The shares, each with its time.
+    /// The stages, each with a traffic share and a duration.
     pub(crate) stages: Vec<Stage>,
-    /// The limits beyond which the former version is back.
+    /// The thresholds that trigger a rollback.
     #[serde(default)]
     pub(crate) rollback_on: Limits,
 }
 
-/// The time of a comparison.
+/// Shadow deployment settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentShadow)]
 pub(crate) struct Shadow {
-    /// Seconds.
+    /// Duration in seconds.
     pub(crate) secs: u64,
 }
 
-/// A share of the conversations for some time.
+/// A canary stage: a share of conversations and a duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentDeploymentStage)]
 pub(crate) struct Stage {
-    /// Percent of the conversations.
+    /// Percentage of conversations.
     pub(crate) percent: u8,
-    /// Seconds.
+    /// Duration in seconds.
     pub(crate) secs: u64,
 }
 
-/// The failures and the time that a new version may have. Beyond them the former version is back.
+/// Error and latency thresholds for a new version. Exceeding one triggers a rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentDeploymentLimits)]
 pub(crate) struct Limits {
-    /// Percent of its calls that may fail.
+    /// Maximum percentage of failed calls.
     pub(crate) error_percent: f64,
-    /// Milliseconds that 99 of 100 calls stay within; any time if absent.
+    /// Maximum p99 call latency in milliseconds; unlimited if omitted.
     pub(crate) p99_ms: Option<u64>,
 }
 
@@ -95,15 +95,15 @@ impl Strategy {
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentDeploymentState)]
 pub(crate) enum DeploymentState {
-    /// The module is checked and started once, beside the agent.
+    /// The module is being validated and started once, separately from the agent.
     Validating,
-    /// The version is on its way.
+    /// The rollout is in progress.
     Running,
-    /// It is done.
+    /// The deployment is complete.
     Completed,
-    /// The version did not start. The former one works on.
+    /// The new version failed to start. The previous version keeps running.
     Failed,
-    /// The former version is back.
+    /// The previous version was restored.
     RolledBack,
 }
 
@@ -114,17 +114,17 @@ impl DeploymentState {
     }
 }
 
-/// The figures of the new version while it ran beside the current one.
+/// Metrics of the new version while it ran alongside the current one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCandidate)]
 pub(crate) struct CandidateTotals {
-    /// Messages that it handled.
+    /// Number of messages handled.
     pub(crate) handled: u64,
-    /// Messages on which it failed.
+    /// Number of messages that it failed to handle.
     pub(crate) failed: u64,
-    /// Copies for which its effects differ from those of the current version.
+    /// Number of mirrored messages whose effects differed from those of the current version.
     pub(crate) differing: u64,
-    /// Milliseconds that 99 of 100 calls stayed within.
+    /// The p99 call latency in milliseconds.
     pub(crate) p99_ms: u64,
 }
 
@@ -168,15 +168,15 @@ pub(crate) struct Deployment {
     /// `immediate`, `rolling`, `blue_green`, `canary` or `shadow`.
     pub(crate) strategy: &'static str,
     pub(crate) state: DeploymentState,
-    /// The canary's stage, from 1; none for other strategies.
+    /// The canary stage, starting at 1; not set for other strategies.
     pub(crate) stage: Option<usize>,
-    /// Percent of the conversations that the version has.
+    /// Percentage of conversations routed to this version.
     pub(crate) percent: u8,
-    /// The figures of the version while it ran beside the current one, if it did.
+    /// Metrics of the version while it ran alongside the current one, if it did.
     pub(crate) candidate: Option<CandidateTotals>,
-    /// Why it failed, or was taken back.
+    /// The reason for the failure or rollback.
     pub(crate) problem: Option<String>,
-    /// Who asked for it.
+    /// Who requested it.
     pub(crate) by: String,
     #[schema(value_type = String, format = "date-time")]
     pub(crate) began_at: Timestamp,

@@ -100,8 +100,7 @@ impl DeploymentRegistry {
     pub(super) fn begin(&mut self, record: DeploymentRecord) -> Result<(), HostError> {
         if let Some(DeploymentRecord { id, agent, .. }) = self.open_of(record.tenant_id, &record.agent) {
             let problem = format!(
-                "the deployment {id} of this agent is under way: wait, or take it back with \
-                 `bowline agent rollback {agent}`"
+                "deployment {id} of this agent is in progress; wait, or roll it back with `bowline agent rollback {agent}`"
             );
             return Err(HostError::Failed(problem));
         }
@@ -161,9 +160,9 @@ impl DeploymentRegistry {
         let done = match self.get(id) {
             Some(done) if done.state == DeploymentState::Completed => done.clone(),
             Some(open) if open.state.is_open() => {
-                return refused("the deployment has just begun: try again in a moment");
+                return refused("the deployment has just started; retry shortly");
             }
-            Some(_) | None => return refused("the deployment is not in force"),
+            Some(_) | None => return refused("the deployment is not active"),
         };
         self.begin(DeploymentRecord { state: DeploymentState::Running, ..done.clone() })?;
         Ok(done)

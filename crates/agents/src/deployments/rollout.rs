@@ -57,7 +57,7 @@ impl Rollout<'_> {
     pub(super) async fn run(&mut self) -> Result<Option<String>, Setback> {
         let first = self.host.agents().get(self.record.agent_id).ok_or(HostError::NoSuchAgent)?;
         let kept = first.record().versions.into_iter().find(|kept| kept.version == self.record.version);
-        let version = kept.ok_or_else(|| Setback::Failed("the version is no longer kept".to_owned()))?;
+        let version = kept.ok_or_else(|| Setback::Failed("the version is no longer retained".to_owned()))?;
         if let Some(former) = self.record.former {
             let group = group(self.host, &first);
             let taken = self.take_over(&group, &version).await;
@@ -196,7 +196,7 @@ impl Rollout<'_> {
         match (switch_group(self.host, group, former, self.record.allow_state_loss).await, setback) {
             (Ok(()), setback) => setback,
             (Err(error), Setback::Failed(problem) | Setback::TakenBack(problem)) => {
-                Setback::Failed(format!("{problem}; the former version did not come back either: {error}"))
+                Setback::Failed(format!("{problem}; restoring the previous version also failed: {error}"))
             }
         }
     }
@@ -220,7 +220,8 @@ impl Rollout<'_> {
             if host.agents().get(id).is_some() {
                 continue;
             }
-            let too_long = || HostError::Failed("the agent's name is too long to be numbered".to_owned());
+            let too_long =
+                || HostError::Failed("the agent's name is too long to append an instance number".to_owned());
             let registration = AgentRegistration {
                 id,
                 tenant_id: first.tenant_id(),

@@ -36,24 +36,24 @@ pub(super) fn problems(strategy: &Strategy) -> Vec<ManifestError> {
         Strategy::Immediate | Strategy::Rolling | Strategy::BlueGreen => {}
         Strategy::Canary(Canary { stages, rollback_on }) => {
             if !(1..=STAGES_MAX).contains(&stages.len()) {
-                problems.push(problem("strategy.canary.stages", "take 1 to 20"));
+                problems.push(problem("strategy.canary.stages", "expected 1 to 20"));
             }
             if stages.iter().any(|stage| !(1..=100).contains(&stage.percent)) {
-                problems.push(problem("strategy.canary.stages", "percent: take 1 to 100"));
+                problems.push(problem("strategy.canary.stages", "percent: expected 1 to 100"));
             }
             if !stages.is_sorted_by_key(|stage| stage.percent) {
-                problems.push(problem("strategy.canary.stages", "percent: it may not shrink"));
+                problems.push(problem("strategy.canary.stages", "percent: must not decrease"));
             }
             if stages.iter().any(|stage| stage.secs > SECS_MAX) {
-                problems.push(problem("strategy.canary.stages", "secs: take 604,800 at most"));
+                problems.push(problem("strategy.canary.stages", "secs: must be at most 604,800"));
             }
             if !(0.0..=100.0).contains(&rollback_on.error_percent) {
-                problems.push(problem("strategy.canary.rollback_on.error_percent", "take 0 to 100"));
+                problems.push(problem("strategy.canary.rollback_on.error_percent", "expected 0 to 100"));
             }
         }
         Strategy::Shadow(Shadow { secs }) => {
             if !(1..=SECS_MAX).contains(secs) {
-                problems.push(problem("strategy.shadow.secs", "take 1 to 604,800"));
+                problems.push(problem("strategy.shadow.secs", "expected 1 to 604,800"));
             }
         }
     }
@@ -70,14 +70,11 @@ pub(super) fn objection(limits: &Limits, totals: &CandidateTotals, is_over: bool
     if failed_percent > limits.error_percent {
         let (failed, most) = (totals.failed, limits.error_percent);
         return Some(format!(
-            "the new version failed on {failed} of {calls} messages, and {most} percent are allowed"
+            "the new version failed on {failed} of {calls} messages; the limit is {most} percent"
         ));
     }
     let most = limits.p99_ms.filter(|most| totals.p99_ms > *most)?;
-    Some(format!(
-        "the new version needs {} ms for the slowest of 100 messages, and {most} ms are allowed",
-        totals.p99_ms
-    ))
+    Some(format!("the new version has a p99 latency of {} ms; the limit is {most} ms", totals.p99_ms))
 }
 
 #[cfg(test)]

@@ -34,13 +34,13 @@ pub(super) fn signer(
 ) -> Result<Option<String>, HostError> {
     let Some(signature) = signature else {
         if config.require_signed {
-            let problem =
-                "this node takes signed agents only: sign it with a key that agents.deployers lists";
+            let problem = "this node accepts only signed agents; sign the deployment with a key listed in agents.deployers";
             return Err(HostError::NotSigned(problem.to_owned()));
         }
         return Ok(None);
     };
-    let unreadable = |error: &dyn std::fmt::Display| HostError::NotSigned(format!("the signature: {error}"));
+    let unreadable =
+        |error: &dyn std::fmt::Display| HostError::NotSigned(format!("invalid signature: {error}"));
     let signature = Signature::parse_hex(signature).map_err(|error| unreadable(&error))?;
     let (name, code, manifest) = signed;
     let hash = deployment_hash(name, code, manifest).map_err(|error| unreadable(&error))?;
@@ -49,7 +49,7 @@ pub(super) fn signer(
     };
     let signer = config.deployers.iter().find(has_signed).cloned();
     signer.map(Some).ok_or_else(|| {
-        let problem = "no key of agents.deployers has signed this name, module and manifest";
+        let problem = "no key in agents.deployers has signed this name, module and manifest";
         HostError::NotSigned(problem.to_owned())
     })
 }

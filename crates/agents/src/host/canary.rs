@@ -51,7 +51,7 @@ impl Worker {
         };
         trial.note(&report, false);
         let Err(failure) = &report.result else { return Some(report) };
-        let problem = format!("version {deployment_version}, which is tried out, failed: {failure}");
+        let problem = format!("candidate version {deployment_version} failed: {failure}");
         self.trace_failure(
             agent,
             Arc::new(message.clone()),

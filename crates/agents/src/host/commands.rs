@@ -144,7 +144,7 @@ impl Worker {
         let report = execution.call(Event::Shutdown);
         self.count(agent, execution, &report, None);
         if let Err(failure) = &report.result {
-            let problem = format!("the agent's end failed: {failure}");
+            let problem = format!("the agent failed during shutdown: {failure}");
             agent.logs().tell(LogLevel::Warn, problem, self.host().clock().now());
         }
         if !report.effects.is_empty() {
@@ -162,7 +162,7 @@ impl Worker {
     ) -> Result<(), HostError> {
         let state = agent.schedule().state;
         if self.host().node().gate.is_stopped() {
-            return Err(HostError::State { from: AgentState::Stopped, command: "take another version" });
+            return Err(HostError::State { from: AgentState::Stopped, command: "change version" });
         }
         self.start_revision(agent, execution, &revision, allow_state_loss)?;
         let version = revision.version;

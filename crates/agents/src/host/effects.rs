@@ -149,7 +149,7 @@ impl Worker {
                 Ok(routed) if all.is_empty() => all = routed,
                 Ok(routed) => all.extend(routed),
                 Err(error) => {
-                    let problem = format!("a message is not sent: {error}");
+                    let problem = format!("message not sent: {error}");
                     agent.logs().tell(LogLevel::Warn, problem, self.host().clock().now());
                     all.extend(router.refused(&origin, &draft, &error, changes));
                 }

@@ -11,11 +11,11 @@ use crate::store::StoreFault;
 /// Why an agent is not deployed, changed or removed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostError {
-    #[error("there is no such agent")]
+    #[error("agent not found")]
     NoSuchAgent,
-    #[error("there is an agent of this name")]
+    #[error("an agent with this name already exists")]
     Exists,
-    #[error("the agent is {}: it can't {command}", .from.as_str())]
+    #[error("the agent is {}: it cannot {command}", .from.as_str())]
     State {
         from: AgentState,
         /// The refused command, as a verb: `be suspended`.
@@ -29,7 +29,7 @@ pub(crate) enum HostError {
     #[error("{0}")]
     TooMany(String),
     /// The module's turn to be compiled did not come in time.
-    #[error("other modules are compiled first, and nothing was done: deploy it again later")]
+    #[error("other modules are being compiled, so nothing was changed; deploy it again later")]
     Busy,
     /// The deployment's signature is absent, or no deployer's.
     #[error("{0}")]

@@ -93,7 +93,11 @@ impl Worker {
         }
         execution.failed_timer = None;
         agent.schedule().remove_timer(id);
-        self.tell(agent, LogLevel::Error, format!("timer {id} is given up after {tries} tries: {failure}"));
+        self.tell(
+            agent,
+            LogLevel::Error,
+            format!("timer {id} was abandoned after {tries} attempts: {failure}"),
+        );
         let letter = self.host().router().bury(
             Arc::clone(&message),
             SendError::new(reason, failure.to_string()),
@@ -130,7 +134,7 @@ impl Worker {
         self.empty_hand();
         let mut execution = agent.execution();
         let waiting = execution.in_hand.take();
-        let problem = "the host failed in this call; the node's log has the place";
+        let problem = "internal host error during this call; see the node's log";
         self.forget_state(agent, &mut execution);
         self.crashed(agent, &mut execution, problem, CrashCause::Agent);
         self.drop_keys(agent, &mut execution);

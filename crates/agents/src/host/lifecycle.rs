@@ -172,7 +172,7 @@ impl Host {
 
     async fn restart(&self, agent: &Arc<Agent>, discard_state: bool, by: &str) -> Result<(), HostError> {
         if agent.schedule().state == AgentState::Draining {
-            return Err(HostError::State { from: AgentState::Draining, command: "begin anew" });
+            return Err(HostError::State { from: AgentState::Draining, command: "be restarted" });
         }
         dismissed(agent, if discard_state { UnloadReason::Anew } else { UnloadReason::Restart }).await?;
         self.resume(agent, by).await

@@ -58,7 +58,7 @@ impl Host {
         agent.schedule().load = ModuleLoad::Compiling;
         agent.logs().tell(
             LogLevel::Info,
-            "compiling the module; messages wait".to_owned(),
+            "compiling the module; messages are queued".to_owned(),
             self.clock().now(),
         );
         let (store, sandbox) = (self.store().clone(), self.sandbox().clone());

@@ -128,7 +128,7 @@ impl LogRing {
         }
         if dropped > 0 {
             let problem =
-                format!("{dropped} lines are dropped: the agent may write `resources.log_lines` a second");
+                format!("{dropped} lines dropped: the agent is limited to `resources.log_lines` per second");
             self.tell(LogLevel::Warn, problem, at);
         }
     }

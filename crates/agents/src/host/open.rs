@@ -130,7 +130,8 @@ impl Host {
         let manifest = current.map(|version| Arc::new(version.manifest.clone()));
         if manifest.is_none() {
             record.state = AgentState::Failed;
-            record.reason = Some(format!("version {} is not kept: deploy the agent again", record.current));
+            record.reason =
+                Some(format!("version {} is no longer retained; deploy the agent again", record.current));
         }
         let manifest = manifest.unwrap_or_else(|| Arc::new(Manifest::default()));
         let current = Current { version: record.current, manifest, module: None };
@@ -171,8 +172,10 @@ impl Host {
     pub(super) fn give_up_stored(&self, message: Arc<Message>, attempts: u32, has_agent: bool) {
         let Some(id) = message.receiver.agent() else { return };
         let (reason, problem) = match has_agent {
-            true => (FailureReason::HandlerFailed, "the process ended twice while it was handled"),
-            false => (FailureReason::AgentNotFound, "the agent is gone"),
+            true => {
+                (FailureReason::HandlerFailed, "the process terminated twice while handling this message")
+            }
+            false => (FailureReason::AgentNotFound, "the agent no longer exists"),
         };
         let (router, mut changes) = (self.router(), vec![Change::MessageGone(id, message.id)]);
         let failures = router.fail(&message, reason, problem, &mut changes);

@@ -130,11 +130,11 @@ impl Registry {
     pub(crate) fn intake(&self) -> Result<(), SendError> {
         let node = &self.0.node;
         let problem = if node.gate.is_ending() {
-            "the node stops"
+            "the node is shutting down"
         } else if node.gate.is_stopped() {
             "an operator has stopped all agents"
         } else if node.is_draining() {
-            "the node lets its mailboxes run empty, and takes messages again afterwards"
+            "the node is draining its mailboxes and will accept messages again afterwards"
         } else {
             return Ok(());
         };
@@ -194,11 +194,11 @@ impl Registry {
         let (agents_max, per_tenant_max) = (self.0.agents_max, self.0.per_tenant_max);
         let mut maps = self.maps_mut();
         if maps.by_id.len() >= agents_max {
-            return Err(HostError::TooMany(format!("this node has {agents_max} agents at most")));
+            return Err(HostError::TooMany(format!("this node is limited to {agents_max} agents")));
         }
         let of_tenant = maps.tenants.get(&agent.tenant_id()).map_or(0, |tenant| tenant.by_name.len());
         if of_tenant >= per_tenant_max {
-            return Err(HostError::TooMany(format!("an organization has {per_tenant_max} agents at most")));
+            return Err(HostError::TooMany(format!("an organization is limited to {per_tenant_max} agents")));
         }
         if maps.add(agent) { Ok(()) } else { Err(HostError::Exists) }
     }

@@ -54,7 +54,7 @@ impl Agent {
             return Ok(Revision { version, module, manifest });
         }
         let kept = self.record_mut().versions.iter().find(|kept| kept.version == version).cloned();
-        let kept = kept.ok_or_else(|| HostError::Failed(format!("version {version} is not kept")))?;
+        let kept = kept.ok_or_else(|| HostError::Failed(format!("version {version} is not retained")))?;
         let module = host.sandbox().module(&host.store().code(&kept.code_hash)?)?;
         Ok(Revision { version, module, manifest: Arc::new(kept.manifest) })
     }

@@ -181,7 +181,7 @@ impl Worker {
         if resident.is_none() {
             trying.starts_at = Some(now + PAUSE);
             trying.trial.note(&report, false);
-            let problem = format!("version {version}, which is tried out, does not start");
+            let problem = format!("candidate version {version} does not start");
             agent.logs().tell(LogLevel::Warn, problem, self.host().clock().now());
         }
         trying.resident = resident;

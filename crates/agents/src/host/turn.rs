@@ -102,7 +102,7 @@ impl Worker {
                 self.try_start(agent, execution, true);
             }
             ScheduledItem::Stray(waiting) => {
-                self.bury(agent, waiting, FailureReason::AgentNotFound, "the agent is removed".to_owned());
+                self.bury(agent, waiting, FailureReason::AgentNotFound, "the agent was removed".to_owned());
             }
             ScheduledItem::Timer(id) if self.ensure_instance(agent, execution) => {
                 self.ring(agent, execution, id)

@@ -83,36 +83,36 @@ fn of_the_runbook(snapshot: &MetricsSnapshot) -> [Metric; 11] {
     use Unit::{Bytes, Count, Milliseconds, Percent, Seconds};
     let machine = &snapshot.machine;
     [
-        level(&["caxton_cluster_nodes_alive"], Count, "Nodes that answer", 1.0),
-        level(&["caxton_cluster_nodes_failed"], Count, "Nodes that do not answer", 0.0),
+        level(&["caxton_cluster_nodes_alive"], Count, "Reachable nodes", 1.0),
+        level(&["caxton_cluster_nodes_failed"], Count, "Unreachable nodes", 0.0),
         level(&["caxton_cluster_nodes_total"], Count, "Nodes", 1.0),
-        level(&["caxton_cluster_agents_total"], Count, "Agents of all nodes", snapshot.agents as f64),
+        level(&["caxton_cluster_agents_total"], Count, "Agents across all nodes", snapshot.agents as f64),
         level(
             &["caxton_cluster_gossip_latency_ms"],
             Milliseconds,
-            "Time to another node; 0 without one",
+            "Latency to another node; 0 without peers",
             0.0,
         ),
         level(
             &["caxton_cluster_convergence_time_ms"],
             Milliseconds,
-            "Time until all nodes know a change",
+            "Time for a change to reach all nodes",
             0.0,
         ),
         level(
             &["caxton_agent_message_latency_p99"],
             Seconds,
-            "Time that 99 of 100 calls stay below",
+            "99th percentile of call duration",
             snapshot.handling_p99,
         ),
-        count(&["caxton_agent_crashes_total"], "Calls of agents that ended with a trap", snapshot.crashes),
+        count(&["caxton_agent_crashes_total"], "Agent calls that trapped", snapshot.crashes),
         level(
             &["caxton_agent_memory_used_bytes"],
             Bytes,
-            "Memory of all agents",
+            "Memory used by all agents",
             snapshot.agents_bytes as f64,
         ),
-        level(&["caxton_system_cpu_usage_percent"], Percent, "Use of all processors", machine.cpu_percent),
+        level(&["caxton_system_cpu_usage_percent"], Percent, "Total CPU utilization", machine.cpu_percent),
         level(
             &["caxton_system_memory_available_bytes"],
             Bytes,
@@ -126,27 +126,27 @@ fn of_the_runbook(snapshot: &MetricsSnapshot) -> [Metric; 11] {
 fn of_agents(snapshot: &MetricsSnapshot) -> [Metric; 16] {
     use Unit::{Bytes, Count, Percent, Seconds};
     let (agents, active, waiting) = (snapshot.agents as f64, snapshot.active as f64, snapshot.waiting as f64);
-    let p99 = "Time that the routing of 99 of 100 messages stays below";
+    let p99 = "99th percentile of message routing time";
     [
-        count(&["caxton_messages_processed_total"], "Messages that agents handled", snapshot.handled),
+        count(&["caxton_messages_processed_total"], "Messages handled by agents", snapshot.handled),
         count(
             &["caxton_messages_received_total"],
-            "Messages that agents got",
+            "Messages received by agents",
             snapshot.handled + snapshot.failed,
         ),
         count(
             &["caxton_messages_routed_total", "caxton_messages_sent_total"],
-            "Messages that were taken",
+            "Messages accepted",
             snapshot.routed,
         ),
-        count(&["caxton_message_routing_errors_total"], "Messages that were refused", snapshot.refused),
-        count(&["caxton_message_errors_total"], "Calls of agents that failed", snapshot.failed),
+        count(&["caxton_message_routing_errors_total"], "Messages rejected", snapshot.refused),
+        count(&["caxton_message_errors_total"], "Failed agent calls", snapshot.failed),
         count(
             &["caxton_errors_total"],
-            "Messages that were refused, and calls that failed",
+            "Rejected messages and failed calls",
             snapshot.refused + snapshot.failed,
         ),
-        count(&["caxton_agent_spawns_total"], "Instances that were started", snapshot.starts),
+        count(&["caxton_agent_spawns_total"], "Instances started", snapshot.starts),
         level(&["caxton_message_routing_duration_seconds_p99"], Seconds, p99, snapshot.routing_p99),
         level(
             &["caxton_message_queue_size", "caxton_message_queue_depth"],
@@ -164,31 +164,31 @@ fn of_agents(snapshot: &MetricsSnapshot) -> [Metric; 16] {
         level(
             &["caxton_active_conversations"],
             Count,
-            "Conversations that are known",
+            "Tracked conversations",
             snapshot.conversations as f64,
         ),
         level(
             &["caxton_task_success_rate"],
             Count,
-            "Share of ended tasks that were completed",
+            "Share of finished tasks that succeeded",
             snapshot.task_success,
         ),
         level(
             &["caxton_agent_cpu_usage_percent"],
             Percent,
-            "Time in calls of agents; 100 is one processor",
+            "Time spent in agent calls; 100 equals one CPU",
             snapshot.busy_percent,
         ),
         level(
             &["caxton_agent_memory_bytes", "caxton_wasm_memory_usage_bytes"],
             Bytes,
-            "Memory of all agents",
+            "Memory used by all agents",
             snapshot.agents_bytes as f64,
         ),
         level(
             &["caxton_disk_usage_bytes"],
             Bytes,
-            "The file of messages, keys and states",
+            "Size of the file that stores messages, keys and state",
             snapshot.store_bytes as f64,
         ),
     ]
@@ -201,26 +201,26 @@ fn of_the_node(snapshot: &MetricsSnapshot) -> [Metric; 8] {
     let (received, sent) = machine.network_bytes;
     let used = &["caxton_memory_usage_bytes", "caxton_runtime_memory_usage_bytes"];
     [
-        level(used, Bytes, "Memory of this process that is in RAM", machine.used_bytes as f64),
+        level(used, Bytes, "Resident memory of this process", machine.used_bytes as f64),
         level(
             &["caxton_memory_limit_bytes"],
             Bytes,
-            "Memory that this process may have",
+            "Memory limit of this process",
             machine.limit_bytes as f64,
         ),
         level(
             &["caxton_runtime_cpu_usage_ratio"],
             Count,
-            "Use of all processors, 0 to 1",
+            "Total CPU utilization, 0 to 1",
             machine.cpu_percent / 100.0,
         ),
         count(
             &["caxton_network_bytes_total"],
-            "Bytes that the machine received and sent",
+            "Bytes received and sent by the host",
             received.saturating_add(sent),
         ),
         level(&["caxton_file_descriptors"], Count, "Open files and connections", snapshot.open_files),
-        count(&["caxton_http_requests_total"], "Requests answered", snapshot.requests),
+        count(&["caxton_http_requests_total"], "Requests served", snapshot.requests),
         count(&["caxton_auth_failures_total"], "Requests without a valid credential", snapshot.unauthorized),
         level(&["caxton_http_active_connections"], Count, "Open connections", snapshot.connections),
     ]
@@ -232,14 +232,14 @@ fn own(snapshot: &MetricsSnapshot) -> Vec<Metric> {
     let flag = |is_so: bool| f64::from(u8::from(is_so));
     let (waiting, most) = (snapshot.waiting_bytes as f64, snapshot.waiting_bytes_max as f64);
     vec![
-        level(&["bowline_agents_instances"], Count, "Agents that are in memory", snapshot.instances as f64),
+        level(&["bowline_agents_instances"], Count, "Agents loaded in memory", snapshot.instances as f64),
         count(
             &["bowline_agents_restarts_total", "caxton_recovery_attempts"],
-            "Instances that were made anew after a failure",
+            "Instances restarted after a failure",
             snapshot.restarts,
         ),
-        level(&["bowline_agents_mailboxes_bytes"], Bytes, "Memory of all mailboxes", waiting),
-        level(&["bowline_agents_mailboxes_max_bytes"], Bytes, "Memory that mailboxes may have", most),
+        level(&["bowline_agents_mailboxes_bytes"], Bytes, "Memory used by all mailboxes", waiting),
+        level(&["bowline_agents_mailboxes_max_bytes"], Bytes, "Mailbox memory limit", most),
         level(
             &["bowline_agents_modules_bytes"],
             Bytes,
@@ -249,7 +249,7 @@ fn own(snapshot: &MetricsSnapshot) -> Vec<Metric> {
         level(
             &["bowline_agents_admitted_percent"],
             Percent,
-            "Messages that the breaker lets pass",
+            "Share of messages admitted by the circuit breaker",
             snapshot.admitted_percent as f64,
         ),
         level(
@@ -258,28 +258,23 @@ fn own(snapshot: &MetricsSnapshot) -> Vec<Metric> {
             "1 while an emergency stop is in force",
             flag(snapshot.is_stopped),
         ),
-        level(
-            &["bowline_agents_store_stuck"],
-            Count,
-            "1 while nothing can be written",
-            flag(snapshot.is_stuck),
-        ),
+        level(&["bowline_agents_store_stuck"], Count, "1 while writes are failing", flag(snapshot.is_stuck)),
         level(
             &["bowline_agents_stored_messages"],
             Count,
-            "Durable messages that wait",
+            "Pending durable messages",
             snapshot.stored_messages as f64,
         ),
         level(
             &["bowline_agents_stored_letters"],
             Count,
-            "Dead letters that are kept",
+            "Retained dead letters",
             snapshot.stored_letters as f64,
         ),
         level(
             &["bowline_agents_stored_notices"],
             Count,
-            "Events that wait for their place on the line",
+            "Events waiting to be appended to the line",
             snapshot.stored_notices as f64,
         ),
         count(

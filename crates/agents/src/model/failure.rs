@@ -9,27 +9,27 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureReason {
-    /// There is no such agent, or none with the capability.
+    /// The agent does not exist, or no agent has the capability.
     AgentNotFound,
     /// The agent is stopped, has failed, or is in quarantine.
     AgentNotRunning,
     /// The handler trapped, or returned an error.
     HandlerFailed,
-    /// The agent has used up its memory, its gas or its time.
+    /// The agent exceeded its memory, gas or time limit.
     ResourceExhausted,
     /// The message is larger than the limit.
     MessageTooLarge,
-    /// The message breaks a rule of its format.
+    /// The message is malformed.
     InvalidMessage,
     /// The circuit breaker of the node or of the agent is open.
     CircuitBreakerOpen,
     /// The mailbox is full.
     QueueFull,
-    /// No answer came in time.
+    /// The wait for a reply timed out.
     Timeout,
-    /// The sender may not do that.
+    /// The sender lacks permission.
     NotAllowed,
-    /// The node can't keep the message, since its disk is full or it stops; or a tool can't be reached.
+    /// The node cannot store the message because its disk is full or it is shutting down, or a tool is unreachable.
     Unavailable,
 }
 

@@ -31,37 +31,37 @@ const FAILURES_MAX: u32 = 1_000;
 /// Seconds in which failures are counted together: a day.
 const PERIOD_SECS_MAX: u64 = 86_400;
 
-/// What an agent declares of itself.
+/// An agent's manifest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentManifest)]
 pub struct Manifest {
-    /// What it can do, for messages to a capability.
+    /// The agent's capabilities, used to route messages addressed to a capability.
     #[schema(value_type = Vec<String>)]
     pub capabilities: Vec<Capability>,
-    /// Topics whose broadcasts it gets, except those that want an answer.
+    /// Topics whose broadcasts the agent receives, except broadcasts that expect a reply.
     #[schema(value_type = Vec<String>)]
     pub subscriptions: Vec<Capability>,
-    /// Its importance: agents of low priority are suspended first when a node has too much to do.
+    /// The agent's priority. Low-priority agents are suspended first when a node is overloaded.
     pub priority: Priority,
-    /// What it may use.
+    /// Resource limits.
     pub resources: Resources,
     /// Values that its module may read.
     pub environment: BTreeMap<String, String>,
-    /// Tools that it may call, by the names under which it calls them.
+    /// Tools that the agent may call, keyed by the name it uses for each.
     pub tools: BTreeMap<String, ToolAccess>,
-    /// What happens when it fails.
+    /// How failures are handled.
     pub supervision: Supervision,
-    /// How many instances there are, each with a mailbox of its own.
+    /// The number of instances, each with its own mailbox.
     pub scaling: Scaling,
-    /// Whether its messages are events on the line, so that its conversations can be proven.
+    /// Whether the agent's messages are recorded as events on the line, so that its conversations can be proven.
     pub audit: bool,
     /// Offers the agent as a tool of the node's MCP server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mcp: Option<McpExposure>,
 }
 
-/// The importance of an agent.
+/// An agent's priority.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
@@ -70,33 +70,33 @@ pub struct Manifest {
 pub enum Priority {
     /// Suspended first.
     Low,
-    /// The usual one.
+    /// The default.
     #[default]
     Normal,
     /// Suspended last.
     High,
 }
 
-/// What an agent may use. A call that exceeds one of these fails alone.
+/// An agent's resource limits. Exceeding a limit fails only that call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentResources)]
 pub struct Resources {
-    /// MiB of memory, 1 to 512. Memory that the module never touches costs nothing.
+    /// Memory limit in MiB, 1 to 512. Memory that the module never touches costs nothing.
     pub memory_mib: u64,
-    /// Gas of one call; a unit is about one instruction.
+    /// Gas limit per call; one unit is about one instruction.
     pub gas: u64,
-    /// Milliseconds of one call, 1 to 30,000, calls of the host included.
+    /// Time limit per call in milliseconds, 1 to 30,000, including host calls.
     pub call_ms: u64,
-    /// Messages in the mailbox; a full one refuses.
+    /// Mailbox capacity in messages. A full mailbox rejects new messages.
     pub mailbox: usize,
-    /// MiB of messages in the mailbox.
+    /// Mailbox capacity in MiB.
     pub mailbox_mib: u64,
-    /// KiB of the keys and values that it keeps.
+    /// Key-value storage limit in KiB.
     pub storage_kib: u64,
-    /// Messages that one call may send.
+    /// Maximum number of messages sent per call.
     pub sends: usize,
-    /// Log lines a second; further ones are counted and dropped.
+    /// Maximum log lines per second; further lines are counted and dropped.
     pub log_lines: u32,
 }
 
@@ -115,33 +115,32 @@ impl Default for Resources {
     }
 }
 
-/// Which agents start again when one of a group fails.
+/// Which agents restart when a member of a group fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentSupervisionStrategy)]
 pub enum SupervisionStrategy {
-    /// The one that failed.
+    /// Only the failed agent.
     #[default]
     OneForOne,
-    /// All of the group.
+    /// All agents in the group.
     OneForAll,
-    /// The one that failed, and those that were deployed after it.
+    /// The failed agent and those deployed after it.
     RestForOne,
 }
 
-/// What happens when an agent fails: when a call of it traps.
+/// What happens when one of an agent's calls traps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentSupervision)]
 pub struct Supervision {
-    /// The group; the agent alone if absent.
+    /// The supervision group. If omitted, the agent is supervised on its own.
     pub group: Option<String>,
-    /// Which agents start again.
+    /// Which agents restart.
     pub strategy: SupervisionStrategy,
-    /// Failures within `period_secs`, 1 to 1,000, after which the agent is in quarantine, where it waits for an
-    /// operator.
+    /// Number of failures within `period_secs`, 1 to 1,000, after which the agent is quarantined until an operator intervenes.
     pub failures_max: u32,
-    /// Seconds in which failures are counted together, 1 to 86,400.
+    /// The window for counting failures, in seconds, 1 to 86,400.
     pub period_secs: u64,
 }
 
@@ -151,13 +150,12 @@ impl Default for Supervision {
     }
 }
 
-/// How many instances of an agent there are.
+/// An agent's scaling settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentScaling)]
 pub struct Scaling {
-    /// Instances, 1 to 100. Those beyond the first are agents named NAME-2, NAME-3 and so on, with the same
-    /// capabilities.
+    /// Number of instances, 1 to 100. Additional instances are agents named NAME-2, NAME-3 and so on, with the same capabilities.
     pub instances: u32,
 }
 
@@ -184,20 +182,28 @@ impl Manifest {
         let Supervision { failures_max, period_secs, .. } = self.supervision;
         let entries = |count: usize| (1..=ENTRIES_MAX + 1).contains(&(count + 1));
         let checks = [
-            ((1..=MEMORY_MIB_MAX).contains(&memory_mib), "resources.memory_mib", "take 1 to 512"),
-            ((10_000..=100_000_000_000).contains(&gas), "resources.gas", "take 10,000 to 100,000,000,000"),
-            ((1..=CALL_MS_MAX).contains(&call_ms), "resources.call_ms", "take 1 to 30,000"),
-            ((1..=MAILBOX_MAX).contains(&mailbox), "resources.mailbox", "take 1 to 1,000,000"),
-            ((1..=100_000).contains(&sends), "resources.sends", "take 1 to 100,000"),
-            ((1..=1_024).contains(&self.resources.mailbox_mib), "resources.mailbox_mib", "take 1 to 1,024"),
-            (self.resources.storage_kib <= 65_536, "resources.storage_kib", "take 65,536 at most"),
-            (entries(self.capabilities.len()), "capabilities", "there are 100 at most"),
-            (entries(self.subscriptions.len()), "subscriptions", "there are 100 at most"),
-            (entries(self.environment.len()), "environment", "there are 100 at most"),
-            (entries(self.tools.len()), "tools", "there are 100 at most"),
-            ((1..=INSTANCES_MAX).contains(&self.scaling.instances), "scaling.instances", "take 1 to 100"),
-            ((1..=FAILURES_MAX).contains(&failures_max), "supervision.failures_max", "take 1 to 1,000"),
-            ((1..=PERIOD_SECS_MAX).contains(&period_secs), "supervision.period_secs", "take 1 to 86,400"),
+            ((1..=MEMORY_MIB_MAX).contains(&memory_mib), "resources.memory_mib", "expected 1 to 512"),
+            (
+                (10_000..=100_000_000_000).contains(&gas),
+                "resources.gas",
+                "expected 10,000 to 100,000,000,000",
+            ),
+            ((1..=CALL_MS_MAX).contains(&call_ms), "resources.call_ms", "expected 1 to 30,000"),
+            ((1..=MAILBOX_MAX).contains(&mailbox), "resources.mailbox", "expected 1 to 1,000,000"),
+            ((1..=100_000).contains(&sends), "resources.sends", "expected 1 to 100,000"),
+            (
+                (1..=1_024).contains(&self.resources.mailbox_mib),
+                "resources.mailbox_mib",
+                "expected 1 to 1,024",
+            ),
+            (self.resources.storage_kib <= 65_536, "resources.storage_kib", "must be at most 65,536"),
+            (entries(self.capabilities.len()), "capabilities", "must have at most 100 entries"),
+            (entries(self.subscriptions.len()), "subscriptions", "must have at most 100 entries"),
+            (entries(self.environment.len()), "environment", "must have at most 100 entries"),
+            (entries(self.tools.len()), "tools", "must have at most 100 entries"),
+            ((1..=INSTANCES_MAX).contains(&self.scaling.instances), "scaling.instances", "expected 1 to 100"),
+            ((1..=FAILURES_MAX).contains(&failures_max), "supervision.failures_max", "expected 1 to 1,000"),
+            ((1..=PERIOD_SECS_MAX).contains(&period_secs), "supervision.period_secs", "expected 1 to 86,400"),
         ];
         let found = checks.into_iter().filter(|(holds, ..)| !holds);
         let found = found.map(|(_, field, problem)| ManifestError { field, problem: problem.to_owned() });
@@ -222,10 +228,10 @@ mod tests {
         let manifest: Manifest = serde_json::from_str("{}").unwrap();
         assert_eq!(manifest.problems(), []);
         let odd = Manifest { resources: Resources { memory_mib: 0, ..Resources::default() }, ..manifest };
-        assert_eq!(odd.problems()[0].to_string(), "resources.memory_mib: take 1 to 512");
+        assert_eq!(odd.problems()[0].to_string(), "resources.memory_mib: expected 1 to 512");
         let resources = Resources { call_ms: CALL_MS_MAX + 1, ..Resources::default() };
         let slow = Manifest { resources, ..Manifest::default() };
-        assert_eq!(slow.problems()[0].to_string(), "resources.call_ms: take 1 to 30,000");
+        assert_eq!(slow.problems()[0].to_string(), "resources.call_ms: expected 1 to 30,000");
         assert!(serde_json::from_str::<Manifest>(r#"{"capability":[]}"#).is_err());
     }
 }

@@ -66,18 +66,18 @@ impl<'de> Deserialize<'de> for Content {
     }
 }
 
-/// The guarantee for a message's delivery.
+/// A message's delivery guarantee.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentMessageDelivery)]
 pub enum Delivery {
-    /// Kept in memory: a node that dies loses it.
+    /// Kept in memory, and lost if the node crashes.
     #[default]
     AtMostOnce,
-    /// On the disk before it is acknowledged. It is handled again if the node dies meanwhile.
+    /// Written to disk before it is acknowledged. Redelivered if the node crashes while handling it.
     AtLeastOnce,
-    /// On the disk before it is acknowledged. Its consumption, the agent's keys and the messages that it caused are one
-    /// write.
+    /// Written to disk before it is acknowledged. Its consumption, the agent's key changes and the resulting messages are committed
+    /// atomically.
     ExactlyOnce,
 }
 
@@ -88,7 +88,7 @@ impl Delivery {
     }
 }
 
-/// Which of the waiting messages an agent handles first.
+/// A message's priority in the mailbox.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
@@ -97,10 +97,10 @@ impl Delivery {
 pub enum MessagePriority {
     /// After all others.
     Low,
-    /// The usual one.
+    /// The default.
     #[default]
     Normal,
-    /// Before the usual ones.
+    /// Before normal messages.
     High,
     /// Before all others.
     Critical,
@@ -135,19 +135,19 @@ impl Party {
     }
 }
 
-/// Which agents with a capability get a message.
+/// Which agents with a capability receive a message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentSelection)]
 pub enum Selection {
-    /// The one with the highest priority, and of those the one whose mailbox is shortest.
+    /// The agent with the highest priority; ties go to the one with the fewest queued messages.
     #[default]
     BestMatch,
-    /// All of them.
+    /// All agents with the capability.
     Broadcast,
-    /// Each in its turn.
+    /// Each agent in rotation.
     RoundRobin,
-    /// The one whose mailbox is shortest.
+    /// The agent with the fewest queued messages.
     LeastLoaded,
 }
 
@@ -160,42 +160,42 @@ pub enum Recipient<'d> {
     Capability(&'d Capability, Selection),
 }
 
-/// A message as its sender writes it, for one agent or for a capability.
+/// A message to send to an agent or a capability.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentMessageRequest)]
 pub struct Draft {
-    /// The id, a random one if absent. A durable message that is sent again under its id counts once.
+    /// The message ID; random if omitted. Durable messages are deduplicated by ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     pub message_id: Option<MessageId>,
-    /// The receiver's name or id. Either this or `capability`.
+    /// The recipient's name or ID. Specify either this or `capability`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// What the receiver must be able to do. Either this or `to`.
+    /// The capability that the recipient must have. Specify either this or `to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub capability: Option<Capability>,
-    /// Which of the agents with the capability get it.
+    /// Which agents with the capability receive the message.
     #[serde(default)]
     pub selection: Selection,
-    /// The purpose.
+    /// The message's intent.
     pub performative: Performative,
     /// Any JSON value.
     #[serde(default = "Content::null")]
     #[schema(value_type = serde_json::Value)]
     pub content: Content,
-    /// The conversation; a new one if absent, and that of the message in hand if an agent sends.
+    /// The conversation. Defaults to a new one or, if an agent is sending, to that of the message being handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub conversation_id: Option<ConversationId>,
-    /// The text that an answer must name in `in_reply_to`; the message's id if absent.
+    /// The value that a reply must set as `in_reply_to`. Defaults to the message ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reply_with: Option<String>,
-    /// The `reply_with`, or the id, of the message that this one answers.
+    /// The `reply_with` or ID of the message being replied to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_reply_to: Option<String>,
-    /// The deadline for an answer. Without one by then, the sender gets a `failure`.
+    /// The reply deadline. If it passes without a reply, the sender receives a `failure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "date-time")]
     pub reply_by: Option<Timestamp>,
@@ -208,14 +208,14 @@ pub struct Draft {
     /// The vocabulary of the content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ontology: Option<String>,
-    /// The guarantee for the delivery.
+    /// The delivery guarantee.
     #[serde(default)]
     pub delivery: Delivery,
-    /// Which messages come first.
+    /// The message's priority.
     #[serde(default)]
     pub priority: MessagePriority,
-    /// Whether this message, and the messages that it causes in its conversation, are signed events on the line. A
-    /// manifest can ask for the same.
+    /// Whether this message, and those it causes in its conversation, are recorded as signed events on the line. A manifest can also
+    /// enable this.
     #[serde(default)]
     pub audit: bool,
 }

@@ -21,7 +21,7 @@ const RESERVED: [&str; 4] = ["keys", "router", "client", "tool"];
 
 /// A text that is no valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{given}` is no {kind}: {rule}")]
+#[error("`{given}` is not a valid {kind}: {rule}")]
 pub struct NameError {
     given: String,
     kind: &'static str,
@@ -103,14 +103,14 @@ impl FromStr for AgentName {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        let refuse = |rule| Err(NameError::new(text, "name of an agent", rule));
+        let refuse = |rule| Err(NameError::new(text, "agent name", rule));
         if !is_name(text, AGENT_NAME_MAX) {
             return refuse(
-                "take 1 to 64 letters, digits, `.`, `_` and `-`, and begin with a letter or digit",
+                "expected 1 to 64 letters, digits, `.`, `_` or `-`, starting with a letter or digit",
             );
         }
         if RESERVED.contains(&text) || Uuid::try_parse(text).is_ok() {
-            return refuse("it would be taken for something else");
+            return refuse("reserved words and UUIDs are not allowed");
         }
         Ok(Self(text.into()))
     }
@@ -123,7 +123,7 @@ impl FromStr for Capability {
         let (name, version) =
             text.split_once(':').map_or((text, None), |(name, version)| (name, Some(version)));
         if !is_name(name, NAME_MAX) || version.is_some_and(|version| !is_name(version, AGENT_NAME_MAX)) {
-            let rule = "take 1 to 100 letters, digits, `.`, `_` and `-`, and a version after a colon if one is meant";
+            let rule = "expected 1 to 100 letters, digits, `.`, `_` or `-`, optionally followed by a colon and a version";
             return Err(NameError::new(text, "capability", rule));
         }
         Ok(Self(text.into()))
@@ -153,8 +153,8 @@ impl FromStr for ConversationId {
 
     fn from_str(text: &str) -> Result<Self, NameError> {
         if !is_name(text, NAME_MAX) {
-            let rule = "take 1 to 100 letters, digits, `.`, `_` and `-`";
-            return Err(NameError::new(text, "id of a conversation", rule));
+            let rule = "expected 1 to 100 letters, digits, `.`, `_` or `-`";
+            return Err(NameError::new(text, "conversation ID", rule));
         }
         Ok(Self(text.into()))
     }
@@ -167,7 +167,7 @@ impl ConversationId {
     }
 }
 
-/// The id of a message. Its sender may choose it, so that a repeated message counts once.
+/// A message ID. The sender may choose it so that retries are deduplicated.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 #[schema(value_type = String, format = Uuid)]
@@ -211,7 +211,7 @@ impl FromStr for MessageId {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        let refuse = |_| NameError::new(text, "id of a message", "it is a UUID");
+        let refuse = |_| NameError::new(text, "message ID", "expected a UUID");
         Uuid::try_parse(text).map(Self).map_err(refuse)
     }
 }

@@ -10,13 +10,13 @@ use utoipa::ToSchema;
 
 use super::FailureReason;
 
-/// The purpose of a message.
+/// The intent of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Performative {
     /// Asks the receiver to do something.
     Request,
-    /// Tells something.
+    /// Provides information.
     Inform,
     /// Asks whether something is true.
     QueryIf,
@@ -24,23 +24,23 @@ pub enum Performative {
     QueryRef,
     /// Offers to do something under conditions.
     Propose,
-    /// Takes an offer.
+    /// Accepts a proposal.
     AcceptProposal,
-    /// Refuses an offer.
+    /// Rejects a proposal.
     RejectProposal,
     /// The receiver will fulfil the request.
     Agree,
     /// The receiver will not fulfil the request.
     Refuse,
-    /// The receiver tried, and did not succeed.
+    /// The receiver attempted the request and failed.
     Failure,
     /// The receiver does not understand the message.
     NotUnderstood,
     /// Calls for proposals.
     Cfp,
-    /// Takes a request back.
+    /// Cancels a request.
     Cancel,
-    /// Asks to be told of each change.
+    /// Subscribes to changes.
     Subscribe,
 }
 

@@ -9,17 +9,17 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentState {
-    /// It has a module, and no instance: it starts with its next message.
+    /// The agent has a module but no instance. It starts on its next message.
     Loaded,
-    /// It takes messages.
+    /// The agent is accepting messages.
     Running,
-    /// It handles the messages that wait, and takes no new one.
+    /// The agent is handling queued messages and rejecting new ones.
     Draining,
-    /// Its mailbox takes messages, and it handles none until it is resumed.
+    /// Messages are queued but not handled until the agent is resumed.
     Suspended,
-    /// An operator stopped it. Messages to it are refused.
+    /// An operator stopped the agent. Messages to it are rejected.
     Stopped,
-    /// It failed too often in a short time, and waits for an operator. Messages to it are refused.
+    /// The agent failed too often in a short period and needs operator action. Messages to it are rejected.
     Failed,
 }
 

@@ -15,32 +15,32 @@ use super::{Delivery, ManifestError};
 pub(crate) const TOOL_TIMEOUT_MS_MAX: u64 = 3_600_000;
 const EXPOSURE_BYTES_MAX: usize = 32 << 10;
 
-/// A tool that an agent may call. Its answer comes as a message.
+/// A tool that an agent may call. The result is delivered as a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentTool)]
 pub struct ToolAccess {
     /// The protocol.
     pub kind: ToolKind,
-    /// The server's address. Private addresses are refused unless the node's settings allow them. The path and the
-    /// query can use the call's arguments, as in `/orders/{{ id }}`.
+    /// The server's URL. Private addresses are rejected unless the node's settings allow them. The path and query can use the call's
+    /// arguments, as in `/orders/{{ id }}`.
     pub url: String,
-    /// The name of the server's tool, for MCP; the agent's own name for it if absent.
+    /// The tool's name on the MCP server. Defaults to the name that the agent uses.
     #[serde(default)]
     pub tool: Option<String>,
-    /// Milliseconds until the call counts as failed.
+    /// Call timeout in milliseconds.
     #[serde(default = "tool_timeout_ms")]
     pub timeout_ms: u64,
     /// `GET`, `POST` (the default), `PUT`, `PATCH` or `DELETE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// Request headers. The values are sealed, and shown as `********`.
+    /// Request headers. The values are encrypted, and shown as `********`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
-    /// Constant query parameters, such as an API key. The values are sealed too.
+    /// Constant query parameters, such as an API key. The values are encrypted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub query: BTreeMap<String, String>,
-    /// A bearer token, also sealed.
+    /// A bearer token, stored encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth_token: Option<String>,
     /// A template of the request body. By default, the body is the arguments as JSON.

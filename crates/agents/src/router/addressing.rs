@@ -66,7 +66,7 @@ impl Addressing {
                 self.able(directory, origin, capability, selection, is_news)
             }
             None if draft.to.is_none() => answered(directory, origin),
-            None => Err(invalid("name a receiver in `to`, or a `capability`, not both")),
+            None => Err(invalid("specify either `to` or `capability`, not both")),
         }
     }
 
@@ -93,8 +93,10 @@ impl Addressing {
         if selection == Selection::Broadcast {
             // The sender is a party of the conversation, too.
             if agents.len() >= PARTICIPANTS_MAX {
-                let problem =
-                    format!("{} agents can do `{capability}`: too many for one message", agents.len());
+                let problem = format!(
+                    "{} agents have the capability `{capability}`, which is too many for one message",
+                    agents.len()
+                );
                 return Err(SendError::new(FailureReason::NotAllowed, problem));
             }
             return Ok(Receivers::All(agents));
@@ -105,11 +107,11 @@ impl Addressing {
 
     /// The error for a capability that no other agent has, with the most similar ones that exist.
     fn unknown<D: Directory>(&self, directory: &D, tenant_id: TenantId, wanted: &Capability) -> SendError {
-        let mut problem = format!("no other agent can do `{wanted}`");
+        let mut problem = format!("no other agent has the capability `{wanted}`");
         if self.searches.admits() {
             let near = nearest(wanted, directory.capabilities(tenant_id));
             if !near.is_empty() {
-                problem.push_str("; there are ");
+                problem.push_str("; available capabilities include ");
                 problem.push_str(&near.join(", "));
             }
         }
@@ -127,7 +129,7 @@ fn named<D: Directory>(
         return match origin.sender {
             Party::Agent(_) => Ok(Receivers::Client(client(origin, name))),
             Party::Client(_) | Party::Tool(_) | Party::Router => {
-                Err(SendError::new(FailureReason::NotAllowed, "only agents send messages to clients"))
+                Err(SendError::new(FailureReason::NotAllowed, "only agents can send messages to clients"))
             }
         };
     }
@@ -138,7 +140,7 @@ fn named<D: Directory>(
     if origin.sender == Party::Agent(agent.id())
         && !rules::may_message_itself(agent.id(), origin.cause.as_deref())
     {
-        let problem = format!("`{}` can't send to itself: go on from a timer", agent.name());
+        let problem = format!("`{}` cannot send a message to itself; use a timer instead", agent.name());
         return Err(SendError::new(FailureReason::NotAllowed, problem));
     }
     Ok(Receivers::Agent(agent))
@@ -147,15 +149,15 @@ fn named<D: Directory>(
 /// The sender of the message in hand.
 fn answered<D: Directory>(directory: &D, origin: &Origin) -> Result<Receivers<D::Agent>, SendError> {
     let Some(cause) = &origin.cause else {
-        return Err(invalid("name a receiver in `to`, or a `capability`"));
+        return Err(invalid("specify either `to` or `capability`"));
     };
     match &cause.sender {
         Party::Agent(id) => directory.agent(origin.tenant_id, *id).map(Receivers::Agent).ok_or_else(|| {
-            SendError::new(FailureReason::AgentNotFound, "the agent that sent the message is gone")
+            SendError::new(FailureReason::AgentNotFound, "the agent that sent the message no longer exists")
         }),
         Party::Client(_) => Ok(Receivers::Client(cause.sender.clone())),
         Party::Tool(_) | Party::Router => {
-            Err(SendError::new(FailureReason::NotAllowed, "neither a tool nor the router takes answers"))
+            Err(SendError::new(FailureReason::NotAllowed, "tools and the router do not accept replies"))
         }
     }
 }
@@ -185,10 +187,10 @@ fn invalid(problem: &str) -> SendError {
 pub(super) fn refusal<A: Receiver>(agent: &A, reason: FailureReason) -> SendError {
     let name = agent.name();
     let problem = match reason {
-        FailureReason::QueueFull => format!("there is no room in the mailbox of `{name}`: try again later"),
+        FailureReason::QueueFull => format!("the mailbox of `{name}` is full; try again later"),
         FailureReason::AgentNotRunning => closed(agent),
         FailureReason::MessageTooLarge => format!("the message is larger than the mailbox of `{name}`"),
-        other => format!("`{name}` does not take the message: {}", other.as_str()),
+        other => format!("`{name}` cannot accept the message: {}", other.as_str()),
     };
     SendError::new(reason, problem)
 }
@@ -198,12 +200,11 @@ fn closed<A: Receiver>(agent: &A) -> String {
     let name = agent.name();
     match agent.state() {
         AgentState::Failed => format!(
-            "`{name}` has failed: `bowline agent logs {name}` says why, and `bowline agent restart {name}` starts \
-             it again"
+            "`{name}` has failed; see `bowline agent logs {name}`, then run `bowline agent restart {name}`"
         ),
-        AgentState::Stopped => format!("`{name}` is stopped: `bowline agent resume {name}` starts it again"),
-        AgentState::Draining => format!("`{name}` is draining: it takes no further messages"),
+        AgentState::Stopped => format!("`{name}` is stopped; start it with `bowline agent resume {name}`"),
+        AgentState::Draining => format!("`{name}` is draining and does not accept new messages"),
         // Its state has changed since.
-        state => format!("`{name}` took no messages a moment ago, and is {} now: try again", state.as_str()),
+        state => format!("`{name}` was not accepting messages, but is now {}; try again", state.as_str()),
     }
 }

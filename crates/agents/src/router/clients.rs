@@ -45,12 +45,11 @@ impl PendingReply {
                     return Ok(message);
                 }
             }
-            let problem =
-                "the wait for the answer ended: the node stops, or the conversation has too many messages";
+            let problem = "stopped waiting for a reply: the node is shutting down, or the conversation has too many messages";
             Err(SendError::new(FailureReason::Unavailable, problem))
         };
         tokio::time::timeout(time_max, exchange).await.unwrap_or_else(|_| {
-            let problem = format!("no answer came within {} ms", time_max.as_millis());
+            let problem = format!("no reply within {} ms", time_max.as_millis());
             Err(SendError::new(FailureReason::Timeout, problem))
         })
     }
@@ -80,7 +79,7 @@ impl Router {
     /// Listens for the replies to a draft. Call it before sending, since a reply may come at once.
     pub(crate) fn expect_reply(&self, origin: &Origin, draft: &mut Draft) -> Result<PendingReply, SendError> {
         if !self.0.listeners.has_room(origin.tenant_id) {
-            let problem = "too many requests of the organization wait for answers: try again later";
+            let problem = "the organization has too many requests waiting for replies; try again later";
             return Err(SendError::new(FailureReason::ResourceExhausted, problem));
         }
         let (message_id, conversation_id) = identify(origin, draft);
@@ -108,7 +107,7 @@ impl Router {
             // In a task of its own: if the client disconnects, the message on the disk must still reach its mailbox.
             let kept = tokio::spawn(async move { router.keep(routed, Vec::new()).await });
             let kept = self.0.store.confirmed(kept).await.map_err(not_kept)?;
-            kept.map_err(|_| SendError::new(FailureReason::Unavailable, "the node stops"))??
+            kept.map_err(|_| SendError::new(FailureReason::Unavailable, "the node is shutting down"))??
         } else if self.0.store.is_replicated() {
             self.deliver_confirmed(routed).await?
         } else {
@@ -168,7 +167,7 @@ fn not_kept(fault: StoreFault) -> SendError {
             FailureReason::Timeout,
             format!("{fault}; resending it with the same message_id is safe"),
         ),
-        fault => SendError::new(FailureReason::Unavailable, format!("the message can't be kept: {fault}")),
+        fault => SendError::new(FailureReason::Unavailable, format!("cannot store the message: {fault}")),
     }
 }
 

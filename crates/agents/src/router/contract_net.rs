@@ -90,7 +90,7 @@ impl Tasks {
     ) -> Result<Task, SendError> {
         request.check()?;
         if !self.make_room(tenant_id, ENTRY_BYTES * (1 + request.proposals_max as u64)) {
-            let problem = "the organization has too many tasks under way: try again later";
+            let problem = "the organization has too many tasks in progress; try again later";
             return Err(SendError::new(FailureReason::ResourceExhausted, problem));
         }
         let conversation_id = ConversationId::random();
@@ -168,7 +168,7 @@ impl Tasks {
             (task.state, task.answer, task.problem) = match outcome {
                 Ok(answer) if has_room => (TaskState::Completed, Some(answer), None),
                 Ok(_) => {
-                    let problem = format!("there is no room to keep its answer of {answer_bytes} bytes");
+                    let problem = format!("not enough capacity to store its reply of {answer_bytes} bytes");
                     (TaskState::Completed, None, Some(problem))
                 }
                 Err(problem) => (TaskState::Failed, None, Some(problem)),
@@ -206,12 +206,13 @@ impl Run {
             let Ok(next) = timeout_at(deadline, self.answers.next()).await else {
                 return Err(format!("the agent did not finish within {} ms", self.request.work_ms));
             };
-            let message = next.ok_or("the node stops, or the conversation has too many messages")?;
+            let message =
+                next.ok_or("the node is shutting down, or the conversation has too many messages")?;
             match meaning(&message, &award.agent, &award.message_id) {
                 Meaning::Done => return Ok(message.content.clone()),
                 Meaning::GivenUp => {
                     let said = beginning(message.content.as_str());
-                    return Err(format!("the agent gave up: {} {said}", message.performative));
+                    return Err(format!("the agent abandoned the task: {} {said}", message.performative));
                 }
                 Meaning::Late => self.reject(&message).await,
                 Meaning::Other => {}

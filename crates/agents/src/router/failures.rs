@@ -80,8 +80,8 @@ impl Router {
                 continue;
             }
             let problem = match message.reply_by {
-                Some(reply_by) => format!("no answer came by {reply_by}"),
-                None => "no answer came in time".to_owned(),
+                Some(reply_by) => format!("no reply by {reply_by}"),
+                None => "timed out waiting for a reply".to_owned(),
             };
             let mut changes = Vec::new();
             let failures = self.fail(message, FailureReason::Timeout, &problem, &mut changes);

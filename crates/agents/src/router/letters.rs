@@ -113,7 +113,7 @@ impl Router {
                 self.0.addressing.able(network, &origin, capability, *selection, is_news)?
             }
             (None, None) => {
-                return Err(missing("the letter's agent was removed: the letter can only be purged".into()));
+                return Err(missing("the agent was removed, so its dead letter can only be purged".into()));
             }
         };
         let message = Message {
@@ -137,7 +137,7 @@ impl Router {
         named: Vec<MessageId>,
     ) -> Result<Vec<MessageId>, SendError> {
         if named.len() > NAMED_MAX {
-            let problem = format!("name {NAMED_MAX} letters at most");
+            let problem = format!("specify at most {NAMED_MAX} dead letters");
             return Err(SendError::new(FailureReason::InvalidMessage, problem));
         }
         let mut found: Vec<(Timestamp, MessageId)> = Vec::new();
@@ -175,7 +175,7 @@ fn is_meant(query: &LetterQuery, letter: &LetterRecord) -> bool {
 }
 
 fn stopped() -> SendError {
-    SendError::new(FailureReason::Unavailable, "the node stops")
+    SendError::new(FailureReason::Unavailable, "the node is shutting down")
 }
 
 fn unreadable(fault: StoreFault) -> SendError {

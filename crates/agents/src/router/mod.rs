@@ -246,13 +246,14 @@ impl Router {
         let receivers = routed.iter().map(|routed| &routed.message.receiver);
         if !self.0.conversations.has_room(tenant_id, id, &message.sender, receivers) {
             let problem = format!(
-                "the conversation `{id}` has {} parties: begin another one",
+                "conversation `{id}` already has {} participants; start a new one",
                 conversations::PARTICIPANTS_MAX
             );
             return Err(SendError::new(FailureReason::NotAllowed, problem));
         }
         if message.reply_by.is_some() && !self.0.expected.has_room(tenant_id, routed.len()) {
-            let problem = "too many of the organization's messages have a `reply_by`: send it without one";
+            let problem =
+                "too many of the organization's messages have a `reply_by`; send this message without it";
             return Err(SendError::new(FailureReason::ResourceExhausted, problem));
         }
         // A cause of the router, such as a timer, belongs to no conversation.
@@ -281,7 +282,7 @@ impl Router {
             );
         }
         let problem =
-            format!("{chain_max} messages caused one another in a row: the chain is cut as endless");
+            format!("the chain reached {chain_max} consecutive messages and was stopped as an infinite loop");
         SendError::new(FailureReason::NotAllowed, problem)
     }
 

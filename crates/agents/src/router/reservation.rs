@@ -106,5 +106,5 @@ fn addressed<A: Receiver, P>(message: Message, agent: &A, slot: P) -> Routed<P> 
 }
 
 fn no_agent() -> SendError {
-    SendError::new(FailureReason::AgentNotFound, "there is no agent for the message")
+    SendError::new(FailureReason::AgentNotFound, "no agent can receive the message")
 }

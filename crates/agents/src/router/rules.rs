@@ -14,7 +14,7 @@ const TEXT_BYTES_MAX: usize = 512;
 pub(super) fn check(draft: &Draft) -> Result<(), SendError> {
     let bytes = draft.content.as_str().len();
     if bytes > CONTENT_BYTES_MAX {
-        let problem = format!("`content` has {bytes} bytes: {CONTENT_BYTES_MAX} are taken at most");
+        let problem = format!("`content` is {bytes} bytes; the limit is {CONTENT_BYTES_MAX}");
         return Err(SendError::new(FailureReason::MessageTooLarge, problem));
     }
     let texts = [
@@ -27,7 +27,7 @@ pub(super) fn check(draft: &Draft) -> Result<(), SendError> {
     ];
     match texts.iter().find(|(_, text)| text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX)) {
         Some((field, _)) => {
-            let problem = format!("`{field}` is too long: take {TEXT_BYTES_MAX} bytes at most");
+            let problem = format!("`{field}` is too long: the limit is {TEXT_BYTES_MAX} bytes");
             Err(SendError::new(FailureReason::InvalidMessage, problem))
         }
         None => Ok(()),

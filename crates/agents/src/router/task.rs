@@ -15,26 +15,26 @@ use crate::model::{Capability, Content, ConversationId, FailureReason, SendError
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentTaskRequest)]
 pub(crate) struct TaskRequest {
-    /// What the agent must be able to do. All agents that can do it are asked.
+    /// The required capability. Every agent that has it is invited to bid.
     #[schema(value_type = String)]
     pub(crate) capability: Capability,
     /// The task: any JSON value.
     #[serde(default = "Content::null")]
     #[schema(value_type = serde_json::Value)]
     pub(crate) content: Content,
-    /// Milliseconds in which proposals are taken, 1 to 3,600,000.
+    /// Time to collect proposals, in milliseconds, 1 to 3,600,000.
     #[serde(default = "deadline_ms")]
     pub(crate) deadline_ms: u64,
-    /// The number of proposals after which the choice is made at once, 1 to 1,000.
+    /// Choose a winner as soon as this many proposals have arrived, 1 to 1,000.
     #[serde(default = "proposals_max")]
     pub(crate) proposals_max: usize,
-    /// Which proposal wins. Of equal ones it is the first.
+    /// How the winner is chosen. Ties go to the earliest proposal.
     #[serde(default)]
     pub(crate) choice: Choice,
-    /// The member of a proposal's content that has the number to compare.
+    /// The numeric field of a proposal's content to compare.
     #[serde(default = "field")]
     pub(crate) field: String,
-    /// Milliseconds that the chosen agent has for the task, 1 to 86,400,000.
+    /// Time limit for the chosen agent to finish, in milliseconds, 1 to 86,400,000.
     #[serde(default = "work_ms")]
     pub(crate) work_ms: u64,
 }
@@ -59,10 +59,10 @@ impl TaskRequest {
     /// Refuses values beyond the limits.
     pub(super) fn check(&self) -> Result<(), SendError> {
         let checks = [
-            ((1..=3_600_000).contains(&self.deadline_ms), "`deadline_ms`: take 1 to 3,600,000"),
-            ((1..=1_000).contains(&self.proposals_max), "`proposals_max`: take 1 to 1,000"),
-            ((1..=86_400_000).contains(&self.work_ms), "`work_ms`: take 1 to 86,400,000"),
-            (self.field.len() <= 100, "`field`: take 100 bytes at most"),
+            ((1..=3_600_000).contains(&self.deadline_ms), "`deadline_ms`: must be between 1 and 3,600,000"),
+            ((1..=1_000).contains(&self.proposals_max), "`proposals_max`: must be between 1 and 1,000"),
+            ((1..=86_400_000).contains(&self.work_ms), "`work_ms`: must be between 1 and 86,400,000"),
+            (self.field.len() <= 100, "`field`: must be at most 100 bytes"),
         ];
         match checks.into_iter().find(|(holds, _)| !holds) {
             Some((_, problem)) => Err(SendError::new(FailureReason::InvalidMessage, problem)),
@@ -76,12 +76,12 @@ impl TaskRequest {
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentTaskChoice)]
 pub(crate) enum Choice {
-    /// The one with the lowest number.
+    /// The proposal with the lowest value.
     #[default]
     Lowest,
-    /// The one with the highest number.
+    /// The proposal with the highest value.
     Highest,
-    /// The one that came first.
+    /// The first proposal received.
     First,
 }
 
@@ -89,30 +89,30 @@ pub(crate) enum Choice {
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = AgentTask)]
 pub(crate) struct Task {
-    /// Its id.
+    /// The task ID.
     pub(crate) task_id: Uuid,
-    /// The conversation that has all of its messages.
+    /// The conversation that contains the task's messages.
     #[schema(value_type = String)]
     pub(crate) conversation_id: ConversationId,
-    /// What the agent must be able to do.
+    /// The required capability.
     #[schema(value_type = String)]
     pub(crate) capability: Capability,
-    /// The step that it has reached.
+    /// The task's state.
     pub(crate) state: TaskState,
-    /// The credential that asked for it.
+    /// The credential that created the task.
     pub(crate) by: String,
-    /// Agents that were asked.
+    /// Agents invited to bid.
     pub(crate) asked: usize,
     /// Their proposals, in the order of arrival.
     pub(crate) proposals: Vec<Proposal>,
     /// The name of the agent whose proposal was accepted.
     pub(crate) winner: Option<String>,
-    /// That agent's answer.
+    /// That agent's reply.
     #[schema(value_type = Option<serde_json::Value>)]
     pub(crate) answer: Option<Content>,
     /// Why it failed.
     pub(crate) problem: Option<String>,
-    /// When the agents were asked.
+    /// When the call for proposals was sent.
     #[schema(value_type = String, format = "date-time")]
     pub(crate) began_at: Timestamp,
     /// When it was completed or failed.
@@ -120,18 +120,18 @@ pub(crate) struct Task {
     pub(crate) ended_at: Option<Timestamp>,
 }
 
-/// The steps of a task.
+/// The state of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentTaskState)]
 pub(crate) enum TaskState {
-    /// Agents may propose.
+    /// Proposals are being collected.
     Calling,
-    /// One of them works on it.
+    /// The chosen agent is working on the task.
     Awarded,
-    /// It is done.
+    /// The task is complete.
     Completed,
-    /// No agent did it.
+    /// No agent completed the task.
     Failed,
 }
 
@@ -143,7 +143,7 @@ pub(crate) struct Proposal {
     pub(crate) agent: String,
     /// The number that is compared. A proposal without one can win only if `choice` is `first`.
     pub(crate) value: Option<f64>,
-    /// The whole proposal; absent if it has more than 1 KiB.
+    /// The full proposal; omitted if it exceeds 1 KiB.
     #[schema(value_type = Option<serde_json::Value>)]
     pub(crate) content: Option<Content>,
     /// Whether it was accepted.

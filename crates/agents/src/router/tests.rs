@@ -273,7 +273,10 @@ fn what_does_not_exist_is_named_with_what_is_near() {
     let refused = |draft| network.route(&client(), draft).unwrap_err();
     let unknown = refused(to_capability("pant", Selection::BestMatch));
     assert_eq!(unknown.reason, FailureReason::AgentNotFound);
-    assert_eq!(unknown.problem, "no other agent can do `pant`; there are `paint:v2`");
+    assert_eq!(
+        unknown.problem,
+        "no other agent has the capability `pant`; available capabilities include `paint:v2`"
+    );
     assert_eq!(refused(to_capability("paint:v1", Selection::Broadcast)).reason, FailureReason::AgentNotFound);
     let missing = refused(Draft::to("d", Performative::Request, Content::null()));
     assert_eq!(missing.problem, "there is no agent `d`");

@@ -27,18 +27,18 @@ const AGENT_BYTES: usize = 4 << 10;
 /// Bytes of an agent's manifest and versions, beside what its manifest may have.
 const DETAILS_BYTES: usize = 256 << 10;
 
-/// Which agents.
+/// Filters for listing agents.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AgentsQuery {
     /// Only agents in this state.
     state: Option<AgentState>,
-    /// Only agents that can do this.
+    /// Only agents with this capability.
     #[param(value_type = Option<String>)]
     capability: Option<Capability>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<u64>,
-    /// Agents on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
@@ -46,16 +46,16 @@ pub(super) struct AgentsQuery {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentPage)]
 pub(super) struct AgentPage {
-    /// The agents, in the order in which they were deployed first.
+    /// The agents, in order of first deployment.
     #[schema(value_type = Vec<AgentAnswer>)]
     data: Vec<Rendered>,
     /// `cursor` of the next page; null on the last one.
     next: Option<u64>,
 }
 
-/// The organization's agents.
+/// List the organization's agents.
 #[utoipa::path(get, path = "/api/v1/agents", operation_id = "list_agents", tag = "agents", params(AgentsQuery), responses(
-    (status = 200, description = "The page", body = AgentPage),
+    (status = 200, description = "A page of agents", body = AgentPage),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn list(
     State(state): State<AgentRoutes>,
@@ -103,7 +103,7 @@ pub(super) async fn list(
     Ok((silent, Json(AgentPage { data: page.iter().map(answer).collect::<Result<_, _>>()?, next })))
 }
 
-/// One agent with its manifest and its versions.
+/// Get an agent with its manifest and versions.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}", operation_id = "get_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), responses(
     (status = 200, description = "The agent", body = Details),
@@ -124,20 +124,20 @@ pub(super) async fn show(
     Ok((silent, Json(details.map_or_else(|| render(Details::of(&open.host, &agent, is_administrator)), Ok)?)))
 }
 
-/// How to remove an agent.
+/// Options for removing an agent.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct RemovalQuery {
-    /// Whether to remove it even while it runs.
+    /// Whether to remove the agent even if it is running.
     force: Option<bool>,
 }
 
-/// Remove an agent with its keys and versions. Messages that wait for it become dead letters.
+/// Remove an agent with its keys and versions. Its queued messages become dead letters.
 #[utoipa::path(delete, path = "/api/v1/agents/{agent_id}", operation_id = "remove_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id"), RemovalQuery), responses(
-    (status = 204, description = "It is gone"),
+    (status = 204, description = "The agent was removed"),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: it runs; stop it first, or use `force`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is running; stop it first, or use `force`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn remove(
     State(state): State<AgentRoutes>,

@@ -20,11 +20,11 @@ use crate::traces::{Hop, Outcome};
 /// The placeholder for a value that only administrators may see.
 const HIDDEN: &str = "***";
 
-/// An agent. Counts are those since the process started or the agent moved to its node.
+/// An agent. Counters reset when the process starts or the agent moves to another node.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Agent)]
 pub(super) struct AgentAnswer {
-    /// Its id.
+    /// The unique ID.
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
     /// The organization.
@@ -37,69 +37,69 @@ pub(super) struct AgentAnswer {
     node: String,
     /// Its state.
     state: AgentState,
-    /// Why it failed or was stopped; null if it was not.
+    /// Why the agent failed or was stopped; otherwise null.
     reason: Option<String>,
-    /// Its importance.
+    /// The agent's priority.
     priority: Priority,
-    /// The version that handles messages.
+    /// The active version.
     version: u32,
-    /// What it can do.
+    /// The agent's capabilities.
     #[schema(value_type = Vec<String>)]
     capabilities: Vec<Capability>,
-    /// When it was deployed first.
+    /// When the agent was first deployed.
     #[schema(value_type = String, format = "date-time")]
     created_at: Timestamp,
     /// When its instance started; null while it has none.
     #[schema(value_type = Option<String>, format = "date-time")]
     started_at: Option<Timestamp>,
-    /// Seconds since then; null while it has none.
+    /// Instance uptime in seconds; null if there is no instance.
     uptime_secs: Option<u64>,
-    /// When it got its last message; null if it got none.
+    /// When the agent last received a message; null if it never has.
     #[schema(value_type = Option<String>, format = "date-time")]
     last_message_at: Option<Timestamp>,
-    /// The messages that wait for it.
+    /// The agent's mailbox.
     mailbox: Mailbox,
-    /// Memory of its instance.
+    /// Memory used by the instance.
     memory_bytes: u64,
-    /// Bytes of its keys and values.
+    /// Key-value storage used, in bytes.
     storage_bytes: u64,
-    /// Messages that it handled.
+    /// Number of messages handled.
     messages_handled: u64,
-    /// Calls of it that failed.
+    /// Number of failed calls.
     messages_failed: u64,
-    /// Calls of it that trapped.
+    /// Number of calls that trapped.
     crashes: u64,
-    /// Instances that were made anew.
+    /// Number of instance restarts.
     restarts: u64,
-    /// Milliseconds that its calls took.
+    /// Call duration in milliseconds.
     latency_ms: Latencies,
-    /// Gas of all its calls.
+    /// Total gas used by all calls.
     gas_used: u64,
-    /// Calls of host functions, such as `send`.
+    /// Number of calls to host functions, such as `send`.
     host_calls: u64,
 }
 
-/// The messages that wait for an agent.
+/// An agent's mailbox.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentMailbox)]
 struct Mailbox {
-    /// Messages, with the one in hand.
+    /// Number of messages, including the one being handled.
     messages: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     bytes: u64,
-    /// Messages that it may hold.
+    /// Capacity in messages.
     messages_max: u64,
 }
 
-/// Milliseconds of calls.
+/// Call durations in milliseconds.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentLatency)]
 struct Latencies {
     /// The mean.
     average: f64,
-    /// Half of them stay below.
+    /// The median.
     p50: f64,
-    /// 99 of 100 stay below.
+    /// The 99th percentile.
     p99: f64,
 }
 
@@ -165,12 +165,11 @@ impl AgentAnswer {
 pub(super) struct Details {
     #[serde(flatten)]
     agent: AgentAnswer,
-    /// The manifest of the version that handles messages. Only administrators see the values in `environment`; others
-    /// get `***`.
+    /// The manifest of the active version. Only administrators see the values in `environment`; others see `***`.
     manifest: Manifest,
-    /// The versions that are kept, the oldest first.
+    /// The retained versions, oldest first.
     versions: Vec<Version>,
-    /// The version that is tried out beside the current one; null if there is none.
+    /// The candidate version being trialled alongside the current one; null if there is none.
     candidate: Option<CandidateAnswer>,
 }
 
@@ -178,11 +177,11 @@ pub(super) struct Details {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentVersion)]
 struct Version {
-    /// Its number, from 1.
+    /// The version number, starting at 1.
     version: u32,
     /// SHA-256 of its module.
     code_hash: String,
-    /// Bytes of its module.
+    /// Module size in bytes.
     code_bytes: u64,
     /// When it was deployed.
     #[schema(value_type = String, format = "date-time")]
@@ -191,21 +190,21 @@ struct Version {
     deployed_by: String,
     /// The key that signed the deployment; null if none did.
     signer: Option<String>,
-    /// Whether it handles messages.
+    /// Whether this version is active.
     is_current: bool,
 }
 
-/// A version that is tried out. Counts are those since the beginning of the trial.
+/// A candidate version. Counters start at the beginning of the trial.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentCandidateFigures)]
 struct CandidateAnswer {
-    /// Messages that it handled.
+    /// Number of messages handled.
     messages_handled: u64,
-    /// Calls of it that failed.
+    /// Number of failed calls.
     messages_failed: u64,
-    /// Messages that it handled in another way than the current version, if it gets copies.
+    /// Number of mirrored messages that it handled differently from the current version.
     differing: u64,
-    /// Milliseconds that 99 of 100 of its calls stay below.
+    /// The p99 call latency in milliseconds.
     p99_ms: f64,
 }
 
@@ -259,27 +258,27 @@ pub(super) fn shortened(content: &Content) -> Content {
     Content::of(&format!("{beginning}…")).unwrap_or_else(|_| Content::null())
 }
 
-/// A message as one of its two sides sees it.
+/// A message as seen by its sender or recipient.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = AgentMessage)]
 pub(super) struct MessageAnswer {
-    /// Its id.
+    /// The unique ID.
     #[schema(value_type = String, format = "uuid")]
     message_id: MessageId,
     /// The conversation.
     #[schema(value_type = String)]
     conversation_id: ConversationId,
-    /// Its purpose.
+    /// The message's intent.
     performative: Performative,
-    /// Who sent it: an agent's name, `client:NAME`, `tool:NAME` or `router`.
+    /// The sender: an agent's name, `client:NAME`, `tool:NAME` or `router`.
     sender: String,
-    /// Who got it.
+    /// The recipient.
     receiver: String,
-    /// The text that an answer must name in `in_reply_to`.
+    /// The value that a reply must set as `in_reply_to`.
     reply_with: Option<String>,
-    /// The message that it answers.
+    /// The message that this one replies to.
     in_reply_to: Option<String>,
-    /// When the router took it.
+    /// When the router accepted the message.
     #[schema(value_type = String, format = "date-time")]
     created_at: Timestamp,
     /// Any JSON value.
@@ -319,7 +318,7 @@ impl MessageAnswer {
     }
 }
 
-/// A message at its receiver, and its outcome there.
+/// One delivery of a message and its outcome.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentMessageHop)]
 pub(super) struct HopAnswer {
@@ -329,17 +328,17 @@ pub(super) struct HopAnswer {
     /// The conversation.
     #[schema(value_type = String)]
     conversation_id: ConversationId,
-    /// The message's purpose.
+    /// The message's intent.
     performative: Performative,
-    /// Who sent it: an agent's name, `client:NAME`, `tool:NAME` or `router`.
+    /// The sender: an agent's name, `client:NAME`, `tool:NAME` or `router`.
     sender: String,
-    /// Who got it.
+    /// The recipient.
     receiver: String,
-    /// Which messages came first.
+    /// The message's priority.
     priority: MessagePriority,
-    /// The guarantee for its delivery.
+    /// The delivery guarantee.
     delivery: Delivery,
-    /// The message that it answers.
+    /// The message that this one replies to.
     in_reply_to: Option<String>,
     /// The message that its sender was handling; null if a client sent it.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -347,19 +346,19 @@ pub(super) struct HopAnswer {
     /// The time of the outcome.
     #[schema(value_type = String, format = "date-time")]
     at: Timestamp,
-    /// Milliseconds in the mailbox.
+    /// Time in the mailbox, in milliseconds.
     queued_ms: f64,
-    /// Milliseconds of the call.
+    /// Call duration in milliseconds.
     handled_ms: f64,
-    /// Gas of the call.
+    /// Gas used by the call.
     gas_used: u64,
-    /// `handled`, `failed`, `dead`, or `answered` if a client got it.
+    /// `handled`, `failed`, `dead`, or `answered` if a client received it.
     outcome: &'static str,
     /// Why it was not handled; null if it was. In a cascade, also the reason that a `failure` reports.
     reason: Option<FailureReason>,
-    /// The reason as a text for people.
+    /// A human-readable reason.
     problem: Option<String>,
-    /// Its content; the beginning as a text if it is long.
+    /// The content. Long content is truncated and returned as a string.
     #[schema(value_type = serde_json::Value)]
     content: Content,
 }

@@ -31,25 +31,25 @@ const CONVERSATION_BYTES: usize = 16 << 10;
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentConversation)]
 pub(super) struct ConversationAnswer {
-    /// Its id.
+    /// The conversation ID.
     #[schema(value_type = String)]
     conversation_id: ConversationId,
-    /// The protocol that its first message named.
+    /// The protocol specified by the first message.
     protocol: Option<String>,
-    /// Who sent or got a message of it: names of agents, `client:NAME`, `tool:NAME`, `router`.
+    /// The participants: agent names, `client:NAME`, `tool:NAME` or `router`.
     participants: Vec<String>,
-    /// Its messages so far.
+    /// Number of messages so far.
     messages: u64,
-    /// When its first message came.
+    /// The time of the first message.
     #[schema(value_type = String, format = "date-time")]
     created_at: Timestamp,
-    /// When its last message came.
+    /// The time of the latest message.
     #[schema(value_type = String, format = "date-time")]
     last_message_at: Timestamp,
-    /// The conversation from which it branched off.
+    /// The parent conversation.
     #[schema(value_type = Option<String>)]
     parent: Option<ConversationId>,
-    /// Whether its last message waits for an answer.
+    /// Whether the latest message is awaiting a reply.
     is_open: bool,
 }
 
@@ -95,11 +95,11 @@ impl ConversationAnswer {
 pub(super) struct Details {
     #[serde(flatten)]
     conversation: ConversationAnswer,
-    /// Its messages at their receivers, by time, as far as the nodes remember them.
+    /// The message deliveries that the nodes still retain, in chronological order.
     hops: Vec<HopAnswer>,
 }
 
-/// The last conversations, the newest first.
+/// List recent conversations, newest first.
 #[utoipa::path(get, path = "/api/v1/conversations", operation_id = "list_agent_conversations", tag = "agents", params(LimitQuery), responses(
     (status = 200, description = "The conversations", body = List<ConversationAnswer>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
@@ -130,11 +130,11 @@ fn merge(mut all: Vec<Conversation>, others: Vec<Conversation>) -> Vec<Conversat
     all
 }
 
-/// One conversation with its messages, by time.
+/// Get a conversation with its messages in chronological order.
 #[utoipa::path(get, path = "/api/v1/conversations/{conversation_id}", operation_id = "get_agent_conversation", tag = "agents",
     params(("conversation_id" = String, Path, description = "The conversation's id")), responses(
     (status = 200, description = "The conversation", body = Details),
-    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the conversation does not exist or is no longer retained"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn show(
     State(state): State<AgentRoutes>,
@@ -146,7 +146,7 @@ pub(super) async fn show(
     let open = state.open()?;
     let id: ConversationId = id.parse().map_err(|error| ApiError::field("conversation_id", error))?;
 
-    let missing = format!("there is no conversation `{id}`, or it is forgotten");
+    let missing = format!("conversation `{id}` does not exist or is no longer retained");
     room.reserve(HOPS_BYTES).await?;
     let (mut silent, traces) =
         open.traces_for(organization, HopSelection::Conversations([id.clone()].into(), None)).await?;

@@ -36,7 +36,7 @@ use crate::store::VersionRecord;
 /// The largest module in base64, and a manifest.
 const BODY_BYTES_MAX: usize = MODULE_BYTES_MAX / 3 * 4 + (1 << 20);
 
-/// An agent, or the next version of one.
+/// A new agent, or a new version of an existing agent.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentDeployRequest)]
@@ -47,34 +47,34 @@ pub(super) struct NewAgent {
     /// The WASM module or component of up to 64 MiB, in base64.
     #[serde(rename = "module")]
     _module: String,
-    /// Its manifest. If absent, that of the present version, or one with all defaults.
+    /// The manifest. If omitted, the current version's manifest is used, or else the defaults.
     manifest: Option<Manifest>,
     /// A JSON merge patch (RFC 7396) for the manifest. It changes only what it names, and `null` removes a member.
     manifest_patch: Option<Map<String, Value>>,
-    /// How a further version takes over; one instance after another if absent.
+    /// The rollout strategy for a new version. By default, instances are replaced one at a time.
     strategy: Option<Strategy>,
-    /// The signature of a deployer, 128 hex digits, if the node asks for one.
+    /// A deployer's signature, 128 hex digits, if the node requires one.
     signature: Option<String>,
     /// Proceed even if state cannot be carried over, or removed instances hold data.
     #[serde(default)]
     allow_state_loss: bool,
 }
 
-/// Another version of an agent.
+/// A new version of an agent.
 #[derive(Debug, Deserialize, ToSchema, Clone, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentUpdateRequest)]
 pub(super) struct NewVersion {
-    /// The WASM module or component of up to 64 MiB, in base64; the present one if absent.
+    /// The WASM module or component of up to 64 MiB, in base64. Defaults to the current one.
     #[serde(rename = "module")]
     _module: Option<String>,
-    /// Its manifest; the present one if absent.
+    /// The manifest. Defaults to the current one.
     manifest: Option<Manifest>,
     /// A JSON merge patch (RFC 7396) for the manifest. It changes only what it names, and `null` removes a member.
     manifest_patch: Option<Map<String, Value>>,
-    /// How the version takes over; one instance after another if absent.
+    /// The rollout strategy. By default, instances are replaced one at a time.
     strategy: Option<Strategy>,
-    /// The signature of a deployer, 128 hex digits, if the node asks for one.
+    /// A deployer's signature, 128 hex digits, if the node requires one.
     signature: Option<String>,
     /// Proceed even if state cannot be carried over, or removed instances hold data.
     #[serde(default)]
@@ -89,16 +89,16 @@ pub(super) struct DeployQuery {
     node: Option<String>,
 }
 
-/// Deploy an agent. A name that is there already gets its next version.
+/// Deploy an agent, or a new version if the name already exists.
 ///
-/// A long compilation continues in the background, with the deployment in the state `validating`. With `Prefer: respond-async`,
-/// the response comes after three seconds of compilation.
+/// A long compilation continues in the background, with the deployment in the state `validating`. With `Prefer: respond-async`, the
+/// response is sent after three seconds of compilation.
 #[utoipa::path(post, path = "/api/v1/agents", operation_id = "deploy_agent", tag = "agents", params(DeployQuery), request_body = NewAgent, responses(
-    (status = 201, description = "The deployment has begun, or is done", body = Deployment),
-    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
+    (status = 201, description = "The deployment has started or completed", body = Deployment),
+    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or an invalid manifest; the details list the invalid fields"),
     (status = 409, description = "`TOO_MANY_AGENTS`, or `AGENT_STATE_CONFLICT`: another deployment is in progress"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
-    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are being compiled; nothing was changed")))]
 pub(super) async fn deploy(
     State(state): State<AgentRoutes>,
     access: Access,
@@ -122,15 +122,15 @@ pub(super) async fn deploy(
     ))
 }
 
-/// Deploy another version of an agent: another module, another manifest, or both.
+/// Deploy a new version of an agent with a new module, a new manifest, or both.
 #[utoipa::path(put, path = "/api/v1/agents/{agent_id}", operation_id = "update_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = NewVersion, responses(
-    (status = 200, description = "The deployment has begun, or is done", body = Deployment),
-    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or a faulty manifest: the details name its fields"),
+    (status = 200, description = "The deployment has started or completed", body = Deployment),
+    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or an invalid manifest; the details list the invalid fields"),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 409, description = "`AGENT_STATE_CONFLICT`: another deployment is in progress"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
-    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are compiled first; nothing was done")))]
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: other modules are being compiled; nothing was changed")))]
 pub(super) async fn update(
     State(state): State<AgentRoutes>,
     access: Access,
@@ -184,7 +184,7 @@ fn split_module(body: &[u8]) -> Result<(Option<Vec<u8>>, Vec<u8>), ApiError> {
     struct Text<'b>(#[serde(borrow)] Cow<'b, str>);
 
     let envelope: Envelope<'_> = serde_json::from_slice(body)
-        .map_err(|error| ApiError::new(Code::InvalidRequestBody, format!("the body: {error}")))?;
+        .map_err(|error| ApiError::new(Code::InvalidRequestBody, format!("invalid body: {error}")))?;
     let Some(raw) = envelope.module.map(RawValue::get) else { return Ok((None, body.to_vec())) };
     let Text(text) = serde_json::from_str(raw)
         .map_err(|_| ApiError::new(Code::InvalidRequestBody, "module: expected a string"))?;

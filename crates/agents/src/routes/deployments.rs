@@ -52,12 +52,15 @@ impl Open {
         let id: Uuid = id.parse().map_err(|error| ApiError::field("deployment_id", error))?;
         let found = self.host.deployments().get(organization, id).map(|deployment| (id, deployment));
         found.ok_or_else(|| {
-            ApiError::new(Code::ResourceNotFound, format!("there is no deployment {id}, or it is forgotten"))
+            ApiError::new(
+                Code::ResourceNotFound,
+                format!("deployment {id} does not exist or is no longer retained"),
+            )
         })
     }
 }
 
-/// The last deployments, the newest first.
+/// List recent deployments, newest first.
 #[utoipa::path(get, path = "/api/v1/agent-deployments", operation_id = "list_agent_deployments", tag = "agents", params(LimitQuery), responses(
     (status = 200, description = "The deployments", body = List<Deployment>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
@@ -71,11 +74,11 @@ pub(super) async fn list(
     Ok(Json(List { data: open.host.deployments().list(organization, query.get()?) }))
 }
 
-/// One deployment.
+/// Get a deployment.
 #[utoipa::path(get, path = "/api/v1/agent-deployments/{deployment_id}", operation_id = "get_agent_deployment", tag = "agents",
     params(("deployment_id" = String, Path, description = "The deployment's id")), responses(
     (status = 200, description = "The deployment", body = Deployment),
-    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the conversation does not exist or is no longer retained"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn show(
     State(state): State<AgentRoutes>,
@@ -95,12 +98,12 @@ pub(super) async fn show(
     Ok((silent, Json(current.map_or_else(|| render(deployment), Ok)?)))
 }
 
-/// Take a deployment back: the agent has the version before it again.
+/// Roll back a deployment, restoring the agent's previous version.
 #[utoipa::path(post, path = "/api/v1/agent-deployments/{deployment_id}/rollback", operation_id = "roll_back_agent_deployment", tag = "agents",
     params(("deployment_id" = String, Path, description = "The deployment's id")), request_body = ref("#/components/schemas/NoMembers"), responses(
     (status = 200, description = "The deployment", body = Deployment),
-    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: there is no way back from it"),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the conversation does not exist or is no longer retained"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the deployment cannot be rolled back"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn roll_back(
     State(state): State<AgentRoutes>,
@@ -129,7 +132,7 @@ pub(super) async fn roll_back(
     Ok(Json(rolled_back))
 }
 
-/// How to roll an agent back.
+/// Options for rolling back an agent.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentRollbackRequest)]
@@ -138,12 +141,12 @@ pub(super) struct RollbackRequest {
     allow_state_loss: bool,
 }
 
-/// Take an agent's open deployment back, or give the agent the version before the present one again.
+/// Roll back an agent's in-progress deployment, or restore its previous version.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/rollback", operation_id = "roll_back_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = RollbackRequest, responses(
     (status = 200, description = "The agent", body = AgentAnswer),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: no version before it is kept, or it cannot take over the state"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the previous version is not retained or cannot import the state"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn revert(
     State(state): State<AgentRoutes>,

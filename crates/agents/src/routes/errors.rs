@@ -34,7 +34,7 @@ impl From<HostError> for ApiError {
             HostError::NotSigned(_) => Code::InvalidSignature,
             HostError::Store(fault) => {
                 tracing::warn!(component = "agents", error = %fault, "Request failed in the store of agents");
-                let message = "the agents' store can't be written or read now; the node's log says why";
+                let message = "cannot read or write the agents' store; see the node's log";
                 return Self::new(Code::ServiceUnavailable, message);
             }
             HostError::Failed(_) => Code::AgentStateConflict,

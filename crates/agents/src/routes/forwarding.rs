@@ -123,7 +123,10 @@ impl Open {
         let mut silent = SilentNodes::default();
         let found = self.gather_peers::<Option<Rendered>>(request, &mut silent).await;
         found.into_iter().flatten().next().ok_or_else(|| match silent.0.is_empty() {
-            true => ApiError::new(Code::ResourceNotFound, format!("there is no {what}, or it is forgotten")),
+            true => ApiError::new(
+                Code::ResourceNotFound,
+                format!("{what} does not exist or is no longer retained"),
+            ),
             false => node_unavailable(&format!(
                 "no reachable node has the {what}; no response from {}",
                 silent.list()

@@ -52,20 +52,20 @@ const KEY_BYTES_MAX: usize = 255;
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentInvokeRequest)]
 pub(super) struct Invocation {
-    /// The purpose of the message; `request` if absent.
+    /// The message's intent. Defaults to `request`.
     #[serde(default = "request")]
     performative: Performative,
     /// Any JSON value.
     #[serde(default = "Content::null")]
     #[schema(value_type = serde_json::Value)]
     content: Content,
-    /// Milliseconds for the answer: 30,000 if absent. The maximum is 10 minutes with `stream`, an hour with `job`, and
-    /// with `wait` less than the time limit of requests.
+    /// Reply timeout in milliseconds. Defaults to 30,000. The maximum is 10 minutes with `stream` and one hour with `job`; with
+    /// `wait` it must be below the request timeout.
     timeout_ms: Option<u64>,
-    /// The conversation; a new one if absent.
+    /// The conversation. Defaults to a new one.
     #[schema(value_type = Option<String>)]
     conversation_id: Option<ConversationId>,
-    /// How the answer comes.
+    /// How the reply is returned.
     #[serde(default)]
     mode: Mode,
     /// The delivery guarantee. The default is `exactly_once` with `message_id` or `Idempotency-Key`, else `at_most_once`.
@@ -79,17 +79,17 @@ const fn request() -> Performative {
     Performative::Request
 }
 
-/// How an agent's answer comes.
+/// How an agent's reply is returned.
 #[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentInvokeMode)]
 enum Mode {
-    /// As the answer to the request.
+    /// In the HTTP response.
     #[default]
     Wait,
     /// Later, at `/api/v1/agent-jobs/{job_id}`.
     Job,
-    /// With all answers before it, as an event stream.
+    /// As an event stream that includes intermediate replies.
     Stream,
 }
 
@@ -132,7 +132,7 @@ impl Invocation {
         let Some(millis) = self.timeout_ms else { return Ok(TIME_DEFAULT.min(max)) };
         match Duration::from_millis(millis) {
             time if time > max => {
-                let problem = format!("is {millis}: take {} at most in this mode", max.as_millis());
+                let problem = format!("is {millis}: must be at most {} in this mode", max.as_millis());
                 Err(ApiError::field("timeout_ms", problem))
             }
             time => Ok(time),
@@ -140,19 +140,20 @@ impl Invocation {
     }
 }
 
-/// Send an agent a request, and get its answer.
+/// Send a request to an agent and get its reply.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/invoke", operation_id = "invoke_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id"),
         ("Idempotency-Key" = Option<String>, Header, min_length = 1, max_length = 255, nullable = false,
             description = "An alternative to `message_id`, scoped to the agent")), request_body = Invocation, responses(
-    (status = 200, description = "The last answer; with `stream` each one as `event: message`, and `event: error` if the last one does not come in time",
+    (status = 200, description = "The final reply. With `stream`, each reply is an `event: message`, and `event: error` is sent if the final reply times out",
         content((MessageAnswer = "application/json"), (String = "text/event-stream"))),
-    (status = 202, description = "With `job`: where the answer will be", body = Job),
+    (status = 202, description = "With `job`: where to retrieve the reply", body = Job),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: it takes no messages. `ALREADY_EXISTS`: the id or key was used for a different request, or the first reply is not available"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is not accepting messages. `ALREADY_EXISTS`: the ID or key was used for a \
+     different request, or the first reply is not available"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
-    (status = 503, description = "The mailbox is full, or too many requests wait: nothing was done"),
-    (status = 504, description = "`TIMEOUT`: the agent has the message, and no answer came")))]
+    (status = 503, description = "The mailbox is full, or too many requests are waiting; the message was not sent"),
+    (status = 504, description = "`TIMEOUT`: the agent received the message but did not reply in time")))]
 pub(super) async fn invoke(
     State(state): State<AgentRoutes>,
     access: Access,
@@ -230,8 +231,8 @@ fn unanswered(error: SendError, message_id: MessageId) -> ApiError {
         return refusal;
     }
     let fix = format!(
-        "the agent may still handle this message, and the same request is another one: `bowline message list` has the \
-         last messages, and `bowline message trace {message_id}` tells the outcome of this one"
+        "the agent may still handle this message, and a retry sends a new one; `bowline message list` shows recent \
+         messages, and `bowline message trace {message_id}` shows the outcome of this one"
     );
     refusal.with_details(json!({ "reason": reason.as_str(), "fix": fix }))
 }
@@ -304,7 +305,7 @@ impl AnswerStream {
         let heartbeat_at = Instant::now() + HEARTBEAT;
         tokio::select! {
             answer = self.answers.next() => {
-                let Some(answer) = answer else { return Some(self.end(Code::ServiceUnavailable, "no further answer can come")) };
+                let Some(answer) = answer else { return Some(self.end(Code::ServiceUnavailable, "no further replies can be received")) };
                 let is_answer = answer.in_reply_to.as_ref() == Some(&self.reply_key);
                 self.is_over = is_answer && answer.performative.ends_exchange();
                 let answer = MessageAnswer::of(&self.open.host, &answer);
@@ -312,7 +313,7 @@ impl AnswerStream {
             }
             () = tokio::time::sleep_until(self.ends_at.min(heartbeat_at)) => Some(match Instant::now() < self.ends_at {
                 true => Bytes::from_static(b": heartbeat\n\n"),
-                false => self.end(Code::Timeout, "the last answer did not come in time"),
+                false => self.end(Code::Timeout, "timed out waiting for the final reply"),
             }),
             () = self.open.stopping.begun() => Some(self.end(Code::ServiceUnavailable, "the node is draining")),
         }
@@ -324,11 +325,11 @@ impl AnswerStream {
     }
 }
 
-/// A request to an agent whose client did not wait, with the answer once it is there.
+/// Get an asynchronous request to an agent, including the reply once available.
 #[utoipa::path(get, path = "/api/v1/agent-jobs/{job_id}", operation_id = "get_agent_job", tag = "agents",
     params(("job_id" = String, Path, description = "The job's id")), responses(
     (status = 200, description = "The job", body = Job),
-    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the conversation does not exist or is no longer retained"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn job(
     State(state): State<AgentRoutes>,

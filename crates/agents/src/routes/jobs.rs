@@ -39,40 +39,40 @@ struct TenantJobs {
     answers_bytes: usize,
 }
 
-/// A request to an agent whose client does not wait.
+/// An asynchronous request to an agent.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = AgentJob)]
 pub(super) struct Job {
-    /// Its id.
+    /// The job ID.
     pub(super) job_id: Uuid,
     /// The agent's name.
     agent: String,
-    /// Its progress.
+    /// The job's status.
     status: JobStatus,
     /// When it was accepted.
     #[schema(value_type = String, format = "date-time")]
     submitted_at: Timestamp,
-    /// When it ended; null before.
+    /// When the job finished; null until then.
     #[schema(value_type = Option<String>, format = "date-time")]
     ended_at: Option<Timestamp>,
-    /// The agent's last answer; null before, or if none came.
+    /// The agent's final reply; null if none has been received.
     answer: Option<MessageAnswer>,
-    /// Why there is no answer.
+    /// Why there is no reply.
     problem: Option<String>,
 }
 
-/// The progress of a job.
+/// The status of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentJobStatus)]
 enum JobStatus {
-    /// The message is not sent yet.
+    /// The message has not been sent yet.
     Submitted,
-    /// The agent has the message.
+    /// The agent has received the message.
     Running,
-    /// The agent answered.
+    /// The agent replied.
     Completed,
-    /// The agent refused or failed, or no answer came.
+    /// The agent refused, failed or did not reply.
     Failed,
 }
 

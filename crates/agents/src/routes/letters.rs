@@ -20,15 +20,15 @@ use crate::store::{LetterAddress, LetterQuery, LetterRecord};
 /// Bytes of a page while it is read: the store ends a page after this many.
 const PAGE_BYTES: usize = 64 << 20;
 
-/// Which letters.
+/// Filters for listing dead letters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct LettersQuery {
-    /// Only those to this agent, by its name or id.
+    /// Only dead letters for this agent, by name or ID.
     agent: Option<String>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
-    /// Letters on the page at most: 20 if absent, 1 to 100.
+    /// Maximum page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
@@ -36,13 +36,13 @@ pub(super) struct LettersQuery {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentLetters)]
 pub(super) struct Letters {
-    /// The letters, the newest first.
+    /// The dead letters, newest first.
     data: Vec<Letter>,
     /// `cursor` of the next page; null on the last one.
     next: Option<String>,
 }
 
-/// A message that was given up.
+/// A dead-lettered message.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentLetter)]
 struct Letter {
@@ -51,23 +51,23 @@ struct Letter {
     message_id: MessageId,
     /// Its receiver, or `capability:NAME` if none was chosen.
     agent: String,
-    /// Who sent it.
+    /// The sender.
     sender: String,
-    /// Its purpose.
+    /// The message's intent.
     performative: Performative,
     /// Its conversation.
     #[schema(value_type = String)]
     conversation_id: ConversationId,
-    /// Why it was given up.
+    /// Why the message was dead-lettered.
     reason: FailureReason,
-    /// The reason as a text for people.
+    /// A human-readable reason.
     problem: String,
-    /// How often it was tried.
+    /// Number of attempts.
     attempts: u32,
-    /// When it was given up.
+    /// When the message was dead-lettered.
     #[schema(value_type = String, format = "date-time")]
     died_at: Timestamp,
-    /// Its content; the beginning as a text if it is long.
+    /// The content. Long content is truncated and returned as a string.
     #[schema(value_type = serde_json::Value)]
     content: Content,
 }
@@ -103,9 +103,9 @@ fn parse_cursor(text: &str) -> Option<(Timestamp, MessageId)> {
     Some((Timestamp::from_micros(micros.parse().ok()?), id.parse().ok()?))
 }
 
-/// Messages that were given up, the newest first.
+/// List dead letters, newest first.
 #[utoipa::path(get, path = "/api/v1/agent-letters", operation_id = "list_agent_letters", tag = "agents", params(LettersQuery), responses(
-    (status = 200, description = "The page", body = Letters),
+    (status = 200, description = "A page of dead letters", body = Letters),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn list(
@@ -117,7 +117,8 @@ pub(super) async fn list(
     let organization = member.any(Permission::Read)?;
     let open = state.readable().await?;
     let before = query.cursor.as_deref().map(|cursor| {
-        parse_cursor(cursor).ok_or_else(|| ApiError::field("cursor", "is no `next` of a page"))
+        parse_cursor(cursor)
+            .ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))
     });
     let letters = LetterQuery {
         before: before.transpose()?,
@@ -163,24 +164,24 @@ impl Open {
     ) -> Result<(LetterQuery, Vec<MessageId>), ApiError> {
         let Choice { message_ids, agent, all } = choice;
         if message_ids.is_empty() && agent.is_none() && !all {
-            let message = "message_ids: name letters, or an `agent`, or `all`";
+            let message = "message_ids: specify message IDs, `agent` or `all`";
             return Err(ApiError::new(Code::MissingRequiredField, message));
         }
         Ok((self.letters_of(organization, agent.as_deref())?, message_ids))
     }
 }
 
-/// Which dead letters.
+/// A selection of dead letters.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentLettersRequest)]
 pub(super) struct Choice {
-    /// The letters with these ids.
+    /// Dead letters with these IDs.
     #[schema(value_type = Vec<String>)]
     message_ids: Vec<MessageId>,
-    /// Those to this agent, by its name or id.
+    /// Dead letters for this agent, by name or ID.
     agent: Option<String>,
-    /// All of them.
+    /// All dead letters.
     all: bool,
 }
 
@@ -188,15 +189,15 @@ pub(super) struct Choice {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentCount)]
 pub(super) struct Count {
-    /// How many.
+    /// The count.
     pub(super) count: u64,
 }
 
-/// Send dead letters again, each with its former content. A letter that its agent accepts is deleted.
+/// Retry dead letters with their original content. Each is deleted once its agent accepts it.
 #[utoipa::path(post, path = "/api/v1/agent-letters/replay", operation_id = "replay_agent_letters", tag = "agents", request_body = Choice, responses(
-    (status = 200, description = "How many were sent", body = Count),
+    (status = 200, description = "The number of dead letters resent", body = Count),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent takes no messages"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is not accepting messages"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn replay(
     State(state): State<AgentRoutes>,
@@ -213,7 +214,7 @@ pub(super) async fn replay(
 
 /// Delete dead letters.
 #[utoipa::path(post, path = "/api/v1/agent-letters/purge", operation_id = "purge_agent_letters", tag = "agents", request_body = Choice, responses(
-    (status = 200, description = "How many were deleted", body = Count),
+    (status = 200, description = "The number of dead letters deleted", body = Count),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn purge(

@@ -41,7 +41,7 @@ async fn change(
     Ok(Json(changed))
 }
 
-/// Suspend an agent: its mailbox takes messages, and it handles none until it is resumed.
+/// Suspend an agent. Messages are queued but not handled until it is resumed.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/suspend", operation_id = "suspend_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = ref("#/components/schemas/NoMembers"), responses(
     (status = 200, description = "The agent", body = AgentAnswer),
@@ -77,16 +77,16 @@ pub(super) async fn resume(
     change(&state, (access, member), &named, command).await
 }
 
-/// How to restart an agent.
+/// Options for restarting an agent.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentRestartRequest)]
 pub(super) struct RestartRequest {
-    /// Whether the new instance starts without the exported state. Keys and timers stay.
+    /// Whether the new instance starts without the exported state. Keys and timers are preserved.
     discard_state: bool,
 }
 
-/// Restart an agent with a new instance, which takes over the exported state. Messages wait meanwhile.
+/// Restart an agent with a new instance, which imports the exported state. Messages are queued during the restart.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/restart", operation_id = "restart_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = RestartRequest, responses(
     (status = 200, description = "The agent", body = AgentAnswer),
@@ -108,21 +108,21 @@ pub(super) async fn restart(
     change(&state, (access, member), &named, command).await
 }
 
-/// How to stop an agent.
+/// Options for stopping an agent.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentStopRequest)]
 pub(super) struct StopRequest {
-    /// Seconds for the call under way, and with `drain` for the waiting messages; 10 if absent.
+    /// Grace period in seconds for the in-flight call and, with `drain`, for queued messages. Defaults to 10.
     grace_secs: Option<u64>,
     /// Whether it handles the messages in its mailbox first.
     drain: bool,
 }
 
-/// Stop an agent. Messages to it are refused until it is resumed.
+/// Stop an agent. Messages to it are rejected until it is resumed.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/stop", operation_id = "stop_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = StopRequest, responses(
-    (status = 200, description = "The agent; `draining` while that still takes time", body = AgentAnswer),
+    (status = 200, description = "The agent, in the state `draining` if it has not stopped yet", body = AgentAnswer),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 409, description = "`AGENT_STATE_CONFLICT`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
@@ -138,7 +138,10 @@ pub(super) async fn stop(
         let StopRequest { grace_secs, drain } = parse_json(body)?;
         let grace = grace_secs.unwrap_or(GRACE_SECS_DEFAULT);
         if grace > GRACE_SECS_MAX {
-            return Err(ApiError::field("grace_secs", format!("is {grace}: take {GRACE_SECS_MAX} at most")));
+            return Err(ApiError::field(
+                "grace_secs",
+                format!("is {grace}: must be at most {GRACE_SECS_MAX}"),
+            ));
         }
         Ok((LifecycleCommand::Stop { grace: Duration::from_secs(grace), drain }, "agent.stopped"))
     };

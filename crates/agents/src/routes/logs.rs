@@ -21,16 +21,16 @@ use crate::sandbox::LogLevel;
 /// The approximate largest size of a ring, in bytes.
 const LINES_BYTES: usize = 512 << 10;
 
-/// Which lines.
+/// Parameters for reading a log.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct LinesQuery {
-    /// Only lines after this one: `next` of the answer before. The last ones if absent. Also called `after`.
+    /// The `next` value from the previous response. If omitted, the most recent lines are returned. Alias: `after`.
     #[serde(alias = "after")]
     cursor: Option<u64>,
-    /// Lines at most: 20 if absent, 1 to 100.
+    /// Maximum number of lines, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// Seconds to wait for a line if there is none yet; less than a request may take.
+    /// Seconds to wait if no lines are available. Must be below the request timeout.
     follow_secs: Option<u64>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct LinesQuery {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentLogLines)]
 pub(super) struct Lines {
-    /// The lines, the oldest first.
+    /// The lines, oldest first.
     data: Vec<Line>,
     /// `cursor` for the lines after these.
     next: u64,
@@ -48,21 +48,21 @@ pub(super) struct Lines {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentLogLine)]
 struct Line {
-    /// Its number, which grows.
+    /// An increasing line number.
     number: u64,
     /// When it was written.
     #[schema(value_type = String, format = "date-time")]
     at: Timestamp,
-    /// Its importance.
+    /// The log level.
     level: LogLevel,
-    /// What it says.
+    /// The log message.
     text: String,
 }
 
-/// The last lines of an agent's log: its own, and the node's lines about it.
+/// Get an agent's recent log lines, including those the node wrote about it.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}/logs", operation_id = "agent_logs", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id"), LinesQuery), responses(
-    (status = 200, description = "The lines; none if none came in time", body = Lines),
+    (status = 200, description = "The lines; empty if the wait timed out", body = Lines),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn lines(

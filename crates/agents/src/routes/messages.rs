@@ -35,7 +35,7 @@ impl Open {
         match (organization, &draft.to) {
             (Some(organization), _) => Ok(organization),
             (None, Some(to)) => self.agent(None, to).map(|agent| agent.tenant_id()),
-            (None, None) => Err(which_organization("this credential is for all of them")),
+            (None, None) => Err(which_organization("this credential is valid for all organizations")),
         }
     }
 
@@ -49,7 +49,7 @@ impl Open {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentMessageSent)]
 pub(super) struct SentAnswer {
-    /// Its id; copies for several agents have ids that are derived from it.
+    /// The message ID. Copies sent to multiple agents have IDs derived from it.
     #[schema(value_type = String, format = "uuid")]
     message_id: MessageId,
     /// Its conversation.
@@ -58,20 +58,20 @@ pub(super) struct SentAnswer {
     /// `accepted`, or `duplicate` if a message with this id was accepted before; then it was not delivered again.
     /// `queued` if a cluster member without a majority stored it on its own disk, to send it when the partition heals.
     status: &'static str,
-    /// The names of the agents that get it.
+    /// The names of the recipient agents.
     delivered_to: Vec<String>,
     /// When it was accepted.
     #[schema(value_type = String, format = "date-time")]
     delivered_at: Timestamp,
 }
 
-/// Send a message to an agent, or to agents with a capability. Its answer, if it has one, belongs to the conversation.
+/// Send a message to an agent, or to agents with a capability. Any reply is added to the conversation.
 #[utoipa::path(post, path = "/api/v1/messages", operation_id = "send_agent_message", tag = "agents", request_body = Draft, responses(
-    (status = 202, description = "It is in the mailboxes; a durable one is on the disk", body = SentAnswer),
+    (status = 202, description = "The message is queued and, if durable, written to disk", body = SentAnswer),
     (status = 404, description = "`AGENT_NOT_FOUND`: no such agent, or none with the capability"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent takes no messages"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is not accepting messages"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
-    (status = 503, description = "The mailbox is full, or the node takes no messages: nothing was done"),
+    (status = 503, description = "The mailbox is full, or the node is not accepting messages; the message was not sent"),
     (status = 504, description = "`TIMEOUT`: the cluster did not confirm the message; resend it with the same `message_id`")))]
 pub(super) async fn send(
     State(state): State<AgentRoutes>,
@@ -114,25 +114,25 @@ pub(super) async fn send(
     Ok((StatusCode::ACCEPTED, Json(answer)))
 }
 
-/// Which messages.
+/// Filters for listing messages.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct MessagesQuery {
-    /// Only those of this conversation.
+    /// Only messages in this conversation.
     #[param(value_type = Option<String>)]
     conversation_id: Option<ConversationId>,
-    /// Only those of this sender: an agent's name or id, `client:NAME`, `tool:NAME` or `router`.
+    /// Only messages from this sender: an agent's name or ID, `client:NAME`, `tool:NAME` or `router`.
     sender: Option<String>,
-    /// Only those whose outcome is from this time or later.
+    /// Only messages with an outcome at or after this time.
     #[param(value_type = Option<String>, format = "date-time")]
     since: Option<Timestamp>,
-    /// Messages at most: 20 if absent, 1 to 100.
+    /// Maximum number of messages, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
-/// The last messages with their outcomes, the newest first.
+/// List recent messages with their outcomes, newest first.
 #[utoipa::path(get, path = "/api/v1/messages", operation_id = "list_agent_messages", tag = "agents", params(MessagesQuery), responses(
-    (status = 200, description = "The messages at their receivers", body = List<HopAnswer>),
+    (status = 200, description = "The message deliveries", body = List<HopAnswer>),
     (status = 404, description = "`AGENT_NOT_FOUND`: no agent has the sender's name"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn list(
@@ -180,11 +180,11 @@ impl Open {
     }
 }
 
-/// How many.
+/// The result limit.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct LimitQuery {
-    /// Entries at most: 20 if absent, 1 to 100.
+    /// Maximum number of entries, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
@@ -198,10 +198,10 @@ impl LimitQuery {
     }
 }
 
-/// The last messages that an agent got or sent, the newest first.
+/// List the messages that an agent recently received or sent, newest first.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}/messages", operation_id = "list_messages_of_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id"), LimitQuery), responses(
-    (status = 200, description = "The messages at their receivers", body = List<HopAnswer>),
+    (status = 200, description = "The message deliveries", body = List<HopAnswer>),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn of_agent(
@@ -218,10 +218,10 @@ pub(super) async fn of_agent(
     open.recent(&room, query).await
 }
 
-/// The trace of a message: its causes, the message itself, and the messages that it caused, by time.
+/// Trace a message: its causes, the message itself, and the messages it caused, in chronological order.
 #[utoipa::path(get, path = "/api/v1/messages/{message_id}", operation_id = "trace_agent_message", tag = "agents",
     params(("message_id" = String, Path, description = "The message's id")), responses(
-    (status = 200, description = "The messages at their receivers; empty if no node has a trace of it", body = List<HopAnswer>),
+    (status = 200, description = "The message deliveries; empty if no node has a trace of the message", body = List<HopAnswer>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn trace(
     State(state): State<AgentRoutes>,

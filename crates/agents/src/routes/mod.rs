@@ -120,7 +120,9 @@ impl AgentRoutes {
         let problem = match self {
             Self::Here(open) => return Ok(open),
             Self::Unset => "this node hosts no agents: set `agents.enabled`",
-            Self::Elsewhere => "another process hosts the agents: ask the one with the role `agents`",
+            Self::Elsewhere => {
+                "another process hosts the agents; send the request to the one with the role `agents`"
+            }
         };
         Err(ApiError::new(Code::SubsystemDisabled, problem))
     }
@@ -158,8 +160,7 @@ impl Open {
     /// Lets a request of an organization wait for an agent.
     fn place_to_wait(&self, tenant_id: TenantId) -> Result<Waiting, ApiError> {
         self.waiting.admit(tenant_id).ok_or_else(|| {
-            let message =
-                "requests of this organization hold its share of those that may wait; nothing was done";
+            let message = "this organization has too many waiting requests; nothing was done";
             ApiError::new(Code::ServiceUnavailable, message)
         })
     }
@@ -174,7 +175,7 @@ impl Open {
 /// The refusal of a request that must name an organization, since its credential is for all of them.
 fn which_organization(problem: &str) -> ApiError {
     const HEADER: &str = "X-Organization-ID";
-    let message = format!("{HEADER}: name the organization: {problem}");
+    let message = format!("{HEADER}: specify the organization: {problem}");
     let details = json!([{ "field": HEADER, "problem": problem }]);
     ApiError::new(Code::MissingRequiredField, message).with_details(details)
 }
@@ -193,7 +194,7 @@ async fn read<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> R
 
 fn defect(error: &dyn std::fmt::Display) -> ApiError {
     tracing::error!(component = "agents", %error, "A request about agents failed");
-    ApiError::new(Code::InternalError, "a defect of this server; its log has the cause")
+    ApiError::new(Code::InternalError, "internal server error; see the server's log")
 }
 
 /// The longest time that a request may wait for an agent.

@@ -20,7 +20,7 @@ use super::{AgentRoutes, Open, read};
 use crate::host::BreakerStatus;
 use crate::store::BreakerSwitch;
 
-/// All agents of this node. Counts are those since the start of the process.
+/// Agent metrics for this node. Counters reset when the process starts.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentNode)]
 pub(super) struct NodeAnswer {
@@ -28,41 +28,41 @@ pub(super) struct NodeAnswer {
     node: String,
     /// The agents.
     agents: Agents,
-    /// The largest number of agents that it may have.
+    /// Maximum number of agents.
     agents_max: u32,
-    /// The messages that wait.
+    /// Queued messages.
     mailboxes: Mailboxes,
-    /// Memory of this process.
+    /// Memory usage of this process.
     memory: Memory,
-    /// The share of all processors' time that this process uses.
+    /// This process's share of total CPU time.
     cpu_percent: f64,
     /// The circuit breaker.
     breaker: Breaker,
     /// Whether an emergency stop is in force.
     is_stopped: bool,
-    /// Whether the node is draining: it refuses clients' messages until its mailboxes are empty.
+    /// Whether the node is draining: it rejects client messages until its mailboxes are empty.
     is_draining: bool,
-    /// Messages that were given up.
+    /// Number of dead letters.
     letters: u64,
-    /// Conversations that are known.
+    /// Number of tracked conversations.
     conversations: u64,
-    /// How long messages take.
+    /// Message latencies.
     latencies: Latencies,
     /// The agents' store.
     store: Disk,
-    /// Agents that need an operator, 100 at most; the worst first.
+    /// Up to 100 agents that need operator attention, most severe first.
     troubled: Vec<Troubled>,
     /// Work that has been due for over a minute without advancing; 20 entries at most.
     overdue: Vec<String>,
 }
 
-/// The agents of a node.
+/// Agent counts for a node.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentCounts)]
 struct Agents {
-    /// All of them.
+    /// Total number of agents.
     total: u64,
-    /// Those in each state.
+    /// Number of agents in each state.
     by_state: BTreeMap<String, u64>,
 }
 
@@ -70,23 +70,23 @@ struct Agents {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentMailboxes)]
 struct Mailboxes {
-    /// Messages that wait.
+    /// Number of queued messages.
     messages: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     bytes: u64,
-    /// Bytes that they may have.
+    /// Capacity in bytes.
     bytes_max: u64,
 }
 
-/// Memory of a node.
+/// A node's memory usage.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentNodeMemory)]
 struct Memory {
-    /// Memory of this process that is in RAM.
+    /// Resident memory of this process.
     used_bytes: u64,
-    /// Memory that it may have.
+    /// The memory limit.
     limit_bytes: u64,
-    /// Memory of the agents' instances.
+    /// Memory used by agent instances.
     agents_bytes: u64,
     /// Compiled modules in memory.
     modules_bytes: u64,
@@ -96,11 +96,11 @@ struct Memory {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentBreaker)]
 pub(super) struct Breaker {
-    /// `closed`: messages are handled; `open`: they wait; `ramp`: a growing share is handled.
+    /// `closed`: messages are handled; `open`: they stay queued; `ramp`: an increasing share is handled.
     state: &'static str,
-    /// Percent of the time in which messages are handled.
+    /// Percentage of time during which messages are handled.
     admitted_percent: u8,
-    /// Since when it is open or in its ramp; null if it is closed.
+    /// When the breaker opened or started ramping; null if it is closed.
     #[schema(value_type = Option<String>, format = "date-time")]
     since: Option<Timestamp>,
 }
@@ -116,27 +116,27 @@ impl From<BreakerStatus> for Breaker {
     }
 }
 
-/// How long messages take on a node.
+/// Message latencies on a node.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentNodeLatencies)]
 struct Latencies {
-    /// From a client's request to a slot in a mailbox.
+    /// Time from a client's request until the message is queued.
     routing: Spread,
-    /// A call of an agent.
+    /// Agent call duration.
     handling: Spread,
-    /// Until a new instance takes its first message.
+    /// Time until a new instance is ready for its first message.
     start: Spread,
 }
 
-/// How long something took.
+/// A latency distribution.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentTimes)]
 struct Spread {
-    /// Microseconds that half of them stayed within.
+    /// The median in microseconds.
     p50_us: u64,
-    /// Microseconds that 99 of 100 stayed within.
+    /// The 99th percentile in microseconds.
     p99_us: u64,
-    /// How many there were.
+    /// Number of samples.
     count: u64,
 }
 
@@ -147,13 +147,13 @@ impl From<&Histogram<u64>> for Spread {
     }
 }
 
-/// The agents' store on the disk.
+/// The agents' on-disk store.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentDisk)]
 struct Disk {
-    /// Bytes of the file.
+    /// File size in bytes.
     file_bytes: u64,
-    /// Why nothing can be written now; null if it can.
+    /// Why writes are failing; null if the store is writable.
     stuck: Option<String>,
     /// Reads of damaged records since the process started, including those at startup.
     damaged: u64,
@@ -161,7 +161,7 @@ struct Disk {
     letters_evicted: u64,
 }
 
-/// The figures of this node, and the agents that need an operator.
+/// Get this node's metrics and the agents that need operator attention.
 #[utoipa::path(get, path = "/api/v1/agent-node", operation_id = "agent_node", tag = "agents", responses(
     (status = 200, description = "The node", body = NodeAnswer),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
@@ -184,7 +184,7 @@ pub(super) struct NodeList {
     silent: Vec<String>,
 }
 
-/// The metrics of every node of the cluster, or of this node if it is unclustered.
+/// Get the metrics of every node in the cluster, or of this node if it is unclustered.
 #[utoipa::path(get, path = "/api/v1/agent-nodes", operation_id = "list_agent_nodes", tag = "agents", responses(
     (status = 200, description = "The nodes", body = NodeList),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]

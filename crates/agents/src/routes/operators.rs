@@ -37,10 +37,9 @@ impl Open {
     }
 }
 
-/// Stop all agents now. Calls under way finish, messages wait, and nothing is handled until the agents are started
-/// again.
+/// Stop all agents immediately. In-flight calls finish, and messages stay queued until the agents are started again.
 #[utoipa::path(post, path = "/api/v1/agent-node/stop", operation_id = "stop_all_agents", tag = "agents", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "How many agents there are", body = Count),
+    (status = 200, description = "The number of agents", body = Count),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn stop(
     State(state): State<AgentRoutes>,
@@ -57,9 +56,9 @@ pub(super) async fn stop(
     Ok((silent, Json(Count { count })))
 }
 
-/// Start the agents again that an emergency stop has stopped.
+/// Lift an emergency stop and resume the agents that it stopped.
 #[utoipa::path(post, path = "/api/v1/agent-node/start", operation_id = "start_all_agents", tag = "agents", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "How many agents there are", body = Count),
+    (status = 200, description = "The number of agents", body = Count),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn start(
     State(state): State<AgentRoutes>,
@@ -75,24 +74,23 @@ pub(super) async fn start(
     Ok((silent, Json(Count { count })))
 }
 
-/// An order for the breaker.
+/// A request to change the circuit breaker's state.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentBreakerRequest)]
 pub(super) struct BreakerRequest {
-    /// Its position.
+    /// The new state.
     state: Position,
-    /// Seconds in which a growing share of the messages is handled, until all are; at once if absent. Only with
-    /// `closed`.
+    /// Seconds over which to ramp up to full traffic; immediate if omitted. Valid only with `closed`.
     ramp_secs: Option<u64>,
 }
 
-/// A position of the breaker.
+/// A circuit breaker state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentBreakerPosition)]
 enum Position {
-    /// Messages wait, and none is lost.
+    /// Messages stay queued, and none are lost.
     Open,
     /// Messages are handled.
     Closed,
@@ -102,9 +100,9 @@ impl BreakerRequest {
     fn command(self) -> Result<BreakerCommand, ApiError> {
         match (self.state, self.ramp_secs) {
             (Position::Open, None) => Ok(BreakerCommand::Activate),
-            (Position::Open, Some(_)) => Err(ApiError::field("ramp_secs", "is only for `closed`")),
+            (Position::Open, Some(_)) => Err(ApiError::field("ramp_secs", "is valid only with `closed`")),
             (Position::Closed, Some(secs)) if secs > RAMP_SECS_MAX => {
-                Err(ApiError::field("ramp_secs", format!("is {secs}: take {RAMP_SECS_MAX} at most")))
+                Err(ApiError::field("ramp_secs", format!("is {secs}: must be at most {RAMP_SECS_MAX}")))
             }
             (Position::Closed, secs) => Ok(BreakerCommand::Reset { ramp: secs.map(Duration::from_secs) }),
         }
@@ -139,7 +137,7 @@ pub(super) async fn switch_breaker(
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentDrainRequest)]
 pub(super) struct DrainRequest {
-    /// Seconds for the mailboxes to run empty; less than a request may take.
+    /// Seconds to wait for the mailboxes to empty. Must be below the request timeout.
     timeout_secs: u64,
 }
 
@@ -147,17 +145,18 @@ pub(super) struct DrainRequest {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentDrained)]
 pub(super) struct Drained {
-    /// Messages that still wait for agents that handle theirs.
+    /// Number of messages still queued for active agents.
     remaining: u64,
-    /// Messages of suspended, stopped and failed agents: they wait for an operator, and a drain does not wait for them.
+    /// Number of messages queued for suspended, stopped and failed agents. They need operator action, so a drain does not wait for
+    /// them.
     held: u64,
-    /// Milliseconds that it took.
+    /// Elapsed time in milliseconds.
     took_ms: u64,
 }
 
-/// Refuse clients' messages until the mailboxes are empty or the time is over. No message is dropped.
+/// Reject client messages until the mailboxes are empty or the timeout expires. No message is dropped.
 #[utoipa::path(post, path = "/api/v1/agent-node/drain", operation_id = "drain_agents", tag = "agents", request_body = DrainRequest, responses(
-    (status = 200, description = "The messages that still wait", body = Drained),
+    (status = 200, description = "The number of messages still queued", body = Drained),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn drain(
     State(state): State<AgentRoutes>,
@@ -170,7 +169,10 @@ pub(super) async fn drain(
     let DrainRequest { timeout_secs } = parse_json(&body)?;
     let most = wait_max(&access);
     if Duration::from_secs(timeout_secs) > most {
-        let problem = format!("is {timeout_secs}: take {} at most, and ask again", most.as_secs());
+        let problem = format!(
+            "is {timeout_secs}: must be at most {}; repeat the request to wait longer",
+            most.as_secs()
+        );
         return Err(ApiError::field("timeout_secs", problem));
     }
     let mut silent = SilentNodes::default();
@@ -191,7 +193,7 @@ pub(super) async fn drain(
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentCollectRequest)]
 pub(super) struct CollectRequest {
-    /// Whether busy agents that export their state leave the memory, too, until their next message.
+    /// Whether to also unload busy agents that export their state, until their next message.
     aggressive: bool,
 }
 
@@ -199,17 +201,17 @@ pub(super) struct CollectRequest {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentCollected)]
 pub(super) struct Collected {
-    /// Memory of agents and modules before.
+    /// Memory used by agents and modules before collection.
     bytes_before: u64,
-    /// The same afterwards.
+    /// Memory used after collection.
     bytes_after: u64,
-    /// Agents that left the memory.
+    /// Number of agents unloaded.
     unloaded: u64,
 }
 
-/// Free memory: compiled modules that can be read again, and instances of agents whose state is kept on the disk.
+/// Free memory by unloading reloadable compiled modules and agent instances whose state is stored on disk.
 #[utoipa::path(post, path = "/api/v1/agent-node/collect", operation_id = "free_agent_memory", tag = "agents", request_body = CollectRequest, responses(
-    (status = 200, description = "What was freed", body = Collected),
+    (status = 200, description = "The memory freed", body = Collected),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn collect(
     State(state): State<AgentRoutes>,
@@ -230,14 +232,14 @@ pub(super) async fn collect(
     Ok((silent, Json(collected)))
 }
 
-/// Which agents of all organizations.
+/// A selection of agents across all organizations.
 #[derive(Debug, Default, Deserialize, ToSchema, Clone, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = AgentsChoice)]
 pub(super) struct AgentsChoice {
-    /// Those of this importance.
+    /// Agents with this priority.
     priority: Option<Priority>,
-    /// Those without a message for this many seconds.
+    /// Agents that have been idle for this many seconds.
     inactive_secs: Option<u64>,
 }
 
@@ -246,7 +248,7 @@ impl AgentsChoice {
         let choice: Self = parse_json(if body.is_empty() { b"{}".as_slice() } else { body })?;
         match (&choice.priority, choice.inactive_secs) {
             (None, None) => {
-                let message = "priority: name the agents by `priority`, by `inactive_secs`, or by both";
+                let message = "priority: select agents by `priority`, `inactive_secs` or both";
                 Err(ApiError::new(Code::MissingRequiredField, message))
             }
             _ => Ok(choice),
@@ -310,9 +312,9 @@ impl Open {
     }
 }
 
-/// Suspend agents of all organizations: by their importance, or because they are idle.
+/// Suspend agents across all organizations, by priority or idle time.
 #[utoipa::path(post, path = "/api/v1/agent-node/suspend", operation_id = "suspend_agents", tag = "agents", request_body = AgentsChoice, responses(
-    (status = 200, description = "How many were suspended", body = Count),
+    (status = 200, description = "The number of agents suspended", body = Count),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn suspend(
     State(state): State<AgentRoutes>,
@@ -327,9 +329,9 @@ pub(super) async fn suspend(
     Ok((silent, Json(Count { count })))
 }
 
-/// Resume agents of all organizations: by their importance, or by how long they had no message.
+/// Resume agents across all organizations, by priority or idle time.
 #[utoipa::path(post, path = "/api/v1/agent-node/resume", operation_id = "resume_agents", tag = "agents", request_body = AgentsChoice, responses(
-    (status = 200, description = "How many were resumed", body = Count),
+    (status = 200, description = "The number of agents resumed", body = Count),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn resume(
     State(state): State<AgentRoutes>,

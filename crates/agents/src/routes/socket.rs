@@ -51,8 +51,8 @@ type Socket = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 /// The client sends `{"subscribe":{"agents":[…],"performatives":[…]}}`, where an empty list means all, and
 /// `{"unsubscribe":true}`. Each event is an object with a `type`, such as `message.sent` or `agent.failed`.
 #[utoipa::path(get, path = "/ws", operation_id = "follow_agents", tag = "agents", responses(
-    (status = 101, description = "The connection is a WebSocket"),
-    (status = 400, description = "The request asks for no WebSocket"),
+    (status = 101, description = "The connection was upgraded to a WebSocket"),
+    (status = 400, description = "The request is not a WebSocket upgrade"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
     (status = 503, description = "Too many WebSockets are open")))]
 pub(super) async fn open(
@@ -64,7 +64,8 @@ pub(super) async fn open(
     let open = state.open()?;
     let upgrade = socket.map_err(|error| ApiError::new(Code::InvalidFieldValue, error.body_text()))?;
     let place = open.sockets.admit(organization.unwrap_or(TenantId::NIL)).ok_or_else(|| {
-        let message = "this organization's share of the node's WebSockets is open already: close one";
+        let message =
+            "this organization has reached its share of the node's WebSocket connections; close one";
         ApiError::new(Code::ServiceUnavailable, message)
     })?;
     let upgrade = upgrade
@@ -187,7 +188,7 @@ impl Follower {
                 },
                 _ = checks.tick() => {
                     if !self.is_admitted().await {
-                        return End::Told("the credential was revoked or has run out");
+                        return End::Told("the credential was revoked or has expired");
                     }
                     Some(Message::Ping(Bytes::new()))
                 }

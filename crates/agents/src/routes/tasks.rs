@@ -22,9 +22,9 @@ use crate::router::{Task, TaskRequest};
 /// Bytes of a task on a page.
 const TASK_BYTES: usize = 64 << 10;
 
-/// Call agents with a capability for proposals. The best proposal gets the task.
+/// Request proposals from agents with a capability. The best proposal wins the task.
 #[utoipa::path(post, path = "/api/v1/agent-tasks", operation_id = "begin_agent_task", tag = "agents", request_body = TaskRequest, responses(
-    (status = 202, description = "The call is sent", body = Task),
+    (status = 202, description = "The call for proposals was sent", body = Task),
     (status = 404, description = "`AGENT_NOT_FOUND`: no agent has the capability"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn begin(
@@ -41,7 +41,7 @@ pub(super) async fn begin(
     Ok((StatusCode::ACCEPTED, Json(task)))
 }
 
-/// The last tasks, the newest first.
+/// List recent tasks, newest first.
 #[utoipa::path(get, path = "/api/v1/agent-tasks", operation_id = "list_agent_tasks", tag = "agents", params(LimitQuery), responses(
     (status = 200, description = "The tasks", body = List<Task>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
@@ -64,11 +64,11 @@ pub(super) async fn list(
     Ok((silent, Json(List { data: tasks.into_iter().take(limit).map(|(_, task)| task).collect() })))
 }
 
-/// One task with its proposals.
+/// Get a task with its proposals.
 #[utoipa::path(get, path = "/api/v1/agent-tasks/{task_id}", operation_id = "get_agent_task", tag = "agents",
     params(("task_id" = String, Path, description = "The task's id")), responses(
     (status = 200, description = "The task", body = Task),
-    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the conversation does not exist or is no longer retained"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn show(
     State(state): State<AgentRoutes>,

@@ -27,15 +27,15 @@ use crate::traces::{Analysis, Cascade, Hop, HopSelection, Pattern, Traces};
 /// Seconds to look back, if the request does not say.
 const SECS_DEFAULT: u64 = 300;
 
-/// The time to look back on an agent.
+/// The profiling window.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ProfileQuery {
-    /// Seconds to look back: 300 if absent.
+    /// The lookback window in seconds. Defaults to 300.
     secs: Option<u64>,
 }
 
-/// Where an agent's time goes: its calls by the purpose of their messages, with their gas and their memory.
+/// Profile an agent: call duration by performative, with gas and memory usage.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}/profile", operation_id = "profile_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id"), ProfileQuery), responses(
     (status = 200, description = "The profile", body = Profile),
@@ -54,25 +54,25 @@ pub(super) async fn profile(
     open.at_owner(agent.id(), OwnerRequest::Profile(last)).await.map(Json)
 }
 
-/// The time to look back.
+/// The lookback window.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct CascadesQuery {
-    /// Seconds to look back: 300 if absent.
+    /// The lookback window in seconds. Defaults to 300.
     last_secs: Option<u64>,
 }
 
-/// A failure, and those that it led to.
+/// A failure and the failures that it caused.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentCascade)]
 pub(super) struct CascadeAnswer {
     /// The first failure.
     root: HopAnswer,
-    /// The ones after it, by time: the first 100.
+    /// The first 100 subsequent failures, in chronological order.
     failures: Vec<HopAnswer>,
-    /// The number of all failures after it.
+    /// Total number of subsequent failures.
     count: u64,
-    /// The agents that failed, in that order: the first 100.
+    /// The first 100 agents that failed, in order of failure.
     agents: Vec<String>,
 }
 
@@ -87,7 +87,7 @@ impl CascadeAnswer {
     }
 }
 
-/// Recent failures, each with those that it led to; the largest cascade first.
+/// List recent failure cascades, largest first.
 #[utoipa::path(get, path = "/api/v1/agent-traces/cascades", operation_id = "list_agent_cascades", tag = "agents", params(CascadesQuery), responses(
     (status = 200, description = "The cascades", body = List<CascadeAnswer>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
@@ -110,13 +110,13 @@ pub(super) async fn cascades(
     Ok((silent, Json(List { data: read(found).await? })))
 }
 
-/// A search in messages.
+/// Message search parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AnalysisQuery {
-    /// A regular expression, such as `timeout|error`, whose case is ignored; everything if absent.
+    /// A case-insensitive regular expression, such as `timeout|error`. If omitted, all messages match.
     pattern: Option<String>,
-    /// Seconds to look back: 300 if absent.
+    /// The lookback window in seconds. Defaults to 300.
     last_secs: Option<u64>,
 }
 

@@ -26,21 +26,21 @@ mod threshold {
     pub(super) const USED_PERCENT: u64 = 90;
 }
 
-/// An agent that needs an operator.
+/// An agent that needs operator attention.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TroubledAgent)]
 pub(super) struct Troubled {
-    /// Its id.
+    /// The agent's ID.
     agent_id: String,
     /// Its name.
     agent: String,
-    /// Its trouble.
+    /// The type of problem.
     trouble: Trouble,
-    /// The trouble as a text for people.
+    /// A human-readable description of the problem.
     told: String,
 }
 
-/// A trouble of an agent.
+/// A type of agent problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentTrouble)]
@@ -51,9 +51,9 @@ enum Trouble {
     Crashing,
     /// Its mailbox is nearly full.
     Mailbox,
-    /// Its memory is nearly used up.
+    /// It is near its memory limit.
     Memory,
-    /// Its calls take long.
+    /// Its calls are slow.
     Slow,
 }
 
@@ -93,11 +93,12 @@ fn judge(state: AgentState, figures: &AgentFigures, manifest: &Manifest) -> Opti
         return Some((Trouble::Crashing, format!("{} of its {calls} calls trapped", figures.crashes)));
     }
     if is_used_up(figures.depth as u64, limits.mailbox as u64) {
-        let told = format!("{} messages wait, and its mailbox holds {}", figures.depth, limits.mailbox);
+        let told =
+            format!("{} messages are queued; the mailbox capacity is {}", figures.depth, limits.mailbox);
         return Some((Trouble::Mailbox, told));
     }
     if is_used_up(figures.memory_bytes, limits.memory_mib << 20) {
-        let told = format!("it has {} MiB of its {} MiB", figures.memory_bytes >> 20, limits.memory_mib);
+        let told = format!("it is using {} MiB of its {} MiB", figures.memory_bytes >> 20, limits.memory_mib);
         return Some((Trouble::Memory, told));
     }
     let average = figures.latency.average;

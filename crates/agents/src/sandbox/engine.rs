@@ -119,7 +119,7 @@ impl Sandbox {
             #[cfg(feature = "components")]
             general_ticking.tick();
         })
-        .map_err(|error| EngineError::Engine(format!("no thread for deadlines: {error}")))?;
+        .map_err(|error| EngineError::Engine(format!("cannot start the deadline thread: {error}")))?;
         Ok(Self {
             engine,
             #[cfg(feature = "components")]

@@ -146,7 +146,7 @@ impl CoreAbi for Instance<AgentHost> {
         budget.spend(outcome.gas_used);
         match outcome.result? {
             Some(Value::I32(answer)) => Ok(answer),
-            _ => Err(Trap::Host(format!("{export} answered with a value of another type"))),
+            _ => Err(Trap::Host(format!("{export} returned a value of the wrong type"))),
         }
     }
 

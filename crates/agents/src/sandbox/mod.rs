@@ -75,7 +75,7 @@ pub(crate) enum CallFailure {
     #[error(transparent)]
     Trap(#[from] Trap),
     /// The module answered with an error code of its own. The instance goes on.
-    #[error("the module answered with the error code {0}; see the agent's log")]
+    #[error("the module returned error code {0}; see the agent's log")]
     Refused(i32),
 }
 
@@ -161,7 +161,7 @@ pub(crate) struct LogLine {
     pub(crate) text: String,
 }
 
-/// The importance of a log line.
+/// A log level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = AgentLogLevel)]

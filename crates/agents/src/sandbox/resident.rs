@@ -100,7 +100,7 @@ impl Resident {
                 }
                 // A former version has set the timer.
                 let problem =
-                    format!("timer {id} is due, and the module exports no function `{HANDLE_TIMER}`");
+                    format!("timer {id} is due, but the module exports no function `{HANDLE_TIMER}`");
                 live.instance.host().log(LogLevel::Warn, problem);
                 Ok(())
             }),
@@ -157,7 +157,7 @@ impl Live {
         keys.allow(self.resources.storage_kib.saturating_mul(1 << 10));
         self.instance.host().begin(phase, mem::take(keys));
         let result = if self.is_broken {
-            Err(Trap::Forbidden("a call of an instance that has trapped").into())
+            Err(Trap::Forbidden("cannot call an instance that has trapped").into())
         } else {
             act(self, &mut budget)
         };
@@ -181,7 +181,7 @@ impl Live {
         // Metered modules have always started without the state. For the others, the missing export is an error.
         if !module.exports(IMPORT_STATE) && matches!(module.code, Code::Metered(_)) {
             let problem =
-                format!("the former state is dropped: the module exports no function `{IMPORT_STATE}`");
+                format!("the previous state was discarded: the module exports no function `{IMPORT_STATE}`");
             self.instance.host().log(LogLevel::Warn, problem);
             return Ok(());
         }

@@ -28,12 +28,12 @@ use crate::deployments::DeploymentRecord;
 pub(crate) fn faults(folder: &Path, limit: usize) -> Result<Vec<Fault>, StoreFault> {
     let (mut audit, mut named) = (Audit { faults: Vec::new(), limit }, HashSet::new());
     if let Err(error) = read(&folder.join(FILE), &mut audit, &mut named) {
-        audit.add(FILE.to_owned(), "a file that can be read", error.to_string());
+        audit.add(FILE.to_owned(), "a readable file", error.to_string());
     }
     let code = CodeFolder::open(folder.join(CODE))?;
     for hash in named {
         if let Err(problem) = code.get(&hash) {
-            audit.add(format!("module {hash}"), "the code that an agent names", problem.to_string());
+            audit.add(format!("module {hash}"), "the code that an agent references", problem.to_string());
         }
     }
     Ok(audit.faults)
@@ -47,7 +47,7 @@ fn read(path: &Path, audit: &mut Audit, named: &mut HashSet<Hash>) -> Result<(),
     if found > tables::FORMAT {
         audit.add(
             "format".to_owned(),
-            &format!("{} at most", tables::FORMAT),
+            &format!("at most {}", tables::FORMAT),
             format!("{found}: upgrade bowline"),
         );
         return Ok(());
@@ -99,7 +99,7 @@ impl Audit {
 
     fn judge(&mut self, table: &str, key: &dyn std::fmt::Debug, read: Result<(), Damage>) {
         if let Err(problem) = read {
-            self.add(format!("{table} {key:?}"), "a record that can be read", problem.to_string());
+            self.add(format!("{table} {key:?}"), "a readable record", problem.to_string());
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) enum Damage {
     Checksum,
     #[error("its format {0} is unknown")]
     Format(u8),
-    #[error("it ends too early")]
+    #[error("it is truncated")]
     Short,
     #[error("{0}")]
     Value(String),
@@ -307,7 +307,7 @@ impl<'r> Reader<'r> {
             1 => Ok(Party::Client(self.text()?.into())),
             2 => Ok(Party::Tool(self.text()?.into())),
             3 => Ok(Party::Router),
-            other => Err(Damage::Value(format!("it names a party of kind {other}"))),
+            other => Err(Damage::Value(format!("it has an unknown participant kind {other}"))),
         }
     }
 
@@ -322,7 +322,7 @@ impl<'r> Reader<'r> {
     fn word<T: Copy>(&mut self, all: &[T], word: impl Fn(T) -> &'static str) -> Result<T, Damage> {
         let text = self.text()?;
         let known = all.iter().copied().find(|one| word(*one) == text);
-        known.ok_or_else(|| Damage::Value(format!("it has the unknown word `{text}`")))
+        known.ok_or_else(|| Damage::Value(format!("it has the unknown value `{text}`")))
     }
 
     /// The one of `all` whose code is next.
@@ -364,7 +364,7 @@ impl<'r> Reader<'r> {
                 return Ok(number);
             }
         }
-        Err(Damage::Value("it has a number without an end".to_owned()))
+        Err(Damage::Value("it has an unterminated number".to_owned()))
     }
 
     fn byte(&mut self) -> Result<u8, Damage> {

@@ -388,7 +388,7 @@ fn reload(database: &Database, settings: StoreSettings) -> Result<(StoreIndexes,
         let mut damages = Damages::default();
         let indexes = StoreIndexes::load(&mut tables, settings, &HashSet::new(), &mut damages, |_, _| {})?;
         if damages.count() > 0 {
-            return Err(redb::Error::Corrupted("a waiting message is damaged: restart the node".to_owned()));
+            return Err(redb::Error::Corrupted("a queued message is damaged; restart the node".to_owned()));
         }
         (indexes, tables.commit()?)
     };

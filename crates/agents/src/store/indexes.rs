@@ -110,7 +110,7 @@ impl StoreIndexes {
             let record = tables
                 .messages
                 .get(arrival)?
-                .ok_or_else(|| Damage::Value("a waiting message is missing".to_owned()))?;
+                .ok_or_else(|| Damage::Value("a queued message is missing".to_owned()))?;
             let attempts = tables.attempts.get(arrival)?.map_or(0, |count| count.value());
             Ok((Arc::new(read_message(record.value())?), attempts))
         };

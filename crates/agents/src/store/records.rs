@@ -306,10 +306,10 @@ pub(crate) enum StoreFault {
     #[error("{}: {problem}", .path.display())]
     File { path: PathBuf, problem: String },
     /// The file was written by a newer build.
-    #[error("{} has the format {found}, and this build knows up to {known}: upgrade bowline", .path.display())]
+    #[error("{} has format {found}, but this build supports up to {known}; upgrade bowline", .path.display())]
     Format { path: PathBuf, found: u64, known: u64 },
     /// The disk is full or fails. Nothing was written, except possibly the write whose sync failed.
-    #[error("the agents' store can't write: {0}")]
+    #[error("cannot write to the agents' store: {0}")]
     Stuck(String),
     /// A record does not match its checksum, or cannot be decoded.
     #[error("a record in the table `{table}` of the agents' store is damaged: {problem}")]
@@ -321,7 +321,7 @@ pub(crate) enum StoreFault {
     #[error("the agents' store failed: {0}")]
     Internal(String),
     /// There is no file of that module.
-    #[error("there is no module {0}")]
+    #[error("module {0} not found")]
     NoCode(Hash),
     /// A module's file does not match its hash.
     #[error("the file of the module {0} is damaged: deploy it again")]

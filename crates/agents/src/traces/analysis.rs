@@ -27,15 +27,15 @@ const MINUTE_MICROS: i64 = 60_000_000;
 #[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema, Deserialize)]
 #[schema(as = AgentMessageAnalysis)]
 pub(crate) struct Analysis {
-    /// All of them.
+    /// Total number of matches.
     total: u64,
-    /// By the receiver's name: the 100 with the most.
+    /// Matches by recipient name, for the top 100 recipients.
     by_agent: BTreeMap<String, u64>,
-    /// By performative.
+    /// Matches by performative.
     by_performative: BTreeMap<String, u64>,
-    /// Those that failed, by reason.
+    /// Failed messages by reason.
     by_reason: BTreeMap<String, u64>,
-    /// By the minute's beginning: the last 1,440.
+    /// Matches per minute, keyed by the start of the minute; the last 1,440 entries.
     by_minute: BTreeMap<String, u64>,
 }
 

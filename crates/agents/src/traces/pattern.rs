@@ -25,13 +25,13 @@ const BYTES_PER_STATE_MIN: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PatternError {
     /// It has too many bytes.
-    #[error("the pattern has {0} bytes: take {PATTERN_BYTES_MAX} at most")]
+    #[error("the pattern is {0} bytes; the limit is {PATTERN_BYTES_MAX}")]
     TooLong(usize),
     /// It is no regular expression.
-    #[error("the pattern is no regular expression: {0}")]
+    #[error("the pattern is not a valid regular expression: {0}")]
     Syntax(String),
     /// It would take too long.
-    #[error("the pattern takes too long to look for: shorten its repetitions")]
+    #[error("the pattern is too expensive to match; reduce its repetition counts")]
     TooSlow,
 }
 

@@ -78,7 +78,7 @@ async fn an_agent_that_writes_to_itself_for_ever_is_cut() {
     // The client's message, the hundred of `chain_max`, and the failure about the cut.
     until(async || node.agent("narcissus").await["messages_handled"] == 102).await;
     let (_, log) = node.ask(Method::GET, "agents/narcissus/logs", &json!({})).await;
-    assert!(log.to_string().contains("cut as endless"), "{log}");
+    assert!(log.to_string().contains("stopped as an infinite loop"), "{log}");
     assert_eq!(node.agent("narcissus").await["mailbox"]["messages"], 0);
     node.stop().await;
 }

@@ -23,21 +23,17 @@ pub struct AnchorFacts {
 
 /// Every check of the anchors, in the order in which an operator would go.
 pub const CHECKS: &[Check<AnchorFacts>] = &[
-    Check { name: "anchor_settings", about: "the node is set up to anchor", judge: settings },
+    Check { name: "anchor_settings", about: "anchoring is configured", judge: settings },
     Check {
         name: "anchor_chain",
-        about: "the chain answers, is the right one, and goes on",
+        about: "the chain is reachable, has the expected ID and produces blocks",
         judge: chain::chain,
     },
-    Check {
-        name: "anchor_contract",
-        about: "anchors go to a contract that is known",
-        judge: chain::contract,
-    },
-    Check { name: "anchor_account", about: "the account may commit and can pay", judge: chain::account },
-    Check { name: "anchor_holder", about: "some node anchors for the store", judge: work::holder },
+    Check { name: "anchor_contract", about: "the anchor contract is recognized", judge: chain::contract },
+    Check { name: "anchor_account", about: "the account is authorized and funded", judge: chain::account },
+    Check { name: "anchor_holder", about: "a node is anchoring for the store", judge: work::holder },
     Check { name: "anchor_backlog", about: "commitments become final in time", judge: work::backlog },
-    Check { name: "anchor_stuck", about: "transactions get into blocks", judge: work::stuck },
+    Check { name: "anchor_stuck", about: "transactions are being mined", judge: work::stuck },
     Check { name: "anchor_streams", about: "no stream is set aside", judge: work::streams },
 ];
 
@@ -64,7 +60,7 @@ fn anchoring(facts: &AnchorFacts) -> Result<&Status, Finding> {
     let status = facts.status.as_ref().map_err(|reason| Finding::skipped(reason.clone()))?;
     match status.configured {
         true => Ok(status),
-        false => Err(Finding::nothing("the node is not set up to anchor, see anchor_settings")),
+        false => Err(Finding::nothing("anchoring is not configured; see anchor_settings")),
     }
 }
 
@@ -81,7 +77,7 @@ fn settings(facts: &AnchorFacts) -> Finding {
         )
         .with("commitments pending", status.pending);
     };
-    Finding::ok("the node is set up to anchor")
+    Finding::ok("anchoring is configured")
         .with("chain", chain_id)
         .with("contract", contract)
         .with("account", sender)

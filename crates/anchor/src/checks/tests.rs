@@ -147,7 +147,7 @@ fn the_account() {
     use Verdict::{Fail, Warn};
     finds("anchor_account", Fail, "setCommitter", |s| chain(s).may_commit = Some(false));
     // One transaction costs a million gas at 1 gwei: 10^15 wei.
-    finds("anchor_account", Fail, "can't pay", |s| chain(s).balance_wei = "999999999999999".to_owned());
+    finds("anchor_account", Fail, "cannot pay", |s| chain(s).balance_wei = "999999999999999".to_owned());
     finds("anchor_account", Warn, "fewer than 100", |s| {
         chain(s).balance_wei = "99999999999999999".to_owned()
     });
@@ -193,7 +193,7 @@ fn streams_that_are_set_aside() {
     finds("anchor_streams", Warn, "anchors retry", |s| s.blocked = vec![blocked("BAD_STATE_ROOT")]);
     let fork = blocked("FORKED");
     let stream = fork.stream.to_string();
-    finds("anchor_streams", Fail, &format!("another history of stream {stream}"), |s| {
+    finds("anchor_streams", Fail, &format!("conflicting history for stream {stream}"), |s| {
         s.blocked = vec![blocked("REVERTED"), fork];
     });
 }

@@ -19,25 +19,24 @@ pub(super) fn holder(facts: &AnchorFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     let waiting = status.pending + status.under_way;
-    let fix = "look at the log of the nodes that have SEQUENCER_PRIVATE_KEY, and restart one of them: the lease is taken \
-               within seconds";
+    let fix = "check the logs of the nodes that have SEQUENCER_PRIVATE_KEY, and restart one of them: it acquires the lease within seconds";
     match &status.holder {
         Some(holder) if holder.expires_at >= facts.now => {
             let here = if holder.is_this_process { "this node" } else { "another node" };
             Finding::ok(format!("{here} anchors for the store")).with("holder", holder.holder)
         }
         None if waiting > 0 => {
-            Finding::fail("no node has ever anchored for the store, and commitments wait", fix)
+            Finding::fail("commitments are pending, but no node has ever anchored for the store", fix)
                 .with("commitments waiting", waiting)
         }
         Some(holder) if waiting > 0 => {
             let ago = seconds_between(holder.expires_at, facts.now);
-            Finding::fail("the node that anchored is gone, and no other took over", fix)
+            Finding::fail("the anchoring node has stopped, and no other node took over", fix)
                 .held_against("seconds since its lease expired", ago, 1)
                 .with("holder", holder.holder)
                 .with("commitments waiting", waiting)
         }
-        _ => Finding::ok("no node anchors at the moment, and nothing waits"),
+        _ => Finding::ok("no node is anchoring, and nothing is pending"),
     }
 }
 
@@ -54,18 +53,18 @@ pub(super) fn backlog(facts: &AnchorFacts) -> Finding {
         .saturating_add(final_secs);
     let fail_secs = warn_secs.saturating_mul(threshold::WAIT_FAIL_TIMES);
     let oldest = status.oldest_secs.unwrap_or(0);
-    let fix = "see `bowline anchors status`, and what the other checks of the anchors say";
+    let fix = "see `bowline anchors status` and the other anchor checks";
     let finding = if oldest >= fail_secs {
-        Finding::fail("a commitment waits far too long to become final", fix)
+        Finding::fail("a commitment's finality is severely delayed", fix)
     } else if oldest >= warn_secs {
-        Finding::warn("a commitment waits long to become final", fix)
+        Finding::warn("a commitment's finality is delayed", fix)
     } else {
         Finding::ok("commitments become final in time")
     };
     finding
-        .held_against("age of the oldest that is not final, s", oldest, warn_secs)
+        .held_against("age of the oldest non-final commitment, s", oldest, warn_secs)
         .with("pending", status.pending)
-        .with("under way", status.under_way)
+        .with("in flight", status.under_way)
         .with("final", status.anchored)
 }
 
@@ -80,8 +79,11 @@ pub(super) fn stuck(facts: &AnchorFacts) -> Finding {
         && base_fee > cap
     {
         let fix = "wait until gas is cheaper, or raise anchor.fee_gwei_max (ANCHOR_FEE_GWEI_MAX)";
-        return Finding::fail("the chain asks for more than the fee cap, so nothing is sent", fix)
-            .held_against("base fee, wei a unit of gas", base_fee, cap);
+        return Finding::fail("the gas price exceeds the fee cap, so nothing is sent", fix).held_against(
+            "base fee, wei per gas",
+            base_fee,
+            cap,
+        );
     }
     let limit = status.replace_after_secs.saturating_mul(threshold::REPLACEMENTS);
     let open = status.transactions.iter().filter(|send| send.state == SendState::Open);
@@ -90,20 +92,20 @@ pub(super) fn stuck(facts: &AnchorFacts) -> Finding {
     if let Some((age, send)) = oldest.filter(|(age, _)| *age > limit) {
         let tx_hash = send.tx_hash.map_or_else(|| "-".to_owned(), |hash| hash.to_string());
         let fix = format!(
-            "look {tx_hash} up at the chain: another transaction of the account may hold its nonce back, or its fee is too low"
+            "look up {tx_hash} on the chain: another transaction from the account may be blocking its nonce, or its fee is too low"
         );
-        return Finding::warn("no block takes a transaction", fix)
+        return Finding::warn("a transaction is not being mined", fix)
             .held_against("age of the transaction, s", age, limit)
             .with("transaction", tx_hash)
-            .with("signed so often", send.transactions)
+            .with("times signed", send.transactions)
             .with("commitments in it", send.commitments);
     }
     if let Some(trouble) = &status.trouble {
-        return Finding::warn(format!("anchoring is held up: {}", trouble.message), &trouble.fix)
+        return Finding::warn(format!("anchoring is blocked: {}", trouble.message), &trouble.fix)
             .with("code", &trouble.code)
             .with("seconds", seconds_between(trouble.since, facts.now));
     }
-    Finding::ok("nothing is in the way of transactions").with("under way", status.transactions.len())
+    Finding::ok("no transactions are blocked").with("in flight", status.transactions.len())
 }
 
 pub(super) fn streams(facts: &AnchorFacts) -> Finding {
@@ -117,9 +119,9 @@ pub(super) fn streams(facts: &AnchorFacts) -> Finding {
     let count = status.blocked.len();
     let finding = match is_fork(first) {
         true => Finding::fail(
-            format!("the chain has another history of stream {}: {}", first.stream, first.message),
-            "find out which history is right before anything else: `bowline export` the stream and `bowline verify anchor` \
-             the file; then bring the right store back, or `bowline anchors switch` to a new contract",
+            format!("the chain has a conflicting history for stream {}: {}", first.stream, first.message),
+            "first determine which history is correct: run `bowline export` on the stream and `bowline verify anchor` on \
+             the file; then restore the correct store, or move to a new contract with `bowline anchors switch`",
         ),
         false => Finding::warn(
             format!("stream {} is set aside: {}", first.stream, first.message),

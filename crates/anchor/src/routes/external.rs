@@ -24,15 +24,15 @@ const LIST_MAX: usize = 5_000;
 /// Bytes of a commitment on a list.
 const LISTED_BYTES: usize = 1 << 10;
 
-/// How many.
+/// List parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct PendingQuery {
-    /// So many at most: 1,000 if absent, 5,000 at most.
+    /// Maximum number of results, up to 5,000. Defaults to 1,000.
     limit: Option<usize>,
 }
 
-/// A report of a service.
+/// A report from an external anchoring service.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReportRequest {
@@ -59,22 +59,22 @@ pub(super) struct PendingCommitment {
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// The state of the chain of commitments before it.
+    /// The state root before the commitment.
     prev_state_root: String,
-    /// The state after it.
+    /// The state root after the commitment.
     new_state_root: String,
     /// The root over the events.
     events_root: String,
-    /// The first event's number.
+    /// The first sequence number.
     sequence_start: u64,
-    /// The last event's number.
+    /// The last sequence number.
     sequence_end: u64,
-    /// Events under the commitment.
+    /// The number of events in the commitment.
     event_count: u32,
-    /// The time at which it was made.
+    /// When it was created.
     #[schema(value_type = String, format = "date-time")]
     committed_at: Timestamp,
-    /// Null: it is in no transaction.
+    /// Null, because it is not in a transaction.
     #[schema(value_type = Option<String>)]
     chain_tx_hash: Option<EvmHash>,
 }
@@ -82,9 +82,9 @@ pub(super) struct PendingCommitment {
 /// Commitments that wait for an anchor.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct PendingCommitments {
-    /// The oldest of them.
+    /// The oldest pending commitments.
     commitments: Vec<PendingCommitment>,
-    /// How many there are.
+    /// The total number of pending commitments.
     total: u64,
 }
 
@@ -107,10 +107,10 @@ pub(super) struct ReportAnswer {
     gas_used: Option<u64>,
 }
 
-/// Commitments of all streams that are on no chain and in no transaction, the oldest first, and in the order of the
-/// chain within a stream.
+/// List commitments from all streams that are neither anchored nor in a transaction, oldest first and in chain order within each
+/// stream.
 #[utoipa::path(get, path = "/v1/commitments/pending", operation_id = "pending_commitments", tag = "anchor", params(PendingQuery), responses(
-    (status = 200, description = "`total` counts those that are not on the list, too", body = PendingCommitments)))]
+    (status = 200, description = "The pending commitments; `total` includes those not listed", body = PendingCommitments)))]
 pub(super) async fn pending(
     State(state): State<AnchorRoutes>,
     principal: Principal,
@@ -124,13 +124,13 @@ pub(super) async fn pending(
     Ok(Json(PendingCommitments { commitments: records.iter().map(shown).collect(), total }))
 }
 
-/// Report that a commitment is anchored. The same report again is answered again.
+/// Report that a commitment is anchored. The request is idempotent.
 #[utoipa::path(post, path = "/v1/commitments/{batch_id}/anchored", operation_id = "report_anchor", tag = "anchor",
     params(("batch_id" = String, Path, description = "The commitment")), request_body = ReportRequest, responses(
-    (status = 200, description = "The anchor is known", body = ReportAnswer),
+    (status = 200, description = "The anchor is recorded", body = ReportAnswer),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
-    (status = 409, description = "`ANCHOR_CONFLICT`: another transaction is known, `details.chain_tx_hash`; or this node \
-        anchors by itself, `details.code` is `ANCHORS_ITSELF` or `UNDER_WAY`")))]
+    (status = 409, description = "`ANCHOR_CONFLICT`: a different transaction is recorded (`details.chain_tx_hash`), or this node does its own \
+     anchoring (`details.code` is `ANCHORS_ITSELF` or `UNDER_WAY`)")))]
 pub(super) async fn report(
     State(state): State<AnchorRoutes>,
     principal: Principal,
@@ -144,7 +144,7 @@ pub(super) async fn report(
     {
         let is_known = value.is_none_or(|value| i64::try_from(value).is_ok());
         if !is_known || (name == "chain_id" && chain_id == 0) {
-            return Err(ApiError::new(Code::InvalidFieldValue, format!("`{name}` is no such number")));
+            return Err(ApiError::new(Code::InvalidFieldValue, format!("`{name}` is out of range")));
         }
     }
     let report = ReportedAnchor { batch_id, chain_id, tx_hash, block_number, gas_used };
@@ -161,14 +161,14 @@ pub(super) async fn report(
 }
 
 fn conflict(batch_id: BatchId, known: Option<EvmHash>) -> ApiError {
-    let message = format!("another transaction is known as the anchor of commitment {batch_id}");
+    let message = format!("a different transaction is recorded as the anchor of commitment {batch_id}");
     ApiError::new(Code::AnchorConflict, message)
         .with_details(json!({ "code": "OTHER_TRANSACTION", "chain_tx_hash": known }))
 }
 
 fn under_way(batch_id: BatchId) -> ApiError {
-    let message = format!("commitment {batch_id} is in a transaction of this store's own anchoring");
-    let fix = "let one of the two anchor: see `bowline anchors status`";
+    let message = format!("commitment {batch_id} is already in one of this store's own anchor transactions");
+    let fix = "use only one anchoring service: see `bowline anchors status`";
     ApiError::new(Code::AnchorConflict, message).with_details(json!({ "code": "UNDER_WAY", "fix": fix }))
 }
 

@@ -13,11 +13,11 @@ use utoipa::ToSchema;
 use super::AnchorRoutes;
 use crate::status::VisibleStatus;
 
-/// Which stream to try again.
+/// The stream to retry.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RetryAnchoringRequest {
-    /// The tenant; all streams if both are absent.
+    /// The tenant. Omit both tenant and store to retry all streams.
     #[schema(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
     /// The store.
@@ -25,7 +25,7 @@ pub(super) struct RetryAnchoringRequest {
     store_id: Option<StoreId>,
 }
 
-/// How anchoring is doing: what waits, what is on its way, who does it, and what is in the way.
+/// Retrieve the anchoring status: pending and in-flight commitments, the anchoring process, and any blocking problems.
 #[utoipa::path(get, path = "/api/v1/anchors/status", operation_id = "anchoring_status", tag = "anchor", responses(
     (status = 200, description = "An administrator of one tenant gets `configured`, `chain_id`, `contract`, and `blocked` of its \
         own streams", body = VisibleStatus)))]
@@ -42,14 +42,14 @@ pub(super) async fn status(
     Ok(Json(VisibleStatus::Tenant(status.into())))
 }
 
-/// Streams that are tried again.
+/// The streams being retried.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct UnblockedStreams {
-    /// How many were set aside.
+    /// The number of streams that had been set aside.
     unblocked: u64,
 }
 
-/// The contract that anchors go to.
+/// The anchor contract.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct AnchorContract {
     /// Its chain.
@@ -59,10 +59,9 @@ pub(super) struct AnchorContract {
     contract: EvmAddress,
 }
 
-/// Let a stream that was set aside be tried again at once; without a stream all of them, which needs a credential for
-/// every tenant.
+/// Immediately retry a stream that was set aside. Omit the stream to retry all of them, which requires a credential for all tenants.
 #[utoipa::path(post, path = "/api/v1/anchors/retry", operation_id = "retry_anchoring", tag = "anchor", request_body = RetryAnchoringRequest, responses(
-    (status = 200, description = "They are tried again", body = UnblockedStreams),
+    (status = 200, description = "The streams will be retried", body = UnblockedStreams),
     (status = 400, description = "Only one of `tenant_id` and `store_id` is given")))]
 pub(super) async fn retry(
     State(state): State<AnchorRoutes>,
@@ -73,8 +72,8 @@ pub(super) async fn retry(
     let stream = match (request.tenant_id, request.store_id) {
         (Some(tenant_id), Some(store_id)) => Some(StreamId::new(tenant_id, store_id)),
         (None, None) => None,
-        (Some(_), None) => return Err(ApiError::field("store_id", "it belongs to a stream's tenant_id")),
-        (None, Some(_)) => return Err(ApiError::field("tenant_id", "it belongs to a stream's store_id")),
+        (Some(_), None) => return Err(ApiError::field("store_id", "is required with tenant_id")),
+        (None, Some(_)) => return Err(ApiError::field("tenant_id", "is required with store_id")),
     };
     match stream {
         Some(stream) => principal.require_stream(Permission::Admin, stream)?,
@@ -84,11 +83,11 @@ pub(super) async fn retry(
     Ok(Json(UnblockedStreams { unblocked }))
 }
 
-/// Make the configured contract the one that anchors go to from now on. What it does not know is anchored there from
-/// the beginning, so it costs gas for every commitment there is.
+/// Switch anchoring to the configured contract. Commitments that it lacks are anchored from the beginning, which costs gas for every
+/// existing commitment.
 #[utoipa::path(post, path = "/api/v1/anchors/switch", operation_id = "switch_anchoring", tag = "anchor", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "Anchors go there", body = AnchorContract),
-    (status = 502, description = "`ANCHOR_FAILED`: the chain can't be asked, or there is no such contract"),
+    (status = 200, description = "The contract now in use", body = AnchorContract),
+    (status = 502, description = "`ANCHOR_FAILED`: the chain cannot be queried, or the contract does not exist"),
     (status = 503, description = "`ANCHOR_NOT_CONFIGURED`, or `SERVICE_UNAVAILABLE`: another process anchors")))]
 pub(super) async fn switch(
     State(state): State<AnchorRoutes>,

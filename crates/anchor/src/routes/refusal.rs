@@ -15,7 +15,7 @@ impl From<AnchorError> for ApiError {
             // It does not go by itself, so there is nothing to wait for.
             AnchorError::NotConfigured => Self::new(error.code(), error.to_string()).without_retry_after(),
             AnchorError::AnchorsItself => {
-                let message = "this node anchors by itself and takes no reports of others";
+                let message = "this node does its own anchoring and does not accept external reports";
                 advised(Self::new(error.code(), message), advice)
             }
             _ => advised(Self::new(error.code(), error.to_string()), advice),

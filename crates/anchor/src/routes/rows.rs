@@ -25,7 +25,7 @@ const LIST_MAX: usize = 1_000;
 /// Bytes of a commitment on a page, with its send.
 const LISTED_BYTES: usize = 2 << 10;
 
-/// Which rows.
+/// List parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
@@ -35,10 +35,10 @@ pub(super) struct ListQuery {
     /// The store.
     #[param(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// Only what stands behind this position of the chain: `next` of the page before. Also called `after`.
+    /// Return commitments after this chain position: the `next` value from the previous page. Alias: `after`.
     #[serde(alias = "after")]
     cursor: Option<u64>,
-    /// So many at most: 100 if absent, 1,000 at most.
+    /// Page size, up to 1,000. Defaults to 100.
     limit: Option<usize>,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct AnchorPage {
     /// Deprecated: use the length of `data`.
     #[schema(deprecated)]
     count: usize,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<u64>,
 }
 
@@ -77,39 +77,39 @@ pub(super) struct CommitmentAnchor {
     /// The commitment that replaces it.
     #[schema(value_type = Option<String>, format = "uuid")]
     corrected_by: Option<BatchId>,
-    /// The first event's number.
+    /// The first sequence number.
     sequence_start: u64,
-    /// The last event's number.
+    /// The last sequence number.
     sequence_end: u64,
-    /// Events under it.
+    /// The number of events covered.
     count: u32,
-    /// The time at which it was made.
+    /// When it was created.
     #[schema(value_type = String, format = "date-time")]
     committed_at: Timestamp,
     /// `pending`, `sent`, `mined` or `anchored`.
     state: &'static str,
-    /// The outside chain.
+    /// The external chain.
     chain_id: Option<u64>,
-    /// The contract there.
+    /// The anchor contract.
     #[schema(value_type = Option<String>)]
     contract: Option<EvmAddress>,
-    /// The transaction there.
+    /// The anchor transaction.
     #[schema(value_type = Option<String>)]
     tx_hash: Option<EvmHash>,
     /// The transaction's block.
     block_number: Option<u64>,
-    /// Gas of the whole transaction.
+    /// Gas used by the whole transaction.
     gas_used: Option<u64>,
     /// Commitments in the transaction.
     shared_by: u64,
-    /// Gas for each of them.
+    /// Gas per commitment.
     gas_share: Option<u64>,
-    /// Wei a unit of gas.
+    /// The gas price in wei.
     gas_price_wei: Option<String>,
-    /// The time at which it was final.
+    /// When it became final.
     #[schema(value_type = Option<String>, format = "date-time")]
     anchored_at: Option<Timestamp>,
-    /// Seconds from the commitment to that time.
+    /// Seconds from commitment to finality.
     seconds_to_anchor: Option<f64>,
 }
 
@@ -133,7 +133,7 @@ pub(super) struct AnchorAttempt {
     send_id: Uuid,
     /// `open`, `mined`, `anchored` or `void`.
     state: &'static str,
-    /// `own`; `adopted` if it was found on the chain; `reported` by an anchoring service elsewhere.
+    /// `own`; `adopted` if it was found on the chain; or `reported` by an external anchoring service.
     origin: &'static str,
     /// The chain.
     chain_id: u64,
@@ -145,7 +145,7 @@ pub(super) struct AnchorAttempt {
     sender: EvmAddress,
     /// The account's nonce.
     nonce: Option<u64>,
-    /// Commitments in it.
+    /// The number of commitments.
     commitments: usize,
     /// The time at which it was recorded.
     #[schema(value_type = String, format = "date-time")]
@@ -158,13 +158,13 @@ pub(super) struct AnchorAttempt {
     /// The block's hash.
     #[schema(value_type = Option<String>)]
     block_hash: Option<EvmHash>,
-    /// Gas that it may use.
+    /// The gas limit.
     gas_limit: u64,
     /// Gas that it used.
     gas_used: Option<u64>,
-    /// Wei a unit of gas.
+    /// The gas price in wei.
     gas_price_wei: Option<String>,
-    /// The time at which it was final or void.
+    /// When it became final or void.
     #[schema(value_type = Option<String>, format = "date-time")]
     settled_at: Option<Timestamp>,
     /// The reason why it is void.
@@ -179,16 +179,16 @@ pub(super) struct SignedTransaction {
     /// Its hash.
     #[schema(value_type = String)]
     tx_hash: EvmHash,
-    /// Wei that a unit of gas may cost.
+    /// The maximum fee per gas, in wei.
     fee_max_wei: String,
-    /// Wei a unit of gas for the block's producer.
+    /// The priority fee per gas, in wei.
     tip_wei: String,
     /// The time of the signature.
     #[schema(value_type = String, format = "date-time")]
     signed_at: Timestamp,
 }
 
-/// A stream's commitments in the order of its chain, each with its anchor.
+/// List a stream's commitments in chain order, with their anchors.
 #[utoipa::path(get, path = "/api/v1/anchors", operation_id = "list_anchors", tag = "anchor", params(ListQuery), responses(
     (status = 200, description = "The page", body = AnchorPage)))]
 pub(super) async fn list(
@@ -209,7 +209,7 @@ pub(super) async fn list(
     Ok(Json(AnchorPage { tenant_id, store_id, data: items(), anchors: items(), count: rows.len(), next }))
 }
 
-/// One commitment with every transaction that was ever sent for it.
+/// Retrieve a commitment and every transaction sent for it.
 #[utoipa::path(get, path = "/api/v1/anchors/{batch_id}", operation_id = "get_anchor", tag = "anchor",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
     (status = 200, description = "The commitment with its anchor", body = AnchorHistory),

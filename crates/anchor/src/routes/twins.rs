@@ -12,8 +12,8 @@ use crate::status::VisibleStatus;
 
 /// The same as `POST /api/v1/ves/anchor`.
 #[utoipa::path(post, path = "/api/v1/anchor", operation_id = "anchor_v1", tag = "anchor", request_body = AnchorRequest, responses(
-    (status = 200, description = "It is final", body = AnchorAnswer),
-    (status = 202, description = "It is on its way", body = AnchorAnswer),
+    (status = 200, description = "The anchor is final", body = AnchorAnswer),
+    (status = 202, description = "Anchoring is in progress", body = AnchorAnswer),
     (status = 404, description = "`BATCH_NOT_FOUND`")))]
 pub(super) async fn anchor(
     state: State<AnchorRoutes>,
@@ -26,7 +26,7 @@ pub(super) async fn anchor(
 
 /// The same as `GET /api/v1/anchors/status`.
 #[utoipa::path(get, path = "/api/v1/anchor/status", operation_id = "anchoring_status_v1", tag = "anchor", responses(
-    (status = 200, description = "How anchoring is doing", body = VisibleStatus)))]
+    (status = 200, description = "The anchoring status", body = VisibleStatus)))]
 pub(super) async fn status(
     state: State<AnchorRoutes>,
     principal: Principal,
@@ -37,7 +37,7 @@ pub(super) async fn status(
 /// The same as `GET /api/v1/ves/anchor/{batch_id}/verify`.
 #[utoipa::path(get, path = "/api/v1/anchor/{batch_id}/verify", operation_id = "verify_anchor_v1", tag = "anchor",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
-    (status = 200, description = "What the chain says", body = AnchorCheck),
+    (status = 200, description = "The verification result", body = AnchorCheck),
     (status = 404, description = "`BATCH_NOT_FOUND`")))]
 pub(super) async fn verify(
     state: State<AnchorRoutes>,

@@ -28,7 +28,7 @@ const ANSWER_SECS: u64 = 5;
 /// Events of a commitment that is made to be anchored, if the request does not say.
 const EVENTS_DEFAULT: u64 = 1_024;
 
-/// Which commitment.
+/// The commitment to anchor.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AnchorRequest {
@@ -51,11 +51,11 @@ pub(super) struct CommitRequest {
     sequence_start: Option<u64>,
     /// The last sequence number; the head if absent, but no more than `max_events`.
     sequence_end: Option<u64>,
-    /// Events at most, 1,024 if absent.
+    /// The maximum number of events. Defaults to 1,024.
     max_events: Option<u64>,
 }
 
-/// A commitment and its anchor. Roots are bare hex.
+/// A commitment and its anchor. Roots are unprefixed hex.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct AnchorAnswer {
     /// The commitment.
@@ -69,28 +69,28 @@ pub(super) struct AnchorAnswer {
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// The first event's number.
+    /// The first sequence number.
     sequence_start: u64,
-    /// The last event's number.
+    /// The last sequence number.
     sequence_end: u64,
-    /// Events under the commitment.
+    /// The number of events in the commitment.
     event_count: u32,
     /// The root over the events.
     merkle_root: String,
-    /// The state of the chain of commitments before it.
+    /// The state root before the commitment.
     prev_state_root: String,
-    /// The state after it.
+    /// The state root after the commitment.
     new_state_root: String,
-    /// The outside chain.
+    /// The external chain.
     chain_id: Option<u64>,
-    /// The transaction there.
+    /// The anchor transaction.
     #[schema(value_type = Option<String>)]
     chain_tx_hash: Option<EvmHash>,
     /// The transaction's block.
     chain_block_number: Option<u64>,
-    /// Blocks on top of that one that make it final.
+    /// Confirmations required for finality.
     confirmations_needed: u64,
-    /// The time at which it was final.
+    /// When it became final.
     #[schema(value_type = Option<String>, format = "date-time")]
     anchored_at: Option<Timestamp>,
 }
@@ -101,7 +101,7 @@ pub(super) struct AnchorCheck {
     /// The commitment.
     #[schema(value_type = String, format = "uuid")]
     batch_id: BatchId,
-    /// Whether exactly this commitment is there.
+    /// Whether this exact commitment is on the chain.
     anchored_on_chain: bool,
     /// The chain.
     chain_id: u64,
@@ -111,23 +111,24 @@ pub(super) struct AnchorCheck {
     /// The contract's interface: `bowline` or `original`.
     #[schema(value_type = String)]
     contract_kind: Kind,
-    /// The block that has it.
+    /// The block that contains it.
     block_number: Option<u64>,
-    /// Blocks on top of that one.
+    /// The number of confirmations (later blocks).
     confirmations: Option<u64>,
     /// The chain's last block.
     head_block: u64,
-    /// Whether this node believes that it is anchored.
+    /// Whether this node has recorded it as anchored.
     is_anchored: bool,
 }
 
-/// Anchor a commitment now, with all that waits before it. Waits for a block up to 20 s; what is not final then goes
-/// on by itself.
+/// Anchor a commitment now, along with all earlier pending ones. Waits up to 20 s for a block; if the anchor is not final by then,
+/// anchoring continues in the background.
 #[utoipa::path(post, path = "/api/v1/ves/anchor", operation_id = "anchor_commitment", tag = "anchor", request_body = AnchorRequest, responses(
-    (status = 200, description = "It is final", body = AnchorAnswer),
-    (status = 202, description = "It is on its way: `status` is `mined`, `sent` or `pending`", body = AnchorAnswer),
+    (status = 200, description = "The anchor is final", body = AnchorAnswer),
+    (status = 202, description = "Anchoring is in progress: `status` is `mined`, `sent` or `pending`", body = AnchorAnswer),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
-    (status = 502, description = "`ANCHOR_FAILED`: `details` have the cause's `code` and its `fix`. The commitment stays valid and is anchored once that is gone"),
+    (status = 502, description = "`ANCHOR_FAILED`: `details` contains the cause's `code` and `fix`. The commitment stays valid and is anchored once \
+     the cause is resolved"),
     (status = 503, description = "`ANCHOR_NOT_CONFIGURED`")))]
 pub(super) async fn anchor(
     State(state): State<AnchorRoutes>,
@@ -142,12 +143,12 @@ pub(super) async fn anchor(
     Ok((status, Json(answer)))
 }
 
-/// Commit what no commitment covers yet, or a range, and anchor it.
+/// Commit the uncommitted events or a given range, and anchor the commitment.
 #[utoipa::path(post, path = "/api/v1/ves/commitments/anchor", tag = "anchor", request_body = CommitRequest, responses(
-    (status = 200, description = "It is committed, and its anchor is final", body = AnchorAnswer),
-    (status = 202, description = "It is committed, and its anchor is on its way", body = AnchorAnswer),
-    (status = 400, description = "`SEQUENCE_GAP`: the range does not continue the chain, or is not all there"),
-    (status = 502, description = "`ANCHOR_FAILED`: it is committed, and anchored once what `details` name is gone"),
+    (status = 200, description = "The range is committed, and its anchor is final", body = AnchorAnswer),
+    (status = 202, description = "The range is committed, and anchoring is in progress", body = AnchorAnswer),
+    (status = 400, description = "`SEQUENCE_GAP`: the range does not continue the chain, or is incomplete"),
+    (status = 502, description = "`ANCHOR_FAILED`: the range is committed, and is anchored once the cause in `details` is resolved"),
     (status = 503, description = "`ANCHOR_NOT_CONFIGURED`; nothing was committed")))]
 pub(super) async fn commit_and_anchor(
     State(state): State<AnchorRoutes>,
@@ -173,12 +174,12 @@ pub(super) async fn commit_and_anchor(
     Ok((status, Json(answer)))
 }
 
-/// Compare a commitment with the chain: whether exactly it is there.
+/// Verify that this exact commitment is on the chain.
 #[utoipa::path(get, path = "/api/v1/ves/anchor/{batch_id}/verify", operation_id = "verify_anchor", tag = "anchor",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
-    (status = 200, description = "What the chain says", body = AnchorCheck),
+    (status = 200, description = "The verification result", body = AnchorCheck),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
-    (status = 502, description = "`ANCHOR_FAILED`: the chain can't be asked"),
+    (status = 502, description = "`ANCHOR_FAILED`: the chain cannot be queried"),
     (status = 503, description = "`ANCHOR_NOT_CONFIGURED`")))]
 pub(super) async fn verify(
     State(state): State<AnchorRoutes>,

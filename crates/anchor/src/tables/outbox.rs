@@ -22,7 +22,7 @@ fn refused(problem: String) -> StoreError {
 pub(crate) fn chain_column(chain_id: u64) -> Result<i64, StoreError> {
     match i64::try_from(chain_id) {
         Ok(id) if id > 0 => Ok(id),
-        _ => Err(refused(format!("no chain has the id {chain_id}"))),
+        _ => Err(refused(format!("{chain_id} is not a valid chain ID"))),
     }
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn chain_column(chain_id: u64) -> Result<i64, StoreError> {
 pub(crate) fn check_new(send: &AnchorSend, present: Option<AnchorTarget>) -> Result<(), StoreError> {
     let id = send.send_id;
     if present != Some(send.target) {
-        return Err(refused(format!("send {id} goes to another contract than the present one")));
+        return Err(refused(format!("send {id} does not target the current contract")));
     }
     match (send.state, &send.mined) {
         (SendState::Open, None) | (SendState::Mined, Some(_)) => Ok(()),
@@ -51,7 +51,7 @@ pub(crate) fn no_send(send_id: Uuid) -> StoreError {
 
 /// There is no such stream.
 pub(crate) fn no_stream(block: &AnchorBlock) -> StoreError {
-    refused(format!("stream {} to block is not there", block.stream))
+    refused(format!("cannot block stream {}: it does not exist", block.stream))
 }
 
 /// Whether there is anything to write for a change; an error if it does not fit the send's state.
@@ -63,7 +63,7 @@ pub(crate) fn applies(send_id: Uuid, state: SendState, change: &SendChange) -> R
         (SendChange::Reopened, SendState::Open)
         | (SendChange::Anchored, SendState::Anchored)
         | (SendChange::Void(_), SendState::Void) => Ok(false),
-        _ => Err(refused(format!("send {send_id} is {}, which {change:?} does not fit", state.as_str()))),
+        _ => Err(refused(format!("send {send_id} is {}, which does not allow {change:?}", state.as_str()))),
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Permissions {
     assign: bool,
     /// Cancel it.
     cancel: bool,
-    /// Name other approvers.
+    /// Reassign it to other approvers.
     reassign: bool,
     /// Turn it into a draft again after a rejection.
     resubmit: bool,

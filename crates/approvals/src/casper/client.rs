@@ -44,10 +44,10 @@ const NOT_THERE: [i64; 5] = [-32_000, -32_001, -32_009, -32_014, -32_026];
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
     /// There is no answer. With `may_have_arrived` the call may have had its effect.
-    #[error("the chain can't be asked: {problem}")]
+    #[error("cannot query the chain: {problem}")]
     Away { problem: String, may_have_arrived: bool },
     /// The answer is an error.
-    #[error("the chain answers: {message} ({code})")]
+    #[error("the chain returned an error: {message} ({code})")]
     Refused { code: i64, message: String },
 }
 
@@ -66,14 +66,14 @@ impl CallError {
     }
 }
 
-/// Switches that an operator may change while the process runs.
+/// Settings that an operator can change at runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = CasperSwitches)]
 pub(crate) struct Switches {
-    /// Whether the sidecar is asked before a node.
+    /// Whether to query the sidecar before a node.
     pub(crate) use_sidecar: bool,
-    /// Whether its events are followed.
+    /// Whether to subscribe to the sidecar's events.
     pub(crate) sse_enabled: bool,
 }
 
@@ -141,7 +141,7 @@ impl Endpoint {
         // An error says that there is a provider already.
         drop(rustls::crypto::ring::default_provider().install_default());
         let builder = Client::builder().connect_timeout(CONNECT_TIME_MAX).redirect(Policy::none());
-        let parsed = Url::parse(url).map_err(|error| format!("the address of the {name}: {error}"))?;
+        let parsed = Url::parse(url).map_err(|error| format!("invalid {name} address: {error}"))?;
         let is_here = match parsed.host_str().unwrap_or_default() {
             "localhost" => true,
             host => host.trim_matches(['[', ']']).parse().is_ok_and(|address: IpAddr| address.is_loopback()),
@@ -149,7 +149,7 @@ impl Endpoint {
         // A proxy can't reach this machine's loopback address.
         let builder = if is_here { builder.no_proxy() } else { builder };
         Ok(Self {
-            http: builder.build().map_err(|error| format!("no HTTP client: {error}"))?,
+            http: builder.build().map_err(|error| format!("cannot create an HTTP client: {error}"))?,
             url: url.to_owned(),
             breaker: CircuitBreaker::new(
                 format!("casper:{name}"),
@@ -167,12 +167,12 @@ impl Endpoint {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(lost)? {
             if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(CallError::away(format!("the answer has over {ANSWER_BYTES_MAX} bytes")));
+                return Err(CallError::away(format!("the response exceeds {ANSWER_BYTES_MAX} bytes")));
             }
             body.extend_from_slice(&chunk);
         }
         if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
-            return Err(CallError::away("the answer has too many values"));
+            return Err(CallError::away("the response has too many values"));
         }
         let answer: Option<Answer> = parse_foreign(&body).ok();
         match answer.filter(|_| !status.is_server_error()) {
@@ -189,7 +189,7 @@ impl Endpoint {
                 }
             }
             Some(Answer { result: Some(result), .. }) => Ok(result),
-            _ => Err(CallError::away(format!("HTTP status {status} without an answer of JSON-RPC"))),
+            _ => Err(CallError::away(format!("HTTP status {status} without a JSON-RPC response"))),
         }
     }
 }
@@ -329,7 +329,7 @@ impl Casper {
                 }
             }
         }
-        Err(failed.map_or_else(|| CallError::away("no node is set"), |(_, error)| error))
+        Err(failed.map_or_else(|| CallError::away("no node is configured"), |(_, error)| error))
     }
 
     /// Sends a deploy once: to the sidecar, or to the node if nothing of it can have reached the sidecar.
@@ -352,7 +352,7 @@ impl Casper {
                 }
             }
         }
-        Err(failed.unwrap_or_else(|| CallError::away("no node is set")))
+        Err(failed.unwrap_or_else(|| CallError::away("no node is configured")))
     }
 
     /// The time of the newest block.
@@ -360,7 +360,7 @@ impl Casper {
         const PLACE: &str = "/block_with_signatures/block/Version2/header/timestamp";
         let newest = self.read("chain_get_block", json!({})).await?;
         let time = newest.pointer(PLACE).and_then(|time| time.as_str()?.parse().ok());
-        time.ok_or_else(|| CallError::away("the newest block has no time"))
+        time.ok_or_else(|| CallError::away("the latest block has no timestamp"))
     }
 
     /// Whether the chain answers. Callers at the same time wait for one answer.
@@ -396,14 +396,14 @@ impl Casper {
 
     async fn ask(&self, endpoint: &Endpoint, method: &str, params: &Value) -> Result<Value, CallError> {
         let pass = endpoint.breaker.try_pass().map_err(|wait_ms| CallError::Away {
-            problem: format!("it failed, and is left alone for {wait_ms} ms"),
+            problem: format!("backing off for {wait_ms} ms after a failure"),
             may_have_arrived: false,
         })?;
         let (calls, errors) = endpoint.counts;
         counter!(calls).increment(1);
         let ms_max = self.0.config.call_ms_max;
         let call = tokio::time::timeout(Duration::from_millis(ms_max), endpoint.post(method, params));
-        let late = |_| Err(CallError::away(format!("no answer within {ms_max} ms")));
+        let late = |_| Err(CallError::away(format!("no response within {ms_max} ms")));
         let answered = call.await.unwrap_or_else(late);
         match answered.as_ref().is_err_and(CallError::is_away) {
             true => {

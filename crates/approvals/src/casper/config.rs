@@ -14,19 +14,19 @@ use serde::{Deserialize, Serialize};
 pub struct CasperConfig {
     /// The chain's name, such as `casper-test`.
     pub chain_name: Option<String>,
-    /// The address of a node's JSON-RPC, which is asked when the sidecar fails. It may hold a key, so it is never shown.
+    /// A node's JSON-RPC URL, used when the sidecar fails. It may contain a key, so it is never shown.
     pub node_url: Option<Secret>,
-    /// The address of the sidecar's JSON-RPC, which is asked first.
+    /// The sidecar's JSON-RPC URL, which is tried first.
     pub sidecar_url: String,
     /// The address of the sidecar's event stream.
     pub sidecar_sse_url: String,
-    /// Whether the sidecar is asked at all.
+    /// Whether to use the sidecar.
     pub use_sidecar: bool,
-    /// Whether outcomes are heard from the event stream; else the chain is asked for them every few seconds.
+    /// Whether to read outcomes from the event stream. Otherwise, the chain is polled every few seconds.
     pub sse_enabled: bool,
-    /// Milliseconds that one call may take.
+    /// Call timeout in milliseconds.
     pub call_ms_max: u64,
-    /// The contract that registers approvals: its hash.
+    /// The hash of the contract that registers approvals.
     pub contract: Option<String>,
     /// The key of the account that pays for registrations, as PEM.
     pub secret_key: Option<Secret>,
@@ -78,13 +78,16 @@ impl CasperConfig {
         ];
         for (name, _) in addresses.iter().filter(|(_, text)| text.is_some_and(|text| !is_address(text))) {
             problems
-                .push(format!("approvals.casper.{name} is no address that begins with http:// or https://"));
+                .push(format!("approvals.casper.{name} must be a URL that begins with http:// or https://"));
         }
         if self.contract.as_deref().is_some_and(|text| contract_of(text).is_none()) {
-            problems.push("approvals.casper.contract is no hash of 32 bytes in hex".to_owned());
+            problems.push("approvals.casper.contract is invalid: expected a 32-byte hash in hex".to_owned());
         }
         if self.secret_key.as_ref().is_some_and(|key| SecretKey::from_pem(key.reveal()).is_err()) {
-            problems.push("approvals.casper.secret_key is no PEM of an Ed25519 or secp256k1 key".to_owned());
+            problems.push(
+                "approvals.casper.secret_key is invalid: expected a PEM-encoded Ed25519 or secp256k1 key"
+                    .to_owned(),
+            );
         }
         let parts = [
             ("chain_name", self.chain_name.is_some()),
@@ -94,7 +97,7 @@ impl CasperConfig {
         if self.contract.is_some() || self.secret_key.is_some() {
             for (name, _) in parts.iter().filter(|(_, is_there)| !is_there) {
                 problems.push(format!(
-                    "approvals.casper.{name} is missing: approvals are registered with all three"
+                    "approvals.casper.{name} is missing: registration requires a chain, a contract and a key"
                 ));
             }
         }

@@ -27,24 +27,24 @@ const UNREADABLE: i64 = -32_700;
 /// The values of a record in the order of its bytes.
 type Stored = (U256, [u8; 32], [u8; 32], u8, AccountHash, u64, u64, bool);
 
-/// What the contract knows of one registration.
+/// The contract's record of a registration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ContractRecord {
-    /// Its number.
+    /// The registration number.
     pub(crate) workflow_id: String,
     /// The hash of the approval's workflow.
     pub(crate) template_hash: String,
     /// The approval's fingerprint.
     pub(crate) data_hash: String,
-    /// The contract's own state: registrations stay in 0.
+    /// The state in the contract; always 0 for registrations.
     pub(crate) state: u8,
     /// The account that paid.
     pub(crate) creator: String,
     /// When it was registered.
     #[schema(value_type = String, format = "date-time")]
     pub(crate) created_at: Timestamp,
-    /// When the contract changed it last.
+    /// When the contract last updated it.
     #[schema(value_type = String, format = "date-time")]
     pub(crate) updated_at: Timestamp,
     /// Whether the contract counts it as completed.
@@ -127,5 +127,5 @@ fn bytes_of(answer: &Value) -> Option<Vec<u8>> {
 /// The value that an answer about the chain's state holds.
 fn stored<T: FromBytes>(answer: &Value) -> Result<T, CallError> {
     let value = bytes_of(answer).and_then(|bytes| deserialize(bytes).ok());
-    value.ok_or_else(|| CallError::away("the contract's record can't be read"))
+    value.ok_or_else(|| CallError::away("cannot decode the contract's record"))
 }

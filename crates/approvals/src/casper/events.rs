@@ -108,7 +108,7 @@ impl Casper {
             let mut was_open = false;
             let problem = tokio::select! {
                 problem = self.read_stream(&mut was_open) => problem,
-                () = self.asked_anew() => "an operator asked for a new connection".to_owned(),
+                () = self.asked_anew() => "an operator requested a reconnect".to_owned(),
             };
             self.set_connected(false);
             if was_open {
@@ -133,7 +133,7 @@ impl Casper {
             Ok(Ok(response)) if response.status().is_success() => response,
             Ok(Ok(response)) => return format!("HTTP status {}", response.status()),
             Ok(Err(error)) => return error.without_url().to_string(),
-            Err(_) => return format!("no answer within {} s", OPEN_TIME_MAX.as_secs()),
+            Err(_) => return format!("no response within {} s", OPEN_TIME_MAX.as_secs()),
         };
         tracing::info!(component = "approvals", "SSE connection established");
         *was_open = true;

@@ -20,7 +20,7 @@ use crate::tables::inspection::{PENDING, PEOPLE, POSSIBLY_CORRECTED, WORKFLOWS, 
 const LISTED_MAX: usize = 100_000;
 
 pub(crate) const STUCK_CHECKS: &[Check<Fact<Report>>] =
-    &[Check { name: "approvals_stuck", about: "people can decide the approvals that wait", judge: stuck }];
+    &[Check { name: "approvals_stuck", about: "pending approvals have eligible approvers", judge: stuck }];
 
 pub(crate) const OUTCOME_CHECKS: &[Check<Fact<Report>>] = &[Check {
     name: "approvals_outcome",
@@ -130,8 +130,8 @@ fn stuck(facts: &Fact<Report>) -> Finding {
         Err(reason) => return Finding::skipped(reason),
     };
     let finding = match (report.found, report.examined) {
-        (_, 0) => return Finding::nothing("no approval waits for a decision"),
-        (0, _) => Finding::ok("each approval waits for people who can act"),
+        (_, 0) => return Finding::nothing("no approvals are pending"),
+        (0, _) => Finding::ok("every pending approval has eligible approvers"),
         _ => Finding::warn(
             "nobody can approve some submitted requests",
             "grant the missing role, or run `bowline approvals reassign` or `bowline approvals cancel` as an administrator",

@@ -30,13 +30,13 @@ const NEGATIVE_STEMS: [&str; 10] = [
 pub enum Outcome {
     /// The request is granted.
     Approved,
-    /// It is refused; the requester may submit it again.
+    /// It was rejected; the requester may resubmit it.
     Rejected,
     /// It was cancelled.
     Cancelled,
     /// It was not decided in time.
     Expired,
-    /// The workflow does not say. Only a workflow published by an earlier release can end this way.
+    /// The workflow does not specify an outcome. Only a workflow published by an earlier release can end this way.
     #[default]
     Undetermined,
 }

@@ -49,7 +49,7 @@ impl Definition {
             (!required_roles.is_empty() && able < *quorum as usize).then(|| {
                 let roles: Vec<&str> = required_roles.iter().map(String::as_str).collect();
                 let message = format!(
-                    "`{name}` needs {quorum} people with {wallet}a role of {}, and {able} have one",
+                    "`{name}` needs {quorum} people with {wallet}one of the roles {}; eligible people: {able}",
                     roles.join(", ")
                 );
                 Problem::new(format!("transitions[{index}].requiredRoles"), message)
@@ -64,26 +64,33 @@ impl Definition {
             problems.push(Problem::new("name", problem));
         }
         if self.description.chars().count() > DESCRIPTION_CHARS_MAX {
-            problems.push(Problem::new("description", format!("takes {DESCRIPTION_CHARS_MAX} characters")));
+            problems.push(Problem::new(
+                "description",
+                format!("must have at most {DESCRIPTION_CHARS_MAX} characters"),
+            ));
         }
         if !(2..=STATES_MAX).contains(&self.states.len()) {
-            problems.push(Problem::new("states", format!("takes 2 to {STATES_MAX} states")));
+            problems.push(Problem::new("states", format!("must have 2 to {STATES_MAX} states")));
         }
         if !(1..=TRANSITIONS_MAX).contains(&self.transitions.len()) {
-            problems.push(Problem::new("transitions", format!("takes 1 to {TRANSITIONS_MAX} transitions")));
+            problems
+                .push(Problem::new("transitions", format!("must have 1 to {TRANSITIONS_MAX} transitions")));
         }
         if serde_json::to_string(self).is_ok_and(|text| text.len() > DEFINITION_BYTES_MAX) {
-            problems.push(Problem::new("transitions", format!("takes {DEFINITION_BYTES_MAX} bytes in all")));
+            problems.push(Problem::new(
+                "transitions",
+                format!("must be at most {DEFINITION_BYTES_MAX} bytes in total"),
+            ));
         }
         if self.document_roles.len() > ROLES_MAX || !self.document_roles.iter().all(|role| is_role(role)) {
             let message = format!("expected at most {ROLES_MAX} roles made of A-Z, 0-9 and _");
             problems.push(Problem::new("documentRoles", message));
         }
         if !(1..=DAYS_MAX).contains(&self.sla_days) {
-            problems.push(Problem::new("slaDays", format!("takes 1 to {DAYS_MAX}")));
+            problems.push(Problem::new("slaDays", format!("must be between 1 and {DAYS_MAX}")));
         }
         if !(self.sla_days..=DAYS_MAX).contains(&self.escalation_days) {
-            problems.push(Problem::new("escalationDays", format!("takes slaDays to {DAYS_MAX}")));
+            problems.push(Problem::new("escalationDays", format!("must be between slaDays and {DAYS_MAX}")));
         }
         problems
     }
@@ -100,24 +107,25 @@ impl Definition {
                 add(format!("the name {problem}"));
             }
             if state.is_initial && state.is_terminal {
-                add("a state can't be the first and a last one".to_owned());
+                add("a state cannot be both initial and terminal".to_owned());
             }
             if let Some(problem) = deadline_problem(state) {
                 add(problem);
             }
             if let Some(to) = state.escalate_to {
                 if state.is_initial || state.is_terminal {
-                    add("a first or last state waits for no decision, so it can't escalate".to_owned());
+                    add("an initial or terminal state cannot escalate, because it does not await a decision"
+                        .to_owned());
                 } else if to == state.id || self.state(to).is_none_or(|state| state.is_initial) {
-                    add(format!("escalateTo is {to}: take another state, but not the first one"));
+                    add(format!("escalateTo is {to}: expected another state that is not the initial state"));
                 }
             }
         }
         if self.states.iter().filter(|state| state.is_initial).count() != 1 {
-            problems.push(Problem::new("states", "exactly one state is the first one (isInitial)"));
+            problems.push(Problem::new("states", "exactly one state must be initial (isInitial)"));
         }
         if !self.states.iter().any(|state| state.is_terminal) {
-            problems.push(Problem::new("states", "no state is a last one (isTerminal)"));
+            problems.push(Problem::new("states", "at least one state must be terminal (isTerminal)"));
         }
         problems
     }
@@ -143,18 +151,18 @@ impl Definition {
                 add(problem.to_owned());
             }
             if self.state(from).is_some_and(|state| state.is_terminal) {
-                add(format!("approvals end in state {from}, so nothing leaves it"));
+                add(format!("state {from} is terminal and cannot have outgoing transitions"));
             }
             if !(1..=QUORUM_MAX).contains(&transition.quorum) {
-                add(format!("the quorum is 1 to {QUORUM_MAX}"));
+                add(format!("the quorum must be between 1 and {QUORUM_MAX}"));
             }
             if transition.required_roles.len() > ROLES_MAX
                 || !transition.required_roles.iter().all(|role| is_role(role))
             {
-                add(format!("takes {ROLES_MAX} roles at most, each of A-Z, 0-9 and _"));
+                add(format!("must have at most {ROLES_MAX} roles made of A-Z, 0-9 and _"));
             }
             if transition.conditions.len() > CONDITIONS_MAX {
-                add(format!("takes {CONDITIONS_MAX} conditions at most"));
+                add(format!("must have at most {CONDITIONS_MAX} conditions"));
             }
             for problem in transition.conditions.iter().filter_map(Condition::problem) {
                 add(problem.to_owned());
@@ -182,10 +190,10 @@ impl Definition {
                 problems.push(Problem::new(format!("states[{index}]"), format!("`{}` {what}", state.name)));
             };
             if !coming.contains(&state.id) {
-                add("can't be reached");
+                add("is unreachable");
             }
             if !ending.contains(&state.id) {
-                add("is a dead end: no transition leads from it to a last state");
+                add("is a dead end: no terminal state is reachable from it");
             }
         }
         problems

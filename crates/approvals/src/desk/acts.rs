@@ -106,10 +106,10 @@ impl Desk {
     /// It is not the caller's, it is not allowed now, or the line refuses.
     pub async fn submit(&self, caller: &Caller, id: Uuid, event: &str) -> Result<Instance, Refusal> {
         let Signer::Own { key_id } = caller.signer else {
-            return Err(Refusal::forbidden("the node holds this person's key and signs itself"));
+            return Err(Refusal::forbidden("the node holds this person's key and signs on their behalf"));
         };
         if event.len() > SIGNED_BYTES_MAX || json_tree_bytes(event.as_bytes()) > JSON_TREE_BYTES_MAX {
-            let message = format!("an event has {SIGNED_BYTES_MAX} bytes at most");
+            let message = format!("an event is limited to {SIGNED_BYTES_MAX} bytes");
             return Err(Refusal::new(413, "PAYLOAD_TOO_LARGE", message));
         }
         let envelope = Envelope::parse(event).map_err(|error| Refusal::field("event", error.to_string()))?;
@@ -124,7 +124,7 @@ impl Desk {
             && envelope.base_version == Some(record.seen.version)
             && record.actor == caller.actor
             && record.on_behalf_of.as_ref().is_none_or(|absent| is_shared && caller.absent.contains(absent));
-        let differs = || Refusal::field("event", "differs from the event that the node gave to sign");
+        let differs = || Refusal::field("event", "differs from the event that the node provided for signing");
         // Name-based ids belong to deadlines and outcomes, which a person could suppress by using the id first.
         if !is_the_callers || envelope.event_id.uuid().get_version() == Some(Version::Sha1) {
             return Err(differs());
@@ -132,7 +132,7 @@ impl Desk {
         if let Some(wallet) = &record.wallet {
             let person = self.person(caller.tenant_id, caller.actor.id).await?;
             if person.is_none_or(|person| person.login != wallet.public_key) {
-                return Err(Refusal::field("event", "has the signature of another person's wallet"));
+                return Err(Refusal::field("event", "is signed by another person's wallet"));
             }
         }
         self.check(caller, &record.action).await?;
@@ -224,7 +224,7 @@ impl Desk {
             Action::AssignRole { role } => {
                 match self.staff(caller.tenant_id, |_| true).await?.iter().any(|roles| roles.contains(role)) {
                     true => Ok(()),
-                    false => Err(Refusal::not_found("role, or person with it")),
+                    false => Err(Refusal::not_found("role, or person with that role")),
                 }
             }
             _ => Ok(()),
@@ -374,14 +374,17 @@ fn problems(action: &Action) -> Vec<Problem> {
         problems.extend(problem_of_name(name).map(|problem| Problem::new(field, problem)));
     }
     if text.is_some_and(|text| text.chars().count() > TEXT_CHARS_MAX) {
-        problems.push(Problem::new("comment", format!("takes {TEXT_CHARS_MAX} characters")));
+        problems.push(Problem::new("comment", format!("must have at most {TEXT_CHARS_MAX} characters")));
     }
     if data.is_some_and(|data| depth(data) > DATA_DEPTH_MAX) {
-        problems.push(Problem::new("data", format!("takes {DATA_DEPTH_MAX} levels of lists and objects")));
+        problems.push(Problem::new(
+            "data",
+            format!("must have at most {DATA_DEPTH_MAX} levels of nested arrays and objects"),
+        ));
     }
     let data = data.map(Value::to_string).unwrap_or_default();
     if data.len() > DATA_BYTES_MAX {
-        problems.push(Problem::new("data", format!("takes {DATA_BYTES_MAX} bytes as JSON")));
+        problems.push(Problem::new("data", format!("must be at most {DATA_BYTES_MAX} bytes as JSON")));
     } else if json_tree_bytes(data.as_bytes()) > DATA_TREE_BYTES_MAX {
         problems.push(Problem::new("data", "has too many values: attach them as a document"));
     }

@@ -78,7 +78,7 @@ impl Desk {
         let record = record.map_err(|objection| caller.objected(&objection, &instance))?;
         let person = self.person(caller.tenant_id, caller.actor.id).await?;
         let key = person.and_then(|person| wallet_key(&person.login).ok()).ok_or_else(|| {
-            let message = "this person has no wallet: the name to sign in with is no public key of Casper";
+            let message = "this person has no wallet: their login is not a Casper public key";
             Refusal::new(409, "NO_WALLET", message)
         })?;
         Ok((instance, record, key.to_hex_string()))

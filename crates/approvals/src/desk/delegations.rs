@@ -98,7 +98,7 @@ impl Desk {
         let others = delegators.iter().filter(|person| person.id != absent && is_away(person)).count();
         if others >= STOOD_IN_FOR_MAX {
             let message =
-                format!("{} already stands in for {others} people; choose another person", found.name);
+                format!("{} is already the delegate for {others} people; choose another person", found.name);
             return Err(Refusal::new(409, "DELEGATE_BUSY", message));
         }
         Ok(found.named())

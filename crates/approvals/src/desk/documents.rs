@@ -28,7 +28,7 @@ impl Desk {
     ) -> Result<Instance, Refusal> {
         let kib_max = self.0.config.document_kib_max;
         if content.len() > kib_max.saturating_mul(1_024) {
-            let message = format!("a document has {kib_max} KiB at most");
+            let message = format!("a document is limited to {kib_max} KiB");
             return Err(Refusal::new(413, "PAYLOAD_TOO_LARGE", message));
         }
         let (sha256, bytes) = (hash_of_document(&content), content.len() as u64);
@@ -93,5 +93,5 @@ fn key_of(tenant_id: TenantId, sha256: Hash) -> String {
 /// The refusal while the object store fails; its own words are for the log.
 fn archive_away(problem: &str) -> Refusal {
     tracing::warn!(component = "approvals", problem, "Object store of documents failed");
-    Refusal::new(503, "DOCUMENTS_UNAVAILABLE", "the object store of documents does not answer; try again")
+    Refusal::new(503, "DOCUMENTS_UNAVAILABLE", "the object store for documents is not responding; try again")
 }

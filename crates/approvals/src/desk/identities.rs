@@ -61,7 +61,7 @@ impl Desk {
         (code, state): (Result<&str, &str>, &str),
         address: IpAddr,
     ) -> Result<SignedIn, Refusal> {
-        let unknown = || Refusal::unauthorized("the attempt to sign in is unknown or too old: begin again");
+        let unknown = || Refusal::unauthorized("the sign-in attempt is unknown or has expired; start again");
         let sealed = URL_SAFE_NO_PAD.decode(state).map_err(|_| unknown())?;
         let opened = self.0.sealer.open(&sealed, PLACE).map_err(|_| unknown())?;
         let attempt: Attempt = serde_json::from_slice(&opened).map_err(|_| unknown())?;
@@ -81,7 +81,7 @@ impl Desk {
         let Some((tenant_id, person)) = account else {
             metrics::count_sign_in("refused");
             return Err(Refusal::unauthorized(
-                "this account belongs to no person of the organization: ask for an invitation",
+                "this account is not linked to anyone in the organization; ask for an invitation",
             ));
         };
         self.open_session(tenant_id, person, Method::OpenId).await

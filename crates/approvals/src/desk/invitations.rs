@@ -80,7 +80,7 @@ impl Desk {
     /// The invitation is unknown, used or too old, the password does not fit, or there were too many attempts.
     pub async fn accept(&self, token: &str, password: &str, address: IpAddr) -> Result<SignedIn, Refusal> {
         let unknown =
-            || Refusal::unauthorized("the invitation is unknown, used or too old: ask for another one");
+            || Refusal::unauthorized("the invitation is unknown, used or expired; ask for a new one");
         let (tenant_id, id) = invited(token).ok_or_else(unknown)?;
         self.admit(&format!("{tenant_id}|{id}"), address)?;
         let problems = problems(None, None, Some(password));

@@ -84,7 +84,11 @@ impl Desk {
     fn action_rules(&self) -> Result<&dyn ActionRules, Refusal> {
         let rules = self.0.action_rules.get().map(AsRef::as_ref);
         rules.ok_or_else(|| {
-            Refusal::new(409, "NO_DELIVERIES", "this node has no deliveries, which would carry the messages")
+            Refusal::new(
+                409,
+                "NO_DELIVERIES",
+                "this node cannot send notifications because deliveries are not enabled",
+            )
         })
     }
 
@@ -136,7 +140,8 @@ impl Desk {
                 return Err(Refusal::invalid(&problems));
             }
             if self.sender(caller.tenant_id).await?.is_none() {
-                let message = "the organization sends no messages: an administrator sets how they go";
+                let message =
+                    "the organization has no notification sender; an administrator must configure one";
                 return Err(Refusal::new(409, "NO_SENDER", message));
             }
         }

@@ -316,7 +316,7 @@ impl Desk {
                         person = %caller.actor.id,
                         "Signing key can't be opened: approvals.secrets_key is not the one that it was sealed with"
                     );
-                    Refusal::new(500, "SIGNING_UNAVAILABLE", "the node can't open this person's signing key")
+                    Refusal::new(500, "SIGNING_UNAVAILABLE", "the node cannot decrypt this person's signing key")
                 })?;
                 Ok((*key_id, Some(SecretKey::from_seed(seed))))
             }
@@ -368,13 +368,12 @@ fn rejected(rejection: Rejection) -> Refusal {
 
 /// Others were faster each time.
 fn busy() -> Refusal {
-    Refusal::new(409, "BUSY", "others act on this approval at the same time; nothing was done, try again")
+    Refusal::new(409, "BUSY", "this approval is being modified concurrently; nothing was changed, try again")
 }
 
 /// The event that a person with a key of their own is to sign, and to send to `…/events`.
 fn unsigned(draft: &Draft) -> Refusal {
-    let message =
-        "this person's events are signed by the person: sign `details.event` and post it to `…/events`";
+    let message = "this person signs their own events; sign `details.event` and post it to `…/events`";
     Refusal::new(428, "SIGNATURE_REQUIRED", message).with(json!({ "event": {
         "tenant_id": draft.stream.tenant_id,
         "store_id": draft.stream.store_id,

@@ -88,7 +88,7 @@ impl Desk {
         let lock = self.lock_people_as(by).await?;
         self.require_free_login(tenant_id, &login).await?;
         if tables::people_count(&self.0.engine, tenant_id).await? >= PEOPLE_MAX {
-            let message = format!("the organization has {PEOPLE_MAX} people already, which is its limit");
+            let message = format!("the organization has reached its limit of {PEOPLE_MAX} people");
             return Err(Refusal::new(409, "TOO_MANY_PEOPLE", message));
         }
         let id = AgentId::random();
@@ -246,7 +246,7 @@ impl Desk {
         let key = lookalike_key(login);
         let similar = tables::people::similar_logins(&self.0.engine, tenant_id, key.clone()).await?;
         match similar.iter().any(|other| lookalike_key(other) == key) {
-            true => Err(Refusal::new(409, "DUPLICATE_ENTRY", "another person signs in with that name")),
+            true => Err(Refusal::new(409, "DUPLICATE_ENTRY", "another person already uses this login")),
             false => Ok(()),
         }
     }

@@ -78,7 +78,7 @@ impl Desk {
         caller: &Caller,
         number: u64,
     ) -> Result<(Box<RawValue>, ProofAnswer), Refusal> {
-        let unknown = || Refusal::not_found("event of an approval");
+        let unknown = || Refusal::not_found("approval event");
         let stream = stream_of(caller.tenant_id);
         let mut events = self.line().reader.read(ReadQuery::from(stream, number, 1)).await?.events;
         events.retain(|event| {

@@ -61,7 +61,7 @@ impl Desk {
         let login = normalized(typed);
         let wrong = || {
             metrics::count_sign_in("refused");
-            Refusal::unauthorized("the organization, the name or the password is wrong")
+            Refusal::unauthorized("incorrect organization, login or password")
         };
         // No person has such a name, and it may be too long to count attempts under.
         if problem_of_name(&login).is_some() && problem_of_name(typed).is_some() {
@@ -158,7 +158,7 @@ impl Desk {
         let person = self.person(caller.tenant_id, caller.actor.id).await?;
         let kept = person.and_then(|person| person.password);
         if !self.0.passwords.is_right(current, kept.as_deref()).await? {
-            return Err(Refusal::unauthorized("the present password is wrong"));
+            return Err(Refusal::unauthorized("the current password is incorrect"));
         }
         self.0.attempts.refund(&name, address);
         let problems = problems(None, None, Some(&new));
@@ -202,5 +202,5 @@ impl Desk {
 
 fn limited(seconds: u64) -> Refusal {
     metrics::count_sign_in("limited");
-    Refusal::too_many("too many attempts to sign in; wait", seconds)
+    Refusal::too_many("too many sign-in attempts; try again later", seconds)
 }

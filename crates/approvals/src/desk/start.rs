@@ -22,17 +22,17 @@ use crate::refusal::Refusal;
 
 const KEY_BYTES_MAX: usize = 255;
 
-/// An approval to be begun.
+/// A new approval request.
 #[derive(Debug, Clone, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = NewApproval)]
 pub struct NewInstance {
-    /// The workflow, which former clients call the template.
+    /// The workflow, which legacy clients call the template.
     #[serde(alias = "templateId")]
     pub workflow_id: Uuid,
-    /// Its subject, in words.
+    /// The request's title.
     pub title: String,
-    /// The data that conditions are checked on.
+    /// The data that conditions are evaluated against.
     #[serde(default)]
     pub data: Value,
 }

@@ -108,7 +108,7 @@ impl Desk {
         let wrong = || {
             metrics::count_sign_in("refused");
             Refusal::unauthorized(
-                "the wallet's answer is wrong, too old or used, or the wallet belongs to no person of the organization",
+                "the wallet's response is invalid, expired or already used, or the wallet does not belong to anyone in the organization",
             )
         };
         let sealed = URL_SAFE_NO_PAD.decode(nonce).map_err(|_| wrong())?;

@@ -37,8 +37,7 @@ impl Desk {
         let with_wallets = self.staff(tenant_id, Person::has_wallet).await?;
         let mut problems = definition.problems_of_staff(&staff, &with_wallets);
         if definition.on_chain && !self.0.config.casper.registers() {
-            let message =
-                "this node registers nothing: `approvals.casper` needs a chain, a contract and a key";
+            let message = "on-chain registration is not configured: `approvals.casper` needs a chain, a contract and a key";
             problems.push(Problem::new("onChain", message));
         }
         Ok(problems)

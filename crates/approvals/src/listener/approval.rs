@@ -20,42 +20,42 @@ use crate::registration::{Registration, ShownRegistration};
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Approval {
-    /// Its id.
+    /// The approval's ID.
     id: Uuid,
-    /// Its subject, in words.
+    /// The request's title.
     title: String,
     /// `DRAFT`, `PENDING_APPROVAL`, `ESCALATED`, `APPROVED`, `REJECTED`, `CANCELLED` or `EXPIRED`. It is `UNDETERMINED` if the
     /// request ended in a state without a clear outcome, in a workflow published by an earlier release.
     status: &'static str,
-    /// The state of its workflow that it is in.
+    /// The current workflow state.
     current_state: Option<PresentState>,
-    /// The workflow that it began with.
+    /// The workflow that it was created from.
     workflow_id: Uuid,
     /// The workflow's name.
     workflow_name: String,
-    /// The workflow's version, which stays for this approval.
+    /// The workflow version, which is fixed for this approval.
     workflow_version: u32,
     /// The hash of that version.
     #[schema(value_type = String)]
     workflow_hash: Hash,
-    /// The data that conditions are checked on.
+    /// The data that conditions are evaluated against.
     data: Value,
     /// The person who requested it.
     requester: Named,
-    /// People who were asked for a decision in this state.
+    /// People assigned to decide in this state.
     assignees: Vec<Named>,
-    /// Roles whose people were asked for one.
+    /// Roles assigned to decide in this state.
     assigned_roles: BTreeSet<String>,
-    /// Open decisions, which need further people's decisions to take effect.
+    /// Pending votes that have not reached a quorum.
     votes: Vec<OpenVote>,
     /// Its documents by name.
     documents: BTreeMap<String, Document>,
     /// The next deadline.
     #[schema(value_type = Option<String>, format = "date-time")]
     due_at: Option<Timestamp>,
-    /// Whether the time for this state is over.
+    /// Whether the request is overdue in this state.
     is_late: bool,
-    /// The hash of the decision, once it has ended: the proofs' list and a chain have it.
+    /// The decision hash, once the request has ended. It also appears in the list of proofs and on chain.
     #[schema(value_type = Option<String>)]
     proof_hash: Option<Hash>,
     /// Its registration on a chain.
@@ -96,20 +96,20 @@ pub(super) struct Approval {
 struct PresentState {
     /// Its number in the workflow.
     id: u8,
-    /// Its name for people.
+    /// The display name.
     name: String,
 }
 
-/// A person's open decision, which needs further people's decisions to take effect.
+/// A pending vote that has not reached a quorum.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ApprovalVote)]
 struct OpenVote {
-    /// The state that it is for.
+    /// The target state.
     to_state: u8,
     /// The person's name.
     by: String,
-    /// The number of its event, by which it is withdrawn.
+    /// The number of the vote's event, used to withdraw it.
     number: u64,
 }
 

@@ -53,21 +53,21 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .layer(Extension(stream::OpenStreams::default()))
 }
 
-/// Which lines of the trail.
+/// Pagination parameters for the audit trail.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Behind {
-    /// `next` of the page before, which is the number of the last event that was looked at. Also called `after`.
+    /// The `next` value from the previous page: the number of the last event scanned. Alias: `after`.
     #[serde(default, alias = "after")]
     cursor: u64,
-    /// Lines on the page: 20 if absent, 1 to 100. A page may have fewer and go on.
+    /// Page size, 1 to 100. Defaults to 20. A short page is not necessarily the last.
     limit: Option<usize>,
 }
 
-/// The organization's trail, the oldest line first.
+/// List the organization's audit trail, oldest first.
 #[utoipa::path(get, path = "/", operation_id = "list_trail", tag = "trail", params(Behind), responses(
-    (status = 200, description = "The page", body = Listed<Line>)))]
+    (status = 200, description = "A page of audit entries", body = Listed<Line>)))]
 async fn list(
     State(desk): State<Desk>,
     caller: Caller,
@@ -83,9 +83,9 @@ async fn list(
     Ok(listed(lines, next))
 }
 
-/// Lines of the trail for clients without event streams, which ask again with the last number.
+/// Poll the audit trail from the last event number, for clients that cannot use event streams.
 #[utoipa::path(get, path = "/poll", operation_id = "poll_trail", tag = "trail", params(Behind), responses(
-    (status = 200, description = "The page", body = Listed<Line>)))]
+    (status = 200, description = "A page of audit entries", body = Listed<Line>)))]
 async fn poll(
     desk: State<Desk>,
     caller: Caller,
@@ -96,11 +96,11 @@ async fn poll(
     list(desk, caller, access, room, behind).await
 }
 
-/// The trail of one approval, with the names of its states.
+/// Get an approval's audit trail, including state names.
 #[utoipa::path(get, path = "/instance/{id}", operation_id = "list_approval_trail", tag = "trail",
     params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "Its lines", body = Whole<Line>),
-    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+    (status = 200, description = "The audit entries", body = Whole<Line>),
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it")))]
 async fn of_instance(
     State(desk): State<Desk>,
     caller: Caller,
@@ -117,8 +117,8 @@ async fn of_instance(
 #[utoipa::path(get, path = "/instance/{id}/proof", operation_id = "get_proof_of_trail", tag = "trail",
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The proof", body = Done<Proof>),
-    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read"),
-    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet")))]
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it"),
+    (status = 409, description = "`NOT_COMMITTED`: an event is not covered by a commitment yet")))]
 async fn proof(
     State(desk): State<Desk>,
     caller: Caller,
@@ -129,7 +129,7 @@ async fn proof(
     prove((&desk, &caller), &access, &room, id, false).await
 }
 
-/// The format of an exported trail.
+/// The format of an audit trail export.
 #[derive(Clone, Copy, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum Format {
@@ -139,12 +139,12 @@ enum Format {
     Excel,
 }
 
-/// Which part of the trail, and as what.
+/// The range and format of an audit trail export.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Export {
-    /// `x-next-cursor` of the export before. Also called `after`.
+    /// The `x-next-cursor` value from the previous export. Alias: `after`.
     #[serde(default, alias = "after")]
     cursor: u64,
     /// `csv` if absent. `excel` is CSV with a byte order mark and times that a spreadsheet recognizes.
@@ -156,8 +156,8 @@ struct Export {
     delimiter: Option<Delimiter>,
 }
 
-/// Up to 5,000 lines of the trail as a file. The header `x-next-cursor` names where the next one begins; it is empty
-/// on the last one.
+/// Export up to 5,000 audit entries as a file. The `x-next-cursor` header contains the cursor for the next file, and is empty for the
+/// last one.
 #[utoipa::path(get, path = "/export", operation_id = "export_trail", tag = "trail", params(Export), responses(
     (status = 200, description = "The file", content((Vec<Line> = "application/json"), (String = "text/csv")))))]
 async fn export(
@@ -196,12 +196,12 @@ async fn export(
     Ok((headers, text))
 }
 
-/// Whether an approval's events, receipts and commitments hold, as they are in the store now.
+/// Verify an approval's stored events, receipts and commitments.
 #[utoipa::path(get, path = "/verify/{id}", operation_id = "verify_approval", tag = "trail",
     params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "What was found", body = Done<Verdict>),
+    (status = 200, description = "The verification result", body = Done<Verdict>),
     (status = 404, description = "`NOT_FOUND`"),
-    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet")))]
+    (status = 409, description = "`NOT_COMMITTED`: an event is not covered by a commitment yet")))]
 async fn verified(
     State(desk): State<Desk>,
     caller: Caller,
@@ -215,18 +215,18 @@ async fn verified(
     judged(written(&desk.prove(&caller, id, false).await?)?).await
 }
 
-/// An event of an approval with its way to a commitment: the members are the files of `bowline verify proof`.
+/// An approval event with its inclusion proof. The members are the input files for `bowline verify proof`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ApprovalEventProof)]
 struct EventProof {
     /// The event as it was signed, with its receipt.
     #[schema(value_type = SequencedEvent)]
     event: Box<RawValue>,
-    /// Its way to a commitment.
+    /// The inclusion proof.
     proof: Inclusion,
 }
 
-/// The way of an event to the root of a commitment.
+/// The Merkle path from an event to a commitment's root.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ApprovalEventInclusion)]
 struct Inclusion {
@@ -248,12 +248,12 @@ struct Inclusion {
     proof_path: Vec<Hash>,
 }
 
-/// One event of an approval with its way to a commitment.
+/// Get an approval event with its inclusion proof.
 #[utoipa::path(get, path = "/transition/{number}/proof", operation_id = "prove_approval_event", tag = "trail",
     params(("number" = u64, Path, description = "The event's number in the trail")), responses(
     (status = 200, description = "The event and its proof", body = Done<EventProof>),
     (status = 404, description = "`NOT_FOUND`: no approval that the caller may read has such an event"),
-    (status = 409, description = "`NOT_COMMITTED`: it is in no commitment yet")))]
+    (status = 409, description = "`NOT_COMMITTED`: the event is not covered by a commitment yet")))]
 async fn of_event(
     State(desk): State<Desk>,
     caller: Caller,
@@ -273,22 +273,22 @@ async fn of_event(
     Ok(done(EventProof { event, proof }))
 }
 
-/// Readers of the trail's event stream.
+/// The status of the audit event stream.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = TrailReaders)]
 struct Readers {
     /// `true`.
     active: bool,
-    /// The organization's readers at this process.
+    /// Number of the organization's subscribers connected to this process.
     connected_clients: u64,
     /// The number of the trail's last event.
     last_number: u64,
 }
 
-/// How many readers follow the trail here, and how far it is.
+/// Get the audit stream's subscriber count on this process and its latest event number.
 #[utoipa::path(get, path = "/stream/status", operation_id = "count_trail_readers", tag = "trail", responses(
-    (status = 200, description = "The readers", body = Done<Readers>)))]
+    (status = 200, description = "The stream status", body = Done<Readers>)))]
 async fn stream_status(
     State(desk): State<Desk>,
     caller: Caller,

@@ -36,14 +36,14 @@ pub(super) fn routes(openid: Option<OpenId>) -> OpenApiRouter<Desk> {
         .layer(Extension(openid))
 }
 
-/// A session that has just begun.
+/// A new session.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = SignedInSession)]
 struct Session {
-    /// The token for further requests, as a bearer token. No later answer has it.
+    /// The bearer token for subsequent requests. It is returned only once.
     token: String,
-    /// The session's last moment.
+    /// When the session expires.
     #[schema(value_type = String, format = "date-time")]
     expires_at: Timestamp,
     /// The person.
@@ -65,7 +65,7 @@ fn opened(signed_in: &SignedIn) -> Json<Done<Session>> {
     })
 }
 
-/// A person's name and password.
+/// A person's login and password.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = PersonCredentials)]
@@ -75,13 +75,13 @@ struct Credentials {
     organization_id: Option<TenantId>,
     /// The organization's name or ID, as listed by an `ORGANIZATION_REQUIRED` error.
     organization: Option<String>,
-    /// The name to sign in with.
+    /// The login name.
     login: String,
     /// The password.
     password: String,
 }
 
-/// Sign in with a name and a password.
+/// Sign in with a login and password.
 #[utoipa::path(post, path = "/login", operation_id = "sign_in", tag = "sign-in", security(()),
     request_body = Credentials, responses(
     (status = 409, description = "`ORGANIZATION_REQUIRED`: choose from `details.organizations`; `BUSY`"),
@@ -96,7 +96,7 @@ async fn sign_in(
     Ok(opened(&desk.sign_in_with_password(&filter, (&login, &password), address).await?))
 }
 
-/// A wallet that a person wants to sign in with.
+/// The wallet to sign in with.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = SigningWallet)]
@@ -104,35 +104,35 @@ struct Wallet {
     /// The organization's ID. If omitted, the node finds the organization from the credentials.
     #[schema(value_type = Option<String>, format = "uuid")]
     organization_id: Option<TenantId>,
-    /// The wallet's public key, as Casper writes it.
+    /// The wallet's public key, in Casper format.
     public_key: String,
 }
 
-/// A text for a wallet to sign.
+/// A challenge for a wallet to sign.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = WalletChallenge)]
 struct SignInText {
-    /// The mark by which the node recognizes its text.
+    /// The nonce that identifies the challenge.
     nonce: String,
-    /// The text.
+    /// The message to sign.
     message: String,
-    /// The last moment for it.
+    /// When the challenge expires.
     #[schema(value_type = String, format = "date-time")]
     expires_at: Timestamp,
 }
 
-/// Get a text for a wallet to sign.
+/// Get a challenge for a wallet to sign.
 #[utoipa::path(post, path = "/nonce", operation_id = "begin_wallet_sign_in", tag = "sign-in",
     security(()), request_body = Wallet,
-    responses((status = 200, description = "The text", body = Done<SignInText>), SignInRefusals))]
+    responses((status = 200, description = "The challenge", body = Done<SignInText>), SignInRefusals))]
 async fn nonce(State(desk): State<Desk>, JsonBody(wallet): JsonBody<Wallet>) -> Answer<SignInText> {
     let Challenge { nonce, message, until } =
         desk.wallet_challenge(wallet.organization_id, &wallet.public_key)?;
     Ok(done(SignInText { nonce, message, expires_at: until }))
 }
 
-/// A text that a wallet has signed.
+/// A challenge signed by a wallet.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = SignedWalletChallenge)]
@@ -142,15 +142,15 @@ struct SignedNonce {
     organization_id: Option<TenantId>,
     /// The organization's name or ID, as listed by an `ORGANIZATION_REQUIRED` error.
     organization: Option<String>,
-    /// The wallet's public key, as Casper writes it.
+    /// The wallet's public key, in Casper format.
     public_key: String,
-    /// The text's mark.
+    /// The challenge's nonce.
     nonce: String,
     /// The signature in hex.
     signature: String,
 }
 
-/// Sign in with a text that a wallet has signed. It works once.
+/// Sign in with a wallet-signed challenge. Each challenge can be used once.
 #[utoipa::path(post, path = "/wallet", operation_id = "sign_in_by_wallet", tag = "sign-in", security(()),
     request_body = SignedNonce,
     responses(
@@ -171,10 +171,12 @@ async fn sign_in_by_wallet(
 type Provider = Extension<Option<OpenId>>;
 
 fn there(openid: Option<OpenId>) -> Result<OpenId, Refusal> {
-    openid.ok_or_else(|| Refusal::new(404, "NOT_FOUND", "no OpenID provider is set: see `approvals.openid`"))
+    openid.ok_or_else(|| {
+        Refusal::new(404, "NOT_FOUND", "no OpenID provider is configured; see `approvals.openid`")
+    })
 }
 
-/// A sign-in with the OpenID provider that begins.
+/// A request to start an OpenID sign-in.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = OpenIdBeginning)]
@@ -184,25 +186,25 @@ struct Beginning {
     organization_id: Option<TenantId>,
     /// The organization's name or ID, as listed by an `ORGANIZATION_REQUIRED` error.
     organization: Option<String>,
-    /// The invitation that a first sign-in needs.
+    /// The invitation, required for the first sign-in.
     invitation: Option<String>,
 }
 
-/// The provider's page for one sign-in.
+/// The provider's authorization page for a sign-in.
 #[derive(Serialize, ToSchema)]
 #[schema(as = OpenIdPage)]
 struct ProviderPage {
-    /// Its address.
+    /// The authorization URL.
     url: String,
-    /// A text that the provider gives back with the code. The client compares the two.
+    /// A value that the provider returns with the code. The client must check that it matches.
     state: String,
 }
 
-/// Get the OpenID provider's page for a sign-in.
+/// Start an OpenID sign-in and get the authorization URL.
 #[utoipa::path(post, path = "/openid", operation_id = "begin_openid_sign_in", tag = "sign-in",
     security(()), request_body = Beginning,
-    responses((status = 200, description = "The page", body = Done<ProviderPage>),
-    (status = 404, description = "`NOT_FOUND`: the settings name no provider"), SignInRefusals))]
+    responses((status = 200, description = "The authorization URL", body = Done<ProviderPage>),
+    (status = 404, description = "`NOT_FOUND`: no provider is configured"), SignInRefusals))]
 async fn begin_with_openid(
     State(desk): State<Desk>,
     Extension(openid): Provider,
@@ -215,7 +217,7 @@ async fn begin_with_openid(
     Ok(done(ProviderPage { url, state }))
 }
 
-/// What the OpenID provider sends the browser back with.
+/// The callback parameters from the OpenID provider.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = OpenIdReturn)]
@@ -224,16 +226,16 @@ struct Return {
     code: Option<String>,
     /// The provider's error and its description, if it sent no code. The node logs it.
     error: Option<String>,
-    /// The text that the sign-in began with.
+    /// The `state` value issued when the sign-in started.
     state: String,
 }
 
-/// Sign in with what the OpenID provider answered.
+/// Complete an OpenID sign-in with the provider's response.
 #[utoipa::path(post, path = "/openid/finish", operation_id = "finish_openid_sign_in", tag = "sign-in", security(()),
     request_body = Return, responses(
     (status = 409, description = "`ORGANIZATION_REQUIRED`: choose from `details.organizations`; `DUPLICATE_ENTRY`; `BUSY`"),
     (status = 200, description = "The session", body = Done<Session>),
-    (status = 404, description = "`NOT_FOUND`: the settings name no provider"), SignInRefusals))]
+    (status = 404, description = "`NOT_FOUND`: no provider is configured"), SignInRefusals))]
 async fn finish_with_openid(
     State(desk): State<Desk>,
     Extension(openid): Provider,
@@ -246,7 +248,7 @@ async fn finish_with_openid(
     Ok(opened(&signed_in))
 }
 
-/// An invitation with the password that its person chooses.
+/// An invitation and the invitee's chosen password.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AcceptedInvitation)]
@@ -257,7 +259,7 @@ struct Acceptance {
     password: String,
 }
 
-/// Take an invitation: its person chooses a password, and is signed in.
+/// Accept an invitation, set a password and sign in.
 #[utoipa::path(post, path = "/accept", operation_id = "accept_invitation", tag = "sign-in", security(()),
     request_body = Acceptance,
     responses((status = 409, description = "`BUSY`"),
@@ -281,10 +283,10 @@ pub(super) struct SignedOut {
 
 pub(super) const SIGNED_OUT: SignedOut = SignedOut { signed_out: true };
 
-/// End the session of this request.
+/// End the current session.
 #[utoipa::path(post, path = "/logout", operation_id = "sign_out", tag = "sign-in",
     request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "It has ended", body = Done<SignedOut>)))]
+    (status = 200, description = "The session has ended", body = Done<SignedOut>)))]
 async fn sign_out(
     State(desk): State<Desk>,
     caller: Caller,
@@ -297,7 +299,7 @@ async fn sign_out(
     Ok(done(SIGNED_OUT))
 }
 
-/// A caller as the node knows it.
+/// The authenticated caller.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = SignedInCaller)]
@@ -317,7 +319,7 @@ struct Me {
     stands_in_for: Vec<Absent>,
 }
 
-/// The caller, with roles and the absent people whom the caller represents.
+/// Get the caller, their roles and the absent people they represent.
 #[utoipa::path(get, path = "/me", operation_id = "show_caller", tag = "sign-in", responses(
     (status = 200, description = "The caller", body = Done<Me>)))]
 async fn me(caller: Caller) -> Json<Done<Me>> {
@@ -326,18 +328,18 @@ async fn me(caller: Caller) -> Json<Done<Me>> {
     done(Me { id, name, roles, organization_id: tenant_id, stands_in_for: absent })
 }
 
-/// A new password with the present one.
+/// A password change request.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = PasswordChange)]
 struct NewPassword {
-    /// The present one.
+    /// The current password.
     current_password: String,
-    /// The new one, 12 to 1,000 characters.
+    /// The new password, 12 to 1,000 characters.
     new_password: String,
 }
 
-/// A password that was changed.
+/// The result of a password change.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangedPassword)]
 struct Changed {
@@ -345,11 +347,11 @@ struct Changed {
     changed: bool,
 }
 
-/// Change the caller's password. All sessions of the person end.
+/// Change the caller's password and end all of their sessions.
 #[utoipa::path(post, path = "/password", operation_id = "change_password", tag = "sign-in",
     request_body = NewPassword, responses(
-    (status = 200, description = "It is changed", body = Done<Changed>),
-    (status = 401, description = "No valid credential, or the present password is wrong")))]
+    (status = 200, description = "The password was changed", body = Done<Changed>),
+    (status = 401, description = "No valid credential, or the current password is incorrect")))]
 async fn change_password(
     State(desk): State<Desk>,
     caller: Caller,

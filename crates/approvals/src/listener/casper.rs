@@ -55,7 +55,7 @@ pub(super) fn switches(chain: Option<Casper>, neighbours: Networks) -> OpenApiRo
 }
 
 fn there(chain: Option<Casper>) -> Result<Casper, Refusal> {
-    chain.ok_or_else(|| Refusal::new(404, "NOT_FOUND", "no chain is set: see `approvals.casper`"))
+    chain.ok_or_else(|| Refusal::new(404, "NOT_FOUND", "no chain is configured; see `approvals.casper`"))
 }
 
 /// The state of the connections to the chain.
@@ -67,23 +67,23 @@ struct Connection {
     chain: Option<String>,
     /// Whether the node registers approvals there.
     registers: bool,
-    /// Whether it answers.
+    /// Whether the chain is reachable.
     available: bool,
     /// The time of its newest block.
     #[schema(value_type = Option<String>, format = "date-time")]
     newest_block_at: Option<Timestamp>,
-    /// Why it does not answer.
+    /// Why the chain is unreachable.
     problem: Option<String>,
-    /// What operators have switched.
+    /// The runtime settings.
     switches: Switches,
-    /// Whether the sidecar's events arrive.
+    /// Whether sidecar events are being received.
     sse_connected: bool,
 }
 
-/// How the node is connected to the chain.
+/// Get the status of the node's connections to the chain.
 #[utoipa::path(get, path = "/status", operation_id = "casper_connection", tag = "casper", responses(
     (status = 200, description = "The connections", body = Done<Connection>),
-    (status = 404, description = "`NOT_FOUND`: the settings name no chain")))]
+    (status = 404, description = "`NOT_FOUND`: no chain is configured")))]
 async fn status(caller: Caller, access: Access, Extension(chain): Chain) -> Answer<Connection> {
     let _turn = access.turn(Work::Sends, caller.tenant_id).await?;
     let chain = there(chain)?;
@@ -100,16 +100,16 @@ async fn status(caller: Caller, access: Access, Extension(chain): Chain) -> Answ
     }))
 }
 
-/// A deploy with its result, as a node of the chain writes it.
+/// A deploy and its result, in the Casper node's format.
 #[derive(Serialize, ToSchema)]
 #[schema(as = CasperDeploy, value_type = Object)]
 struct Deploy(Value);
 
-/// A deploy with its result, from the chain.
+/// Get a deploy and its result from the chain.
 #[utoipa::path(get, path = "/deploy/{hash}", operation_id = "get_casper_deploy", tag = "casper",
     params(("hash" = String, Path, description = "The deploy's hash")), responses(
     (status = 200, description = "The deploy", body = Done<Deploy>),
-    (status = 404, description = "`NOT_FOUND`: the chain does not know it, or the settings name no chain"),
+    (status = 404, description = "`NOT_FOUND`: it does not exist on the chain, or no chain is configured"),
     (status = 502, description = "`CHAIN_REFUSED`"),
     (status = 503, description = "`CHAIN_UNAVAILABLE`, or the node is overloaded or draining")))]
 async fn deploy(
@@ -125,7 +125,7 @@ async fn deploy(
     Ok(done(Deploy(there(chain)?.read("info_get_deploy", asked).await?)))
 }
 
-/// An account of the chain.
+/// An account on the chain.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = CasperAccount)]
@@ -135,15 +135,15 @@ struct Account {
     public_key: PublicKey,
     /// Its address on the chain.
     account_hash: String,
-    /// What its main purse has, in motes: a text, since it may be too large for a number.
+    /// The main purse's balance in motes, as a string because it may be too large for a number.
     balance: Value,
 }
 
-/// The balance of an account, from the chain.
+/// Get an account's balance from the chain.
 #[utoipa::path(get, path = "/account/{key}", operation_id = "get_casper_account", tag = "casper",
     params(("key" = String, Path, description = "The account's public key in hex")), responses(
     (status = 200, description = "The account", body = Done<Account>),
-    (status = 404, description = "`NOT_FOUND`: the chain does not know it, or the settings name no chain"),
+    (status = 404, description = "`NOT_FOUND`: it does not exist on the chain, or no chain is configured"),
     (status = 502, description = "`CHAIN_REFUSED`"),
     (status = 503, description = "`CHAIN_UNAVAILABLE`, or the node is overloaded or draining")))]
 async fn account(
@@ -165,16 +165,16 @@ async fn account(
 fn with_contract(chain: Option<Casper>) -> Result<(Casper, String), Refusal> {
     let chain = there(chain)?;
     let contract = chain.contract().ok_or_else(|| {
-        Refusal::new(404, "NOT_FOUND", "no contract is set: see `approvals.casper.contract`")
+        Refusal::new(404, "NOT_FOUND", "no contract is configured; see `approvals.casper.contract`")
     })?;
     Ok((chain, contract))
 }
 
-/// The contract's own record of a registration, under the number that it gave.
+/// Get the contract's record of a registration by its number.
 #[utoipa::path(get, path = "/workflow/{number}", operation_id = "get_casper_record", tag = "casper",
     params(("number" = String, Path, description = "The number")), responses(
     (status = 200, description = "The record", body = Done<ContractRecord>),
-    (status = 404, description = "`NOT_FOUND`: there is no such record, or the settings name no chain or no contract"),
+    (status = 404, description = "`NOT_FOUND`: the record does not exist, or no chain or contract is configured"),
     (status = 502, description = "`CHAIN_REFUSED`"),
     (status = 503, description = "`CHAIN_UNAVAILABLE`, or the node is overloaded or draining")))]
 async fn record(
@@ -186,24 +186,24 @@ async fn record(
     let _turn = access.turn(Work::Sends, caller.tenant_id).await?;
     let (chain, contract) = with_contract(chain)?;
     if number.is_empty() || number.len() > DIGITS_MAX || !number.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(Refusal::field("number", "is no number that the contract gives"));
+        return Err(Refusal::field("number", "is not a valid registration number"));
     }
     let found = chain.record(&contract, &number).await?;
-    Ok(done(found.ok_or_else(|| Refusal::not_found("record of the contract"))?))
+    Ok(done(found.ok_or_else(|| Refusal::not_found("contract record"))?))
 }
 
-/// How many registrations the contract has taken.
+/// The number of registrations in the contract.
 #[derive(Serialize, ToSchema)]
 #[schema(as = CasperRecordCount)]
 struct Count {
-    /// The number in digits.
+    /// The count as a decimal string.
     count: String,
 }
 
-/// How many registrations the contract has taken.
+/// The number of registrations in the contract.
 #[utoipa::path(get, path = "/workflow-count", operation_id = "count_casper_records", tag = "casper", responses(
     (status = 200, description = "The number", body = Done<Count>),
-    (status = 404, description = "`NOT_FOUND`: the settings name no chain or no contract"),
+    (status = 404, description = "`NOT_FOUND`: no chain or contract is configured"),
     (status = 502, description = "`CHAIN_REFUSED`"),
     (status = 503, description = "`CHAIN_UNAVAILABLE`, or the node is overloaded or draining")))]
 async fn record_count(caller: Caller, access: Access, Extension(chain): Chain) -> Answer<Count> {
@@ -249,21 +249,21 @@ impl FromRequestParts<Desk> for Neighbour {
     }
 }
 
-/// The switches to change; absent ones stay.
+/// The settings to change; omitted settings are unchanged.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = CasperSwitchWish)]
 struct Wish {
-    /// Whether the sidecar is asked before a node.
+    /// Whether to query the sidecar before a node.
     use_sidecar: Option<bool>,
-    /// Whether its events are followed.
+    /// Whether to subscribe to the sidecar's events.
     sse_enabled: Option<bool>,
 }
 
-/// Switch the ways to the chain, until the process ends.
+/// Change how the node connects to the chain. Changes last until the process exits.
 #[utoipa::path(put, path = "/casper", operation_id = "switch_casper", tag = "casper", request_body = Wish, responses(
-    (status = 200, description = "The switches as they are now", body = Done<Switches>),
-    (status = 404, description = "`NOT_FOUND`: the settings name no chain")))]
+    (status = 200, description = "The updated settings", body = Done<Switches>),
+    (status = 404, description = "`NOT_FOUND`: no chain is configured")))]
 async fn switch(
     Operator: Operator,
     Extension(chain): Chain,
@@ -272,7 +272,7 @@ async fn switch(
     Ok(done(there(chain)?.switch(use_sidecar, sse_enabled)))
 }
 
-/// A connection that is opened anew.
+/// The result of a reconnect request.
 #[derive(Serialize, ToSchema)]
 #[schema(as = CasperReconnection)]
 struct Reconnection {
@@ -280,19 +280,19 @@ struct Reconnection {
     reconnecting: bool,
 }
 
-/// Open the connection to the sidecar's events anew. A program on the node's own machine needs no credential.
+/// Reconnect to the sidecar's event stream. Requests from the node's own host need no credential.
 #[utoipa::path(post, path = "/sse/reconnect", operation_id = "reconnect_casper_events", tag = "casper",
     request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "It is under way", body = Done<Reconnection>),
-    (status = 404, description = "`NOT_FOUND`: the settings name no chain"),
-    (status = 409, description = "`SSE_DISABLED`: the events are switched off")))]
+    (status = 200, description = "The reconnect has started", body = Done<Reconnection>),
+    (status = 404, description = "`NOT_FOUND`: no chain is configured"),
+    (status = 409, description = "`SSE_DISABLED`: the event stream is disabled")))]
 async fn reconnect(Neighbour: Neighbour, Extension(chain): Chain, _: NoMembers) -> Answer<Reconnection> {
     let chain = there(chain)?;
     if !chain.switches().follows() {
         return Err(Refusal::new(
             409,
             "SSE_DISABLED",
-            "the event stream is switched off, and the chain is polled",
+            "the event stream is disabled, so the chain is polled",
         ));
     }
     chain.reconnect();

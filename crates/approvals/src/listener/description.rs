@@ -19,27 +19,30 @@ use crate::refusal::Refused;
 
 /// The refusals of a step on an approval or a workflow, beside those that every credential may get.
 const OF_STEPS: [(&str, &str); 4] = [
-    ("403", "`FORBIDDEN`: others may do it; `details.allowedTransitions` has what the caller may do"),
-    ("404", "`NOT_FOUND`: it is not there, or not for the caller to know"),
+    (
+        "403",
+        "`FORBIDDEN`: the caller lacks permission; `details.allowedTransitions` lists the permitted transitions",
+    ),
+    ("404", "`NOT_FOUND`: the resource does not exist or is not visible to the caller"),
     (
         "409",
         "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `VERSION_CONFLICT`: it has changed; `BUSY`: retry",
     ),
     (
         "428",
-        "`SIGNATURE_REQUIRED`: the node does not hold the person's key; `details.event` is what to sign. \
-            `VERSION_REQUIRED`: the workflow requires `version`",
+        "`SIGNATURE_REQUIRED`: the node does not hold the person's key; sign `details.event`. `VERSION_REQUIRED`: the \
+         workflow requires `version`",
     ),
 ];
 
 /// The refusals of an attempt to sign in, which needs no credential.
 const OF_SIGN_INS: [(&str, &str); 6] = [
     ("400", "A member of the body is unknown or has an invalid value"),
-    ("401", "`UNAUTHORIZED`: what should identify the person is wrong"),
+    ("401", "`UNAUTHORIZED`: the credentials are invalid"),
     ("429", "`RATE_LIMIT_EXCEEDED`: there were too many attempts"),
-    ("500", "A defect, or a failure of the database; the server's log has the request's id"),
-    ("502", "`PROVIDER_UNAVAILABLE`: the OpenID provider does not answer as it should"),
-    ("503", "Overloaded, draining, or an unavailable database: nothing was done"),
+    ("500", "An internal or database error; search the server's log for the request ID"),
+    ("502", "`PROVIDER_UNAVAILABLE`: the OpenID provider is unreachable or returned an invalid response"),
+    ("503", "The node is overloaded or draining, or the database is unavailable; nothing was changed"),
 ];
 
 /// [`OF_STEPS`] for the declarations of routes.
@@ -72,25 +75,24 @@ fn refusals(of: &[(&str, &str)]) -> BTreeMap<String, RefOr<Response>> {
 #[openapi(
     info(
         title = "Approvals",
-        description = "Workflows in which each step is a signed event. The node's main address has the same paths \
-            below `/approvals`, without `/admin`, `/health`, `/live`, `/ready` and `/metrics`.\n\n\
-            People come with the token of a session, machines with an API key of the node. A key that is good for all \
-            organizations names one in the header `X-Organization-ID`.\n\n\
-            Answers are `{\"success\":true,\"data\":…}`, refusals \
-            `{\"success\":false,\"error\":{\"code\",\"message\",\"details\"}}`; `X-Error-Code` has the code, too. A \
-            parameter or a member of a body that an operation does not know is refused with 400.\n\n\
-            `/api/workflow-instances` and the paths below it answer as `/api/v1/workflow-instances` does.",
+        description = "Workflows in which each step is a signed event. The node's main address serves the same paths under \
+         `/approvals`, except `/admin`, `/health`, `/live`, `/ready` and `/metrics`.\n\nPeople authenticate with a \
+         session token, and programs with a node API key. With a key that is valid for all organizations, select one in \
+         the `X-Organization-ID` header.\n\nSuccessful responses are `{\"success\":true,\"data\":…}`, and errors are \
+         `{\"success\":false,\"error\":{\"code\",\"message\",\"details\"}}`; the code is also in `X-Error-Code`. Unknown \
+         parameters and body members are rejected with 400.\n\n`/api/workflow-instances` and its subpaths are aliases of \
+         `/api/v1/workflow-instances`.",
         license(name = "MIT OR Apache-2.0")
     ),
     security(("token" = []), ("api_key" = [])),
     tags(
         (name = "sign-in", description = "Sign in and out, and see who the caller is."),
         (name = "people", description = "People of the organization, their roles and delegates."),
-        (name = "workflows", description = "Rules by which approvals go on."),
-        (name = "approvals", description = "Request, decide, and find what waits."),
-        (name = "trail", description = "Every step, with its actor."),
-        (name = "proofs", description = "Files that prove approvals offline, and checks of them."),
-        (name = "messages", description = "Messages to people about approvals."),
+        (name = "workflows", description = "The states and transitions that approvals follow."),
+        (name = "approvals", description = "Create, decide and list approval requests."),
+        (name = "trail", description = "The audit trail of every action and its actor."),
+        (name = "proofs", description = "Export and verify offline proofs of approvals."),
+        (name = "messages", description = "Notifications about approvals."),
         (name = "casper", description = "The Casper chain on which approvals are registered."),
         (name = "operate", description = "Health and metrics.")
     ),

@@ -44,7 +44,7 @@ struct NamedDocument {
     /// The SHA-256 of its bytes.
     #[schema(value_type = String)]
     sha256: Hash,
-    /// How many bytes it has.
+    /// The size in bytes.
     bytes: u64,
 }
 
@@ -64,11 +64,11 @@ struct DocumentForm {
     name: Option<String>,
 }
 
-/// The documents by name, with their hashes.
+/// List an approval's documents by name, with their hashes.
 #[utoipa::path(get, path = "/{id}/documents", operation_id = "list_approval_documents", tag = "approvals",
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The documents", body = Whole<NamedDocument>),
-    (status = 404, description = "`NOT_FOUND`: the approval is not there, or not for the caller to read")))]
+    (status = 404, description = "`NOT_FOUND`: the approval does not exist, or the caller cannot read it")))]
 async fn list(
     State(desk): State<Desk>,
     caller: Caller,
@@ -90,11 +90,11 @@ struct Named {
     name: Option<String>,
 }
 
-/// Add a document, whose bytes are the body or the one file of a form. Open decisions are withdrawn, since they did not cover it.
+/// Upload a document as the raw body or as the only file in a form. Pending votes are withdrawn because they did not cover it.
 #[utoipa::path(post, path = "/{id}/documents", operation_id = "add_approval_document", tag = "approvals",
     request_body(content((Content = "application/octet-stream"), (DocumentForm = "multipart/form-data"))),
     params(("id" = Uuid, Path, description = "The approval"), Named), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn add(
     State(desk): State<Desk>,
     caller: Caller,
@@ -112,8 +112,8 @@ async fn add(
 /// The bytes of a document.
 #[utoipa::path(get, path = "/{id}/documents/{sha256}", operation_id = "get_approval_document", tag = "approvals",
     params(("id" = Uuid, Path, description = "The approval"),
-        ("sha256" = String, Path, description = "The hash of its bytes")),
-    responses((status = 200, description = "The bytes", content_type = "application/octet-stream", body = Content),
+        ("sha256" = String, Path, description = "The document's hash")),
+    responses((status = 200, description = "The document's content", content_type = "application/octet-stream", body = Content),
     (status = 404, description = "`NOT_FOUND`: the approval has no such document")))]
 async fn document(
     State(desk): State<Desk>,

@@ -41,7 +41,7 @@ pub(super) fn vital_signs() -> OpenApiRouter<Desk> {
         .routes(routes!(metrics).into())
 }
 
-/// A process that answers.
+/// A health check response.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ListenerHealth)]
 struct Health {
@@ -52,14 +52,14 @@ struct Health {
     timestamp: Timestamp,
 }
 
-/// Whether the process lives, and its time.
+/// Check liveness and get the node's time.
 #[utoipa::path(get, path = "/health", operation_id = "approvals_health", tag = "operate", security(()), responses(
-    (status = 200, description = "It does", body = Health)))]
+    (status = 200, description = "The process is alive", body = Health)))]
 async fn short(State(desk): State<Desk>) -> Json<Health> {
     Json(Health { status: "ok", timestamp: desk.line().clock.now() })
 }
 
-/// A process that lives.
+/// A liveness response.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ListenerLife)]
 struct Life {
@@ -67,16 +67,16 @@ struct Life {
     status: &'static str,
 }
 
-/// Whether the process lives.
+/// Check whether the process is alive.
 #[utoipa::path(get, path = "/live", operation_id = "approvals_live_v1", tag = "operate", security(()), responses(
-    (status = 200, description = "It does", body = Life)))]
+    (status = 200, description = "The process is alive", body = Life)))]
 async fn live() -> Json<Life> {
     Json(Life { status: "alive" })
 }
 
 /// The same as `/api/v1/health/live`.
 #[utoipa::path(get, path = "/live", operation_id = "approvals_live", tag = "operate", security(()), responses(
-    (status = 200, description = "It does", body = Life)))]
+    (status = 200, description = "The process is alive", body = Life)))]
 async fn short_live() -> Json<Life> {
     live().await
 }
@@ -87,20 +87,20 @@ async fn short_live() -> Json<Life> {
 struct Readiness {
     /// `ready` or `not_ready`.
     status: &'static str,
-    /// Why they can't.
+    /// Why the node is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<&'static str>,
 }
 
 /// Whether requests can be served.
 #[utoipa::path(get, path = "/ready", operation_id = "approvals_ready_v1", tag = "operate", security(()), responses(
-    (status = 200, description = "They can", body = Readiness),
-    (status = 503, description = "The same with `not_ready` and the problem", body = Readiness)))]
+    (status = 200, description = "The node is ready", body = Readiness),
+    (status = 503, description = "The status `not_ready` and its cause", body = Readiness)))]
 async fn ready(State(desk): State<Desk>) -> (StatusCode, Json<Readiness>) {
     match desk.line().store.ping().await {
         Ok(()) => (StatusCode::OK, Json(Readiness { status: "ready", problem: None })),
         Err(_) => {
-            let problem = Some("the database does not answer");
+            let problem = Some("the database is not responding");
             (StatusCode::SERVICE_UNAVAILABLE, Json(Readiness { status: "not_ready", problem }))
         }
     }
@@ -108,8 +108,8 @@ async fn ready(State(desk): State<Desk>) -> (StatusCode, Json<Readiness>) {
 
 /// The same as `/api/v1/health/ready`.
 #[utoipa::path(get, path = "/ready", operation_id = "approvals_ready", tag = "operate", security(()), responses(
-    (status = 200, description = "They can", body = Readiness),
-    (status = 503, description = "The same with `not_ready` and the problem", body = Readiness)))]
+    (status = 200, description = "The node is ready", body = Readiness),
+    (status = 503, description = "The status `not_ready` and its cause", body = Readiness)))]
 async fn short_ready(desk: State<Desk>) -> (StatusCode, Json<Readiness>) {
     ready(desk).await
 }
@@ -125,11 +125,11 @@ const fn word(is_up: bool) -> &'static str {
     if is_up { "up" } else { "down" }
 }
 
-/// The state of the listener and of the services behind it.
+/// The health of the listener and its dependencies.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ListenerState)]
 struct Detailed {
-    /// `healthy`, `degraded` without the chain, or `unhealthy` without the database.
+    /// `healthy`, `degraded` if the chain is down, or `unhealthy` if the database is down.
     status: &'static str,
     /// The node's time.
     #[schema(value_type = String, format = "date-time")]
@@ -152,7 +152,7 @@ struct Services {
     casper: &'static str,
 }
 
-/// The state of each service. The status is always 200: `ready` tells a balancer whether requests can be served.
+/// Get the health of each service. The status is always 200; load balancers should use `ready`.
 #[utoipa::path(get, path = "/", operation_id = "approvals_services", tag = "operate", security(()), responses(
     (status = 200, description = "The services", body = Detailed)))]
 async fn detailed(State(desk): State<Desk>, Extension(chain): Chain) -> Json<Detailed> {
@@ -178,7 +178,7 @@ async fn detailed(State(desk): State<Desk>, Extension(chain): Chain) -> Json<Det
     })
 }
 
-/// The settings that registrations on a chain need.
+/// The settings required for on-chain registration.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = RegistrationDiagnosis)]
@@ -190,11 +190,11 @@ struct Diagnosis {
     server_signing_available: bool,
     /// The public key of the account that pays.
     deployer_public_key: Option<String>,
-    /// Whether each setting is there, by its former name.
+    /// Whether each setting is configured, by its legacy name.
     settings_present: PresentSettings,
 }
 
-/// Settings by the names of the former backend, and whether they are there.
+/// Whether each setting is configured, by its name in the legacy backend.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 struct PresentSettings {
@@ -206,7 +206,7 @@ struct PresentSettings {
     workflow_contract_hash: bool,
 }
 
-/// What registrations on a chain need, and whether it is set.
+/// Check the settings required for on-chain registration.
 #[utoipa::path(get, path = "/diagnostics", operation_id = "diagnose_registrations", tag = "operate", responses(
     (status = 200, description = "The settings", body = Done<Diagnosis>)))]
 async fn diagnostics(State(desk): State<Desk>, _: Caller, Extension(chain): Chain) -> Answer<Diagnosis> {

@@ -60,7 +60,7 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .merge(lists::routes())
 }
 
-/// Request an approval: it begins as a draft, in the workflow's first state.
+/// Create an approval request as a draft in the workflow's initial state.
 #[utoipa::path(post, path = "/", operation_id = "request_approval", tag = "approvals",
     request_body = NewInstance,
     params(("Idempotency-Key" = Option<String>, Header, min_length = 1, max_length = 255, nullable = false,
@@ -84,11 +84,11 @@ async fn start(
     Ok((StatusCode::CREATED, replayed, done(Approval::detailed(&caller, begun))))
 }
 
-/// One approval. The `ETag` header has its version.
+/// Get an approval. The `ETag` header contains its version.
 #[utoipa::path(get, path = "/{id}", operation_id = "get_approval", tag = "approvals",
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The approval", body = Done<Approval>),
-    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it")))]
 async fn one(
     State(desk): State<Desk>,
     caller: Caller,
@@ -109,7 +109,7 @@ async fn one(
     tag = "approvals",
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The transitions", body = Whole<AllowedTransition>),
-    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it")))]
 async fn allowed(
     State(desk): State<Desk>,
     caller: Caller,
@@ -140,9 +140,9 @@ async fn act_at(
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ApprovalDecision)]
 struct Decision {
-    /// The state that it is for, as `availableTransitions` has it.
+    /// The target state, as listed in `availableTransitions`.
     to_state: u8,
-    /// Why.
+    /// The reason for the decision.
     comment: Option<String>,
     /// The signature of the person's wallet over the text of `…/transition/text`.
     wallet_signature: Option<String>,
@@ -150,11 +150,11 @@ struct Decision {
     version: Option<u64>,
 }
 
-/// Take a transition, alone or as one of a quorum.
+/// Take a transition, or vote for it if it requires a quorum.
 #[utoipa::path(post, path = "/{id}/transition", operation_id = "take_transition", tag = "approvals",
     request_body = Decision,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn decide(
     State(desk): State<Desk>,
     caller: Caller,
@@ -175,31 +175,31 @@ async fn decide(
     }
 }
 
-/// A decision that a wallet is to sign.
+/// A decision to be signed by a wallet.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = IntendedDecision)]
 struct Intention {
-    /// The state that it is for.
+    /// The target state.
     to_state: u8,
-    /// Why; the decision then has the same words.
+    /// The reason. The decision must use the same text.
     comment: Option<String>,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,
 }
 
-/// What a wallet signs.
+/// The message for a wallet to sign.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = WalletText)]
 struct TextForWallet {
     /// The public key of the caller's wallet.
     public_key: String,
-    /// The text. Its signature goes into `walletSignature` of the decision.
+    /// The text to sign. Send the signature as the decision's `walletSignature`.
     text: String,
 }
 
-/// The text that the caller's wallet signs for a transition. Nothing is changed.
+/// Get the text that the caller's wallet must sign for a transition. This has no side effects.
 #[utoipa::path(post, path = "/{id}/transition/text", operation_id = "write_transition_text", tag = "approvals",
     request_body = Intention, params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The text", body = Done<TextForWallet>), StepRefusals))]
@@ -217,11 +217,11 @@ async fn text_for_wallet(
     Ok(done(TextForWallet { public_key, text }))
 }
 
-/// Take back the caller's open decision.
+/// Withdraw the caller's pending vote.
 #[utoipa::path(post, path = "/{id}/withdraw", operation_id = "withdraw_decision", tag = "approvals",
     request_body = ref("#/components/schemas/NoMembers"),
     params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn withdraw(
     State(desk): State<Desk>,
     caller: Caller,
@@ -233,12 +233,12 @@ async fn withdraw(
     act(&desk, &caller, id, Action::Withdraw).await
 }
 
-/// The same by the number of the decision's event, which `votes` have.
+/// Withdraw the caller's pending vote by its event number, as listed in `votes`.
 #[utoipa::path(post, path = "/{id}/transition/{number}/cancel", operation_id = "withdraw_numbered_decision",
     tag = "approvals",
     request_body = ref("#/components/schemas/NoMembers"), params(("id" = Uuid, Path, description = "The approval"),
         ("number" = u64, Path, description = "The number of the decision's event")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn withdraw_one(
     State(desk): State<Desk>,
     caller: Caller,
@@ -257,22 +257,22 @@ async fn withdraw_one(
     }
 }
 
-/// New data of an approval.
+/// Replacement data for an approval.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewApprovalData)]
 struct NewData {
-    /// All of the data that conditions are checked on.
+    /// The complete data that conditions are evaluated against.
     data: Option<Value>,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,
 }
 
-/// Take up a rejected request again: it is a draft once more. Without `data` its data stays.
+/// Reopen a rejected request as a draft. If `data` is omitted, the data is unchanged.
 #[utoipa::path(post, path = "/{id}/resubmit", operation_id = "resubmit_approval", tag = "approvals",
     request_body = NewData,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn resubmit(
     State(desk): State<Desk>,
     caller: Caller,
@@ -289,7 +289,7 @@ async fn resubmit(
 #[utoipa::path(post, path = "/{id}/update-data", operation_id = "replace_approval_data",
     tag = "approvals", request_body = NewData,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn change(
     State(desk): State<Desk>,
     caller: Caller,
@@ -302,11 +302,11 @@ async fn change(
     act_at(&desk, &caller, id, Action::Change { data: data.unwrap_or_default() }, if_match.or(version)?).await
 }
 
-/// The same as the POST.
+/// Alias of the POST operation.
 #[utoipa::path(patch, path = "/{id}/update-data", operation_id = "patch_approval_data",
     tag = "approvals", request_body = NewData,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn change_by_patch(
     desk: State<Desk>,
     caller: Caller,
@@ -318,7 +318,7 @@ async fn change_by_patch(
     change(desk, caller, access, id, if_match, data).await
 }
 
-/// Who is asked for a decision: a person or a group.
+/// The assignee: a person or a group.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ApprovalAssignment)]
@@ -331,11 +331,11 @@ struct Assignment {
     role: Option<String>,
 }
 
-/// Ask a person, or the people with a role, for a decision. They may read the approval from then on.
+/// Assign a person or role to decide. Assignees gain read access to the approval.
 #[utoipa::path(post, path = "/{id}/assign-approver", operation_id = "ask_approver", tag = "approvals",
     request_body = Assignment,
     params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn assign(
     State(desk): State<Desk>,
     caller: Caller,
@@ -350,16 +350,16 @@ async fn assign(
             Action::Assign { person, name: found.ok_or_else(|| Refusal::not_found("person"))?.name }
         }
         Assignment { user_id: None, role: Some(role) } => Action::AssignRole { role },
-        _ => return Err(Refusal::field("userId", "takes a person, or else `role` takes a group")),
+        _ => return Err(Refusal::field("userId", "specify either a person or a `role`")),
     };
     act(&desk, &caller, id, action).await
 }
 
-/// The same as `assign-approver`, by the word of the former backend.
+/// Legacy alias of `assign-approver`.
 #[utoipa::path(post, path = "/{id}/assign-customer", operation_id = "ask_customer", tag = "approvals",
     request_body = Assignment,
     params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn assign_customer(
     desk: State<Desk>,
     caller: Caller,
@@ -379,11 +379,11 @@ struct Comment {
     text: String,
 }
 
-/// Comment on an approval, also after its end.
+/// Comment on an approval, even after it has ended.
 #[utoipa::path(post, path = "/{id}/comments", operation_id = "comment_on_approval", tag = "approvals",
     request_body = Comment,
     params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn comment(
     State(desk): State<Desk>,
     caller: Caller,
@@ -395,11 +395,11 @@ async fn comment(
     act(&desk, &caller, id, Action::Comment { text }).await
 }
 
-/// Take an event that the caller has signed, for people whose key the node does not hold.
+/// Submit an event signed by the caller, for people whose key the node does not hold.
 #[utoipa::path(post, path = "/{id}/events", operation_id = "submit_signed_step", tag = "approvals",
     request_body = Envelope,
     params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn submit(
     State(desk): State<Desk>,
     caller: Caller,
@@ -408,14 +408,15 @@ async fn submit(
     RawBody(event): RawBody,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let event = std::str::from_utf8(&event).map_err(|_| Refusal::field("event", "is no text"))?;
+    let event =
+        std::str::from_utf8(&event).map_err(|_| Refusal::field("event", "is not valid UTF-8 text"))?;
     Ok(done(Approval::detailed(&caller, desk.submit(&caller, id, event).await?)))
 }
 
-/// The same as `events`, by the word of the former backend.
+/// Legacy alias of `events`.
 #[utoipa::path(post, path = "/{id}/transition/submit", operation_id = "submit_signed_transition", tag = "approvals",
     request_body = Envelope, params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn submit_transition(
     desk: State<Desk>,
     caller: Caller,

@@ -39,29 +39,29 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .merge(rebuild::routes())
 }
 
-/// Which approvals.
+/// Filters for listing approvals.
 #[derive(Deserialize, IntoParams)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Instances {
     /// `next` of the previous page.
     cursor: Option<u64>,
-    /// In place of `cursor`, the number of the page, from 1 on.
+    /// The page number, starting at 1, as an alternative to `cursor`.
     page: Option<u64>,
-    /// Approvals on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
     /// Only those with this status, such as `PENDING_APPROVAL`.
     status: Option<String>,
-    /// Only those of this workflow. Also called `templateId`.
+    /// Only approvals in this workflow. Alias: `templateId`.
     #[serde(alias = "templateId")]
     workflow_id: Option<Uuid>,
     /// Only those that this person requested.
     #[param(value_type = Option<String>, format = "uuid")]
     created_by: Option<AgentId>,
-    /// Only those that this person is asked to look at: an id, or `me`. Also called `customerId`.
+    /// Only approvals assigned to this person: an ID or `me`. Alias: `customerId`.
     #[serde(alias = "customerId")]
     assigned_to: Option<String>,
-    /// Only those whose title, requester name or field values contain all of these words, in any case.
+    /// Only approvals whose title, requester name or field values contain all of these words, ignoring case.
     q: Option<String>,
     /// If true, only submitted requests that nobody can approve.
     #[serde(default)]
@@ -78,7 +78,7 @@ pub(super) struct Instances {
 fn person(field: &str, text: &str, caller: &Caller) -> Result<AgentId, Refusal> {
     match text {
         "me" => Ok(caller.actor.id),
-        _ => text.parse::<AgentId>().map_err(|_| Refusal::field(field, "takes the id of a person, or `me`")),
+        _ => text.parse::<AgentId>().map_err(|_| Refusal::field(field, "must be a person's ID or `me`")),
     }
 }
 
@@ -121,9 +121,9 @@ fn filter(query: &Instances) -> Result<Filter, Refusal> {
     })
 }
 
-/// The approvals that the caller may read, the newest first. A filtered page may be short or empty and still have `next`.
+/// List the approvals that the caller may read, newest first. A filtered page may be short or empty and still have `next`.
 #[utoipa::path(get, path = "/", operation_id = "list_approvals", tag = "approvals", params(Instances), responses(
-    (status = 200, description = "The page", body = Listed<Approval>)))]
+    (status = 200, description = "A page of approvals", body = Listed<Approval>)))]
 pub(super) async fn list(
     State(desk): State<Desk>,
     caller: Caller,
@@ -137,10 +137,10 @@ pub(super) async fn list(
     find((&desk, &caller), place, narrowed(&query, &caller)?, filter(&query)?).await
 }
 
-/// Approvals that wait for the caller, or for absent people whom the caller represents.
+/// List approvals awaiting a decision from the caller or from absent people whom the caller represents.
 #[utoipa::path(get, path = "/my-assigned", operation_id = "list_awaited_approvals", tag = "approvals",
     params(Instances), responses(
-    (status = 200, description = "The page", body = Listed<Approval>)))]
+    (status = 200, description = "A page of approvals", body = Listed<Approval>)))]
 async fn inbox(
     State(desk): State<Desk>,
     caller: Caller,
@@ -155,44 +155,44 @@ async fn inbox(
         .await
 }
 
-/// What a person has to do with an approval.
+/// A person's involvement in an approval.
 #[derive(Clone, Copy, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum Involvement {
-    /// Requested it, was asked to look at it, or acted on it.
+    /// Requested it, was assigned to it, or acted on it.
     #[default]
     All,
     /// Requested it.
     Requester,
-    /// Is asked to look at it now.
+    /// Is currently assigned to it.
     #[serde(alias = "customer")]
     Approver,
 }
 
-/// The person's part in the approvals.
+/// Filters for a person's approvals.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct OfUser {
     /// `next` of the previous page.
     cursor: Option<u64>,
-    /// In place of `cursor`, the number of the page, from 1 on.
+    /// The page number, starting at 1, as an alternative to `cursor`.
     page: Option<u64>,
-    /// Approvals on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
     /// Only those with this status.
     status: Option<String>,
-    /// `requester` for those that the person requested, `approver` for those that the person is asked to look at now;
-    /// `all` if absent, also those that the person acted on.
+    /// `requester` for approvals that the person requested, or `approver` for those currently assigned to them. The default, `all`,
+    /// also includes those they acted on.
     #[serde(default)]
     #[param(inline)]
     role: Involvement,
 }
 
-/// The approvals in which a person takes part, as far as the caller may read them.
+/// List the approvals that involve a person and that the caller may read.
 #[utoipa::path(get, path = "/by-user/{user}", operation_id = "list_approvals_of_person", tag = "approvals",
     params(("user" = Uuid, Path, description = "The person"), OfUser), responses(
-    (status = 200, description = "The page", body = Listed<Approval>)))]
+    (status = 200, description = "A page of approvals", body = Listed<Approval>)))]
 async fn of_user(
     State(desk): State<Desk>,
     caller: Caller,
@@ -213,34 +213,34 @@ async fn of_user(
     find((&desk, &caller), place, listing, Filter::default()).await
 }
 
-/// The people whose approvals are searched: at least one.
+/// The people to search by. At least one is required.
 #[derive(Deserialize, IntoParams)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Search {
     /// `next` of the previous page.
     cursor: Option<u64>,
-    /// In place of `cursor`, the number of the page, from 1 on.
+    /// The page number, starting at 1, as an alternative to `cursor`.
     page: Option<u64>,
-    /// Approvals on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
     /// Only those with this status.
     status: Option<String>,
     /// The person who requested it.
     #[param(value_type = Option<String>, format = "uuid")]
     requester_id: Option<AgentId>,
-    /// A person who has to do with it in any way.
+    /// A person involved in any way.
     #[param(value_type = Option<String>, format = "uuid")]
     customer_id: Option<AgentId>,
-    /// A person who is asked to look at it now.
+    /// A current assignee.
     #[param(value_type = Option<String>, format = "uuid")]
     approver_id: Option<AgentId>,
 }
 
-/// The approvals in which all of these people take part.
+/// List the approvals that involve all of the given people.
 #[utoipa::path(get, path = "/search/by-user", operation_id = "search_approvals", tag = "approvals",
     params(Search), responses(
-    (status = 200, description = "The page", body = Listed<Approval>)))]
+    (status = 200, description = "A page of approvals", body = Listed<Approval>)))]
 async fn search(
     State(desk): State<Desk>,
     caller: Caller,
@@ -253,7 +253,10 @@ async fn search(
     let Search { cursor, page, limit, status, requester_id, customer_id, approver_id } = query;
     let place = PageRequest::new(cursor, page, limit)?;
     if requester_id.or(customer_id).or(approver_id).is_none() {
-        return Err(Refusal::field("requesterId", "is missing, and so are `customerId` and `approverId`"));
+        return Err(Refusal::field(
+            "requesterId",
+            "is required unless `customerId` or `approverId` is given",
+        ));
     }
     let listing = Listing {
         status: sought("status", status)?,

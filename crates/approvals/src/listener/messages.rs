@@ -26,21 +26,21 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .layer(Extension(WithoutQuery))
 }
 
-/// The caller's address and topics for messages; null if none are set.
+/// Get the caller's notification address and topics; null if none are set.
 #[utoipa::path(get, path = "/me", operation_id = "get_own_mailbox", tag = "messages", responses(
     (status = 200, description = "The address and the topics", body = Chosen<Mailbox>),
-    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
+    (status = 404, description = "`NOT_FOUND`: the caller is not a person")))]
 async fn mailbox(State(desk): State<Desk>, caller: Caller) -> Result<Json<Chosen<Mailbox>>, Refusal> {
     let found = desk.person(caller.tenant_id, caller.actor.id).await?;
     Ok(chosen(found.ok_or_else(|| Refusal::not_found("person"))?.mailbox))
 }
 
-/// Set the caller's address and topics for messages.
+/// Set the caller's notification address and topics.
 #[utoipa::path(put, path = "/me", operation_id = "choose_own_messages", tag = "messages",
     request_body = Mailbox, responses(
     (status = 200, description = "The address and the topics", body = Done<Mailbox>),
-    (status = 404, description = "`NOT_FOUND`: the caller is no person"),
-    (status = 409, description = "`NO_SENDER`: the organization sends none; `NO_DELIVERIES`: nor does the node")))]
+    (status = 404, description = "`NOT_FOUND`: the caller is not a person"),
+    (status = 409, description = "`NO_SENDER`: the organization has no sender; `NO_DELIVERIES`: the node cannot deliver notifications")))]
 async fn choose(
     State(desk): State<Desk>,
     caller: Caller,
@@ -50,35 +50,35 @@ async fn choose(
     Ok(done(mailbox))
 }
 
-/// End the caller's messages.
+/// Disable the caller's notifications.
 #[utoipa::path(delete, path = "/me", operation_id = "end_own_messages", tag = "messages", responses(
-    (status = 200, description = "They have ended: null", body = Chosen<Mailbox>),
-    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
+    (status = 200, description = "Notifications are disabled; the data is null", body = Chosen<Mailbox>),
+    (status = 404, description = "`NOT_FOUND`: the caller is not a person")))]
 async fn stop(State(desk): State<Desk>, caller: Caller) -> Result<Json<Chosen<Mailbox>>, Refusal> {
     desk.choose_messages(&caller, None).await?;
     Ok(chosen(None))
 }
 
-/// The organization's sender of messages; null if it sends none.
+/// Get the organization's notification sender; null if none is set.
 #[utoipa::path(get, path = "/sender", operation_id = "get_message_sender", tag = "messages", responses(
     (status = 200, description = "The sender, without its secrets", body = Chosen<ShownSender>)))]
 async fn sender(State(desk): State<Desk>, caller: Caller) -> Sender {
     Ok(chosen(desk.shown_sender(&caller).await?))
 }
 
-/// Set the organization's sender of messages. A masked secret in the body keeps its present value.
+/// Set the organization's notification sender. A masked secret in the body keeps its current value.
 #[utoipa::path(put, path = "/sender", operation_id = "set_message_sender", tag = "messages",
     request_body = NewSender, responses(
     (status = 200, description = "The sender, without its secrets", body = Chosen<ShownSender>),
-    (status = 409, description = "`NO_DELIVERIES`: the node carries no messages")))]
+    (status = 409, description = "`NO_DELIVERIES`: the node cannot deliver notifications")))]
 async fn set_sender(State(desk): State<Desk>, caller: Caller, JsonBody(new): JsonBody<NewSender>) -> Sender {
     desk.set_sender(&caller, Some(new)).await?;
     Ok(chosen(desk.shown_sender(&caller).await?))
 }
 
-/// End the organization's messages.
+/// Disable the organization's notifications.
 #[utoipa::path(delete, path = "/sender", operation_id = "end_messages", tag = "messages", responses(
-    (status = 200, description = "They have ended: null", body = Chosen<ShownSender>)))]
+    (status = 200, description = "Notifications are disabled; the data is null", body = Chosen<ShownSender>)))]
 async fn end(State(desk): State<Desk>, caller: Caller) -> Sender {
     desk.set_sender(&caller, None).await?;
     Ok(chosen(desk.shown_sender(&caller).await?))

@@ -68,7 +68,7 @@ struct WithoutQuery;
 /// A text that is looked for. No row has a NUL character, and PostgreSQL refuses one.
 fn sought(field: &str, text: Option<String>) -> Result<Option<String>, Refusal> {
     match text.as_deref().is_some_and(|text| text.contains('\0')) {
-        true => Err(Refusal::field(field, "has a NUL character")),
+        true => Err(Refusal::field(field, "contains a NUL character")),
         false => Ok(text),
     }
 }
@@ -123,7 +123,7 @@ pub(crate) fn router(
         .with_state(desk)
         .merge(bowline_http::openapi::routes("/openapi.json", "/docs", include_str!("../../openapi.json")))
         .fallback(async || Refusal::not_found("path"))
-        .method_not_allowed_fallback(async || Refusal::new(405, "METHOD_NOT_ALLOWED", "take another method"))
+        .method_not_allowed_fallback(async || Refusal::new(405, "METHOD_NOT_ALLOWED", "method not allowed"))
         .layer(middleware::map_response(in_shape));
     framed(routes, access)
 }
@@ -180,7 +180,7 @@ impl FromRequestParts<Desk> for Caller {
             None => Ok(caller),
             Some(name) => {
                 let name: String = name.chars().take(64).collect();
-                Err(Refusal::field(&name, "is no parameter of this path, which has none"))
+                Err(Refusal::field(&name, "is not allowed: this path accepts no parameters"))
             }
         }
     }

@@ -32,14 +32,14 @@ pub(super) struct Listed<T> {
     next: Option<u64>,
 }
 
-/// The page as clients of the former backend know it. Lists whose pages they do not number have none.
+/// Pagination details for legacy clients. Omitted from lists that they do not page by number.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = NumberedPage)]
 pub(super) struct Pagination {
-    /// Its number, from 1 on.
+    /// The page number, starting at 1.
     page: u64,
-    /// Items on a page.
+    /// The page size.
     limit: u64,
     /// Whether another page follows.
     has_more: bool,

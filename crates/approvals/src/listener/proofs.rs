@@ -53,7 +53,7 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 struct Summary {
     /// The approval.
     instance_id: Uuid,
-    /// The hash of the decision, which a chain has, too.
+    /// The decision hash, as also recorded on chain.
     #[schema(value_type = String)]
     proof_hash: Hash,
     /// `APPROVED`, `REJECTED`, `CANCELLED`, `EXPIRED` or `UNDETERMINED`.
@@ -63,29 +63,29 @@ struct Summary {
     ended_at: Timestamp,
     /// Its registration on a chain.
     registration: Option<ShownRegistration>,
-    /// The approval in short.
+    /// A summary of the approval.
     instance: Subject,
 }
 
-/// An approval in short.
+/// A summary of an approval.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ProvenApproval)]
 struct Subject {
-    /// Its id.
+    /// The unique ID.
     id: Uuid,
-    /// Its subject, in words.
+    /// The request's title.
     title: String,
-    /// The workflow that it began with.
+    /// The workflow that it was created from.
     template: Template,
 }
 
-/// A workflow in short.
+/// A summary of a workflow.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ProvenApprovalWorkflow)]
 struct Template {
-    /// Its id.
+    /// The unique ID.
     id: Uuid,
-    /// Its name for people.
+    /// The display name.
     name: String,
 }
 
@@ -103,24 +103,24 @@ impl From<Instance> for Summary {
     }
 }
 
-/// Which proofs.
+/// Filters for listing proofs.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Ended {
     /// `next` of the previous page.
     cursor: Option<u64>,
-    /// In place of `cursor`, the number of the page, from 1 on.
+    /// The page number, starting at 1, as an alternative to `cursor`.
     page: Option<u64>,
-    /// Proofs on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// Only those of approvals with this outcome: `APPROVED`, `REJECTED`, `CANCELLED`, `EXPIRED` or `UNDETERMINED`.
+    /// Only proofs with this outcome: `APPROVED`, `REJECTED`, `CANCELLED`, `EXPIRED` or `UNDETERMINED`.
     status: Option<String>,
 }
 
-/// Approvals that have ended, and so have a decision to prove.
+/// List approvals that have ended and therefore have a provable decision.
 #[utoipa::path(get, path = "/", operation_id = "list_approval_proofs", tag = "proofs", params(Ended), responses(
-    (status = 200, description = "The page", body = Listed<Summary>)))]
+    (status = 200, description = "A page of proofs", body = Listed<Summary>)))]
 async fn list(
     State(desk): State<Desk>,
     caller: Caller,
@@ -136,11 +136,11 @@ async fn list(
     Ok(place.listed(found.into_iter().map(|item| item.instance.into()).collect(), before))
 }
 
-/// The approval whose decision has that hash.
+/// Find an approval by its decision hash.
 #[utoipa::path(get, path = "/hash/{hash}", operation_id = "find_approval_proof", tag = "proofs",
     params(("hash" = String, Path, description = "The hash of the decision")), responses(
-    (status = 200, description = "The proof as the list shows it", body = Done<Summary>),
-    (status = 404, description = "`NOT_FOUND`: no decision that the caller may read has it")))]
+    (status = 200, description = "The proof summary", body = Done<Summary>),
+    (status = 404, description = "`NOT_FOUND`: no decision that the caller may read has this hash")))]
 async fn of_hash(
     State(desk): State<Desk>,
     caller: Caller,
@@ -167,12 +167,12 @@ pub(super) fn written(proof: &Proof) -> Result<String, Refusal> {
     serde_json::to_string(proof).map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))
 }
 
-/// The proof of an approval: every event, its receipt and its way to a commitment.
+/// Get an approval's proof: every event with its receipt and inclusion proof.
 #[utoipa::path(get, path = "/instance/{id}", operation_id = "get_approval_proof", tag = "proofs",
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The proof", body = Done<Proof>),
-    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read"),
-    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet; the POST makes one")))]
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it"),
+    (status = 409, description = "`NOT_COMMITTED`: an event is not covered by a commitment yet; use POST to create one")))]
 async fn proof(
     State(desk): State<Desk>,
     caller: Caller,
@@ -183,12 +183,12 @@ async fn proof(
     prove((&desk, &caller), &access, &room, id, false).await
 }
 
-/// The proof as the file that `bowline verify approval` takes.
+/// Download the proof as a file for `bowline verify approval`.
 #[utoipa::path(get, path = "/export/{id}", operation_id = "export_approval_proof", tag = "proofs",
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The file", body = Proof),
-    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read"),
-    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet")))]
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it"),
+    (status = 409, description = "`NOT_COMMITTED`: an event is not covered by a commitment yet")))]
 async fn file(
     State(desk): State<Desk>,
     caller: Caller,
@@ -206,12 +206,12 @@ async fn file(
     Ok((headers, text))
 }
 
-/// The proof, after a commitment over events that have none yet.
+/// Commit any uncommitted events and return the proof.
 #[utoipa::path(post, path = "/instance/{id}", operation_id = "commit_and_prove_approval", tag = "proofs",
     request_body = ref("#/components/schemas/NoMembers"),
     params(("id" = Uuid, Path, description = "The approval")), responses(
     (status = 200, description = "The proof", body = Done<Proof>),
-    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it")))]
 async fn commit_and_prove(
     State(desk): State<Desk>,
     caller: Caller,
@@ -223,38 +223,39 @@ async fn commit_and_prove(
     prove((&desk, &caller), &access, &room, id, true).await
 }
 
-/// The result of a proof's check.
+/// The result of verifying a proof.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ApprovalProofVerdict)]
 pub(super) struct Verdict {
-    /// Whether all of it holds.
+    /// Whether the entire proof is valid.
     is_valid: bool,
-    /// The approval, if it holds.
+    /// The approval, if the proof is valid.
     #[serde(skip_serializing_if = "Option::is_none")]
     approval_id: Option<Uuid>,
-    /// The approval's status, if it holds.
+    /// The approval's status, if the proof is valid.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<&'static str>,
-    /// Every proven action, if it holds.
+    /// Every proven action, if the proof is valid.
     #[serde(skip_serializing_if = "Option::is_none")]
     steps: Option<Vec<ProvenAction>>,
-    /// The first thing that does not hold.
+    /// The first verification failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
 }
 
-/// Check a proof as `bowline verify approval` does, with the keys and roots that it brings.
+/// Verify a proof as `bowline verify approval` does, using the keys and roots that it contains.
 #[utoipa::path(post, path = "/verify", operation_id = "check_approval_proof", tag = "proofs",
     request_body = Proof, responses(
-    (status = 200, description = "What was found, also of what is no proof", body = Done<Verdict>)))]
+    (status = 200, description = "The verification result, even if the input is not a proof", body = Done<Verdict>)))]
 async fn check(caller: Caller, access: Access, RawBody(body): RawBody) -> Answer<Verdict> {
     if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
-        let message = "the proof is too large to be checked here: `bowline verify approval` checks it";
+        let message = "the proof is too large to verify on the server; use `bowline verify approval`";
         return Err(Refusal::new(413, "PAYLOAD_TOO_LARGE", message));
     }
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    judged(String::from_utf8(body.into()).map_err(|_| Refusal::field("proof", "is no text"))?).await
+    judged(String::from_utf8(body.into()).map_err(|_| Refusal::field("proof", "is not valid UTF-8 text"))?)
+        .await
 }
 
 pub(super) async fn judged(text: String) -> Answer<Verdict> {
@@ -283,7 +284,7 @@ pub(super) async fn judged(text: String) -> Answer<Verdict> {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ClaimedDocuments)]
 struct Claimed {
-    /// The hash of the decision, as the list of proofs and a chain have it.
+    /// The decision hash, as shown in the list of proofs and on chain.
     #[schema(value_type = String)]
     proof_hash: Hash,
     /// The documents.
@@ -314,7 +315,7 @@ struct Compared {
     document_results: Vec<ComparedDocument>,
 }
 
-/// Whether a document matches one of the decision.
+/// Whether a document matches one covered by the decision.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = DocumentVerdict)]
@@ -323,7 +324,7 @@ struct ComparedDocument {
     id: String,
     /// Whether it matches.
     valid: bool,
-    /// The hash that the approval has; null if it has no document of that name.
+    /// The hash recorded in the approval; null if it has no document with that name.
     #[schema(value_type = Option<String>)]
     expected_hash: Option<Hash>,
     /// The hash of the given bytes.
@@ -334,7 +335,7 @@ struct ComparedDocument {
 /// Compare documents with those of a decision.
 #[utoipa::path(post, path = "/verify-documents", operation_id = "check_approval_documents",
     tag = "proofs", request_body = Claimed,
-    responses((status = 200, description = "What was found", body = Done<Compared>),
+    responses((status = 200, description = "The comparison result", body = Done<Compared>),
     (status = 404, description = "`NOT_FOUND`: no decision that the caller may read has that hash")))]
 async fn check_documents(
     State(desk): State<Desk>,

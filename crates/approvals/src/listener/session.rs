@@ -22,12 +22,12 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new().routes(routes!(keep, end).into()).layer(Extension(WithoutQuery))
 }
 
-/// A session that a browser keeps.
+/// A browser session.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = KeptSession)]
 struct Kept {
-    /// The value of the header `x-csrf-token` in all requests of the page.
+    /// The value to send in the `x-csrf-token` header with every request.
     csrf_token: String,
 }
 
@@ -35,11 +35,10 @@ fn token(headers: &HeaderMap) -> Result<&str, Refusal> {
     token_of(headers).ok_or_else(|| Refusal::field("authorization", "an API key has no session here"))
 }
 
-/// Have the browser keep the token of this request. The page sends `csrfToken` in the header `x-csrf-token` from then
-/// on.
+/// Store this request's token in a session cookie. Subsequent requests must send `csrfToken` in the `x-csrf-token` header.
 #[utoipa::path(post, path = "/session", operation_id = "keep_signed_in", tag = "sign-in",
     request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "`Set-Cookie` has the session", body = Done<Kept>)))]
+    (status = 200, description = "`Set-Cookie` contains the session", body = Done<Kept>)))]
 async fn keep(
     State(desk): State<Desk>,
     _: Caller,
@@ -51,7 +50,7 @@ async fn keep(
     Ok((kept, done(Kept { csrf_token: cookie.token() })))
 }
 
-/// Sign out, and have the browser forget the session.
+/// Sign out and clear the session cookie.
 #[utoipa::path(delete, path = "/session", operation_id = "forget_signed_in", tag = "sign-in", responses(
     (status = 200, description = "`Set-Cookie` ends the session", body = Done<SignedOut>)))]
 async fn end(

@@ -31,22 +31,22 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(reject).into())
 }
 
-/// The reason of a step.
+/// The reason for an action.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = StepReason)]
 struct Reason {
-    /// Why.
+    /// The reason.
     comment: Option<String>,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,
 }
 
-/// Take the one transition on which the approval goes on or is approved.
+/// Take the only transition that advances or approves the request.
 #[utoipa::path(post, path = "/{id}/submit", operation_id = "submit_approval", tag = "approvals",
     request_body = Reason,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn lead_on(
     State(desk): State<Desk>,
     caller: Caller,
@@ -59,11 +59,11 @@ async fn lead_on(
     take(&desk, &caller, id, Reason { comment, version: if_match.or(version)? }, onward).await
 }
 
-/// The same as `submit`, by the word of the former backend.
+/// Legacy alias of `submit`.
 #[utoipa::path(post, path = "/{id}/customer/confirm", operation_id = "confirm_approval",
     tag = "approvals", request_body = Reason,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn confirm(
     desk: State<Desk>,
     caller: Caller,
@@ -75,11 +75,11 @@ async fn confirm(
     lead_on(desk, caller, access, id, if_match, reason).await
 }
 
-/// Take the one transition that rejects the approval.
+/// Take the only transition that rejects the request.
 #[utoipa::path(post, path = "/{id}/customer/reject", operation_id = "reject_approval", tag = "approvals",
     request_body = Reason,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn reject(
     State(desk): State<Desk>,
     caller: Caller,
@@ -125,8 +125,12 @@ async fn take(
     };
     let action = match meant(&instance, &allowed)[..] {
         [to_state] => Action::Transition { to_state, comment },
-        [] => return Err(refuse("no transition with this meaning is open to the caller now")),
-        _ => return Err(refuse("several transitions have this meaning: name the state with `…/transition`")),
+        [] => return Err(refuse("no transition for this action is currently available to the caller")),
+        _ => {
+            return Err(refuse(
+                "several transitions match this action; specify the state with `…/transition`",
+            ));
+        }
     };
     Ok(done(Approval::detailed(caller, desk.act_on(caller, instance, action, version).await?)))
 }

@@ -36,12 +36,12 @@ const LINES_AT_FIRST: u64 = 10;
 const HEARTBEAT: Duration = Duration::from_secs(15);
 const CREDENTIAL_CHECK: Duration = Duration::from_secs(10);
 
-/// The position at which a reader of the trail begins.
+/// The starting position in the audit stream.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TrailQuery {
-    /// The number of the last event that the reader has; the last ten lines come first if it is absent.
+    /// The number of the last event received. If omitted, the stream starts with the last ten entries.
     after: Option<u64>,
 }
 
@@ -92,11 +92,11 @@ struct Follower {
     _counted: CountedStream,
 }
 
-/// Follow the trail: each line comes when it is written, as an event `audit` with its number as the id. A last event
-/// `error` says why the stream ends.
+/// Stream the audit trail. Each new entry is sent as an `audit` event with its number as the ID. A final `error` event explains why
+/// the stream ended.
 #[utoipa::path(get, path = "/stream", operation_id = "follow_trail", tag = "trail", params(TrailQuery,
-        ("last-event-id" = Option<String>, Header, description = "The number of the last event that the reader has")),
-    responses((status = 200, description = "The lines", content_type = "text/event-stream", body = String),
+        ("last-event-id" = Option<String>, Header, description = "The number of the last event received")),
+    responses((status = 200, description = "The audit entries", content_type = "text/event-stream", body = String),
         (status = 503, description = "Too many open streams, or draining")))]
 pub(super) async fn follow(
     State(desk): State<Desk>,
@@ -109,7 +109,7 @@ pub(super) async fn follow(
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refusal> {
     caller.require_all()?;
     let share = open.admit(caller.tenant_id).ok_or_else(|| {
-        let message = "this organization's share of the event streams is open already: close one";
+        let message = "this organization has reached its share of open event streams; close one";
         Refusal::new(503, "SERVICE_UNAVAILABLE", message)
     })?;
     let stream = stream_of(caller.tenant_id);

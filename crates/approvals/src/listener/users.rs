@@ -32,17 +32,17 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(list, add).into())
 }
 
-/// A person, as administrators and the person see it.
+/// A person's full profile, visible to that person and to administrators.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = PersonDetails)]
 struct Details {
-    /// The person's id, which is also that of the agent that signs.
+    /// The person's ID, which is also the ID of their signing agent.
     #[schema(value_type = String, format = "uuid")]
     id: AgentId,
-    /// The name to sign in with, in lower case.
+    /// The login name, in lowercase.
     login: String,
-    /// The name for people.
+    /// The display name.
     name: String,
     /// The roles.
     #[schema(value_type = Vec<String>)]
@@ -52,23 +52,23 @@ struct Details {
     /// The key that signs the person's events.
     #[schema(value_type = String)]
     public_key: AgentPublicKey,
-    /// Whether only the person has the secret one.
+    /// Whether only the person holds the private key.
     holds_own_key: bool,
     /// The person's manager.
     #[schema(value_type = Option<String>, format = "uuid")]
     manager_id: Option<AgentId>,
     /// The person's department.
     department: Option<String>,
-    /// Who stands in for the person.
+    /// The person's delegate.
     delegate: Option<Delegate>,
-    /// The person's address and topics for messages.
+    /// The person's notification address and topics.
     mailbox: Option<Mailbox>,
     /// When the person was added.
     #[schema(value_type = String, format = "date-time")]
     created_at: Timestamp,
 }
 
-/// A person, as all people of the organization see it.
+/// A person's basic profile, visible to everyone in the organization.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = PersonName)]
@@ -76,20 +76,20 @@ struct Name {
     /// The person's id.
     #[schema(value_type = String, format = "uuid")]
     id: AgentId,
-    /// The name for people.
+    /// The display name.
     name: String,
     /// Whether the person may sign in and act.
     is_active: bool,
 }
 
-/// A person as the caller may see it.
+/// A person's profile, limited to what the caller may see.
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
 #[schema(as = Person)]
 enum ShownPerson {
-    /// With everything.
+    /// The full profile.
     Whole(Box<Details>),
-    /// By name.
+    /// The basic profile.
     Named(Name),
 }
 
@@ -121,14 +121,14 @@ impl ShownPerson {
     }
 }
 
-/// A person to be made.
+/// A person to add.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = NewPerson)]
 struct NewPersonBody {
-    /// The name to sign in with; capital letters don't count.
+    /// The login name; case-insensitive.
     login: String,
-    /// The name for people.
+    /// The display name.
     name: String,
     /// The roles.
     #[serde(default)]
@@ -136,7 +136,7 @@ struct NewPersonBody {
     roles: Roles,
     /// The password; the person can't sign in without one.
     password: Option<String>,
-    /// The person's own key; the node makes and holds one if it is absent.
+    /// The person's own key. If omitted, the node generates and holds one.
     #[schema(value_type = Option<String>)]
     public_key: Option<AgentPublicKey>,
     /// The person's manager.
@@ -146,19 +146,19 @@ struct NewPersonBody {
     department: Option<String>,
 }
 
-/// An administrator's change of a person; absent fields stay.
+/// An administrator's update to a person. Omitted fields are unchanged.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = PersonChange)]
 struct PersonChangeBody {
-    /// The name for people.
+    /// The display name.
     name: Option<String>,
     /// The roles.
     #[schema(value_type = Option<Vec<String>>)]
     roles: Option<Roles>,
     /// Whether the person may sign in and act.
     is_active: Option<bool>,
-    /// The password. All sessions of the person end.
+    /// The new password. Setting it ends all of the person's sessions.
     password: Option<String>,
     /// The person's manager; null removes the manager.
     #[serde(default, deserialize_with = "present")]
@@ -170,15 +170,15 @@ struct PersonChangeBody {
     department: Option<Option<String>>,
 }
 
-/// Which people.
+/// Parameters for listing people.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct People {
-    /// `next` of the page before, or a login. Also called `after`.
+    /// The `next` value from the previous page, or a login. Alias: `after`.
     #[serde(alias = "after")]
     cursor: Option<String>,
-    /// People on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
@@ -194,9 +194,9 @@ struct Page {
     next: Option<String>,
 }
 
-/// People of the organization, ordered by the login that they were added with.
+/// List the people in the organization, ordered by their original login.
 #[utoipa::path(get, path = "/", operation_id = "list_people", tag = "people", params(People), responses(
-    (status = 200, description = "The page", body = Page)))]
+    (status = 200, description = "A page of people", body = Page)))]
 async fn list(
     State(desk): State<Desk>,
     caller: Caller,
@@ -219,7 +219,7 @@ async fn list(
     Ok(Json(Page { success: true, data, next }))
 }
 
-/// One person.
+/// Get a person.
 #[utoipa::path(get, path = "/{id}", operation_id = "get_person", tag = "people",
     params(("id" = Uuid, Path, description = "The person")), responses(
     (status = 200, description = "The person", body = Done<ShownPerson>),
@@ -239,10 +239,10 @@ async fn details(desk: &Desk, caller: &Caller, id: AgentId) -> Result<Details, R
     Ok(found.ok_or_else(|| Refusal::not_found("person"))?.into())
 }
 
-/// The caller's own entry; an API key has none.
+/// Get the caller's profile. An API key has no profile.
 #[utoipa::path(get, path = "/me", operation_id = "get_own_person", tag = "people", responses(
     (status = 200, description = "The person", body = Done<Details>),
-    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
+    (status = 404, description = "`NOT_FOUND`: the caller is not a person")))]
 async fn me(State(desk): State<Desk>, caller: Caller) -> Answer<Details> {
     Ok(done(details(&desk, &caller, caller.actor.id).await?))
 }
@@ -250,7 +250,7 @@ async fn me(State(desk): State<Desk>, caller: Caller) -> Answer<Details> {
 /// Add a person.
 #[utoipa::path(post, path = "/", operation_id = "add_person", tag = "people", request_body = NewPersonBody, responses(
     (status = 201, description = "The person", body = Done<Details>),
-    (status = 409, description = "`DUPLICATE_ENTRY`: another person signs in with that name; `TOO_MANY_PEOPLE`")))]
+    (status = 409, description = "`DUPLICATE_ENTRY`: the login is already in use; `TOO_MANY_PEOPLE`")))]
 async fn add(
     State(desk): State<Desk>,
     caller: Caller,
@@ -267,12 +267,12 @@ async fn add(
     Ok((StatusCode::CREATED, done(details(&desk, &caller, id).await?)))
 }
 
-/// Change a person; what the body leaves out stays.
+/// Update a person. Omitted fields are unchanged.
 #[utoipa::path(patch, path = "/{id}", operation_id = "change_person", tag = "people", request_body = PersonChangeBody,
     params(("id" = Uuid, Path, description = "The person")), responses(
-    (status = 200, description = "The person as it is now", body = Done<Details>),
+    (status = 200, description = "The updated person", body = Done<Details>),
     (status = 404, description = "`NOT_FOUND`"),
-    (status = 409, description = "`BUSY`: it was changed at the same time")))]
+    (status = 409, description = "`BUSY`: it was modified concurrently")))]
 async fn change(
     State(desk): State<Desk>,
     caller: Caller,
@@ -292,20 +292,20 @@ async fn change(
 #[derive(Serialize, ToSchema)]
 #[schema(as = PersonInvitation)]
 struct Invitation {
-    /// The token, which works once. No later answer has it.
+    /// The single-use token. It is returned only once.
     invitation: String,
-    /// The last moment for it.
+    /// When the invitation expires.
     #[schema(value_type = String, format = "date-time")]
     until: Timestamp,
 }
 
-/// Get a token that lets the person choose a password; the administrator passes it on.
+/// Create an invitation token that lets the person set a password. The administrator must send it to them.
 #[utoipa::path(post, path = "/{id}/invite", operation_id = "invite_person", tag = "people",
     request_body = ref("#/components/schemas/NoMembers"),
     params(("id" = Uuid, Path, description = "The person")), responses(
     (status = 200, description = "The invitation", body = Done<Invitation>),
     (status = 404, description = "`NOT_FOUND`"),
-    (status = 409, description = "`BUSY`: the person was changed at the same time")))]
+    (status = 409, description = "`BUSY`: the person was modified concurrently")))]
 async fn invite(
     State(desk): State<Desk>,
     caller: Caller,

@@ -45,31 +45,31 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(list, publish).into())
 }
 
-/// A workflow in its newest version: its definition, and when and by whom it was published.
+/// The latest version of a workflow, with its definition, publisher and publication time.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Workflow)]
 struct Published {
-    /// Its id.
+    /// The workflow ID.
     id: Uuid,
-    /// The version, from 1 on.
+    /// The version, starting at 1.
     version: u32,
-    /// `PUBLISHED`, or `DEPRECATED` once no approval can begin with it.
+    /// `PUBLISHED`, or `DEPRECATED` if it no longer accepts new requests.
     status: &'static str,
-    /// The hash of the definition, which every event of an approval names.
+    /// The hash of the definition, which every approval event references.
     #[schema(value_type = String)]
     hash: Hash,
-    /// Its name for people.
+    /// The display name.
     name: String,
-    /// Its purpose.
+    /// The workflow's description.
     description: String,
     /// Its states.
     states: Vec<WorkflowState>,
     /// Its transitions.
     transitions: Vec<Transition>,
-    /// Days that people have in each state before it counts as late.
+    /// Days allowed in each state before a request is overdue.
     sla_days: u32,
-    /// Days in a state after which an approval escalates, where the state says to which one.
+    /// Days in a state before a request escalates, if the state has an escalation target.
     escalation_days: u32,
     /// Whether approved requests are registered on the node's Casper chain; absent if they are not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -88,7 +88,7 @@ struct Published {
     warnings: Vec<Problem>,
     /// Who published this version.
     published_by: Named,
-    /// When.
+    /// When this version was published.
     #[schema(value_type = String, format = "date-time")]
     published_at: Timestamp,
 }
@@ -133,24 +133,24 @@ async fn publish_after(
     Ok(done(Published { warnings, ..desk.publish_after(caller, before, definition).await?.into() }))
 }
 
-/// Which workflows.
+/// Filters for listing workflows.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Workflows {
     /// `next` of the previous page.
     cursor: Option<u64>,
-    /// In place of `cursor`, the number of the page, from 1 on.
+    /// The page number, starting at 1, as an alternative to `cursor`.
     page: Option<u64>,
-    /// Workflows on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// Only those that are `PUBLISHED`, or `DEPRECATED`.
+    /// Filter by status: `PUBLISHED` or `DEPRECATED`.
     status: Option<String>,
 }
 
-/// The organization's workflows, the newest first.
+/// List the organization's workflows, newest first.
 #[utoipa::path(get, path = "/", operation_id = "list_workflows", tag = "workflows", params(Workflows), responses(
-    (status = 200, description = "The page", body = Listed<Published>)))]
+    (status = 200, description = "A page of workflows", body = Listed<Published>)))]
 async fn list(
     State(desk): State<Desk>,
     caller: Caller,
@@ -166,7 +166,7 @@ async fn list(
     Ok(place.listed(found.into_iter().map(Published::from).collect(), before))
 }
 
-/// One workflow.
+/// Get a workflow.
 #[utoipa::path(get, path = "/{id}", operation_id = "get_workflow", tag = "workflows",
     params(("id" = Uuid, Path, description = "The workflow")), responses(
     (status = 200, description = "The workflow", body = Done<Published>),
@@ -181,30 +181,30 @@ async fn one(
     Ok(done(desk.workflow(caller.tenant_id, id).await?.into()))
 }
 
-/// Approvals by their status, in the words of the former backend: it calls them workflows.
+/// Approval counts by status. Field names follow the legacy backend, which calls approvals workflows.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ApprovalCounts)]
 struct Counts {
-    /// All of them.
+    /// Total number of requests.
     total_workflows: u64,
-    /// Those that wait for a decision, also late ones.
+    /// Number of pending requests, including overdue ones.
     pending_workflows: u64,
     /// The same as `approvedWorkflows`.
     completed_workflows: u64,
-    /// Those that were approved.
+    /// Number of approved requests.
     approved_workflows: u64,
-    /// Those that were rejected.
+    /// Number of rejected requests.
     rejected_workflows: u64,
-    /// Those that are late or were escalated.
+    /// Number of overdue or escalated requests.
     escalated_workflows: u64,
-    /// The same by the name of each status.
+    /// Counts keyed by status.
     by_status: BTreeMap<String, u64>,
 }
 
-/// How many approvals that the caller may read wait, and how the others ended.
+/// Count the approvals that the caller may read, by status.
 #[utoipa::path(get, path = "/stats", operation_id = "count_approvals", tag = "workflows", responses(
-    (status = 200, description = "The numbers", body = Done<Counts>)))]
+    (status = 200, description = "The counts", body = Done<Counts>)))]
 async fn stats(State(desk): State<Desk>, caller: Caller, access: Access) -> Answer<Counts> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let counts: BTreeMap<String, u64> = desk.counts(&caller).await?.into_iter().collect();
@@ -220,14 +220,14 @@ async fn stats(State(desk): State<Desk>, caller: Caller, access: Access) -> Answ
     }))
 }
 
-/// Whether a workflow could be published.
+/// The result of validating a workflow.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = WorkflowVerdict)]
 struct Verdict {
-    /// Whether it could.
+    /// Whether the workflow can be published.
     is_valid: bool,
-    /// Why it could not.
+    /// The validation errors.
     problems: Vec<Problem>,
     /// The outcomes that a valid template does not declare.
     inferred_outcomes: Vec<InferredOutcome>,
@@ -235,11 +235,11 @@ struct Verdict {
     warnings: Vec<Problem>,
 }
 
-/// Check a workflow without publishing it.
+/// Validate a workflow without publishing it.
 #[utoipa::path(post, path = "/check", operation_id = "check_workflow", tag = "workflows",
     request_body(content = Definition, description = "JSON, or YAML with `Content-Type: application/yaml`"),
     responses(
-    (status = 200, description = "What is wrong with it", body = Done<Verdict>)))]
+    (status = 200, description = "The validation result", body = Done<Verdict>)))]
 async fn check(
     State(desk): State<Desk>,
     caller: Caller,
@@ -268,11 +268,11 @@ async fn publish(
     Ok((StatusCode::CREATED, publish_after(&desk, &caller, None, definition).await?))
 }
 
-/// Publish the next version of a workflow. Approvals that have begun keep theirs.
+/// Publish a new version of a workflow. Existing approvals keep their version.
 #[utoipa::path(put, path = "/{id}", operation_id = "publish_workflow_version", tag = "workflows",
     request_body(content = Definition, description = "JSON, or YAML with `Content-Type: application/yaml`"),
     params(("id" = Uuid, Path, description = "The workflow")), responses(
-    (status = 200, description = "The workflow as it is now", body = Done<Published>), StepRefusals))]
+    (status = 200, description = "The updated workflow", body = Done<Published>), StepRefusals))]
 async fn publish_next(
     State(desk): State<Desk>,
     caller: Caller,
@@ -285,21 +285,21 @@ async fn publish_next(
     publish_after(&desk, &caller, Some(desk.workflow(caller.tenant_id, id).await?), definition).await
 }
 
-/// Parts of a workflow that replace those of its newest version.
+/// Fields to replace in a workflow's latest version.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = WorkflowChange)]
 #[allow(dead_code, reason = "it describes members that replace those of a definition by their names")]
 struct Changes {
-    /// Its name for people.
+    /// The display name.
     name: Option<String>,
-    /// Its purpose.
+    /// The workflow's description.
     description: Option<String>,
     /// All of its states.
     states: Option<Vec<WorkflowState>>,
     /// All of its transitions.
     transitions: Option<Vec<Transition>>,
-    /// Days that people have in each state.
+    /// Days allowed in each state.
     sla_days: Option<u32>,
     /// Days in a state after which an approval escalates.
     escalation_days: Option<u32>,
@@ -313,15 +313,14 @@ struct Changes {
     distinct_approvers: Option<bool>,
     /// Roles that may attach documents, in addition to the requester.
     document_roles: Option<Vec<String>>,
-    /// `PUBLISHED`; or `DEPRECATED` or `ARCHIVED`, alone.
+    /// `PUBLISHED`, `DEPRECATED` or `ARCHIVED`. The last two cannot be combined with other fields.
     status: Option<String>,
 }
 
-/// Publish the next version with some parts changed. `status` alone retires a workflow, with a word of the former
-/// backend.
+/// Publish a new version with some fields changed. For legacy clients, sending only `status` retires the workflow.
 #[utoipa::path(patch, path = "/{id}", operation_id = "change_workflow", tag = "workflows", request_body = Changes,
     params(("id" = Uuid, Path, description = "The workflow")), responses(
-    (status = 200, description = "The workflow as it is now", body = Done<Published>), StepRefusals))]
+    (status = 200, description = "The updated workflow", body = Done<Published>), StepRefusals))]
 async fn change(
     State(desk): State<Desk>,
     caller: Caller,
@@ -337,7 +336,12 @@ async fn change(
         Some(status) if changes.is_empty() && (status == "DEPRECATED" || status == "ARCHIVED") => {
             return Ok(done(desk.retire(&caller, id).await?.into()));
         }
-        Some(_) => return Err(Refusal::field("status", "takes PUBLISHED, or alone DEPRECATED or ARCHIVED")),
+        Some(_) => {
+            return Err(Refusal::field(
+                "status",
+                "must be PUBLISHED, or DEPRECATED or ARCHIVED with no other fields",
+            ));
+        }
     }
     let before = desk.workflow(caller.tenant_id, id).await?;
     let mut definition =
@@ -352,10 +356,10 @@ async fn change(
     publish_after(&desk, &caller, Some(before), definition).await
 }
 
-/// Retire a workflow: no approval can begin with it any more, and those that have go on.
+/// Retire a workflow. It accepts no new requests, and existing ones continue.
 #[utoipa::path(delete, path = "/{id}", operation_id = "retire_workflow", tag = "workflows",
     params(("id" = Uuid, Path, description = "The workflow")), responses(
-    (status = 200, description = "The workflow as it is now", body = Done<Published>), StepRefusals))]
+    (status = 200, description = "The updated workflow", body = Done<Published>), StepRefusals))]
 async fn retire(
     State(desk): State<Desk>,
     caller: Caller,

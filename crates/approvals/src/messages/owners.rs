@@ -78,7 +78,7 @@ impl JobOwners for PeopleOwners {
             event_id: EventId::new(Uuid::nil()),
             approval_id: Uuid::nil(),
             topic: Topic::Waiting,
-            told: "A printer waits for a decision in the state Pending".to_owned(),
+            told: "A printer is awaiting a decision in the state Pending".to_owned(),
         };
         let digest = Digest { notices: vec![notice], ..Digest::default() };
         digest.message("Ann", "ann@mail.example")

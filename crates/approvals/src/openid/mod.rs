@@ -40,17 +40,17 @@ type Client = CoreClient<
     EndpointMaybeSet,
 >;
 
-/// Settings of the provider. Without an issuer there is none.
+/// OpenID provider settings. OpenID sign-in is disabled unless an issuer is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OpenIdConfig {
-    /// The provider's address, exactly as it names itself.
+    /// The issuer URL, exactly as the provider reports it.
     pub issuer: Option<String>,
-    /// The name by which it knows this node.
+    /// This node's client ID at the provider.
     pub client_id: Option<String>,
-    /// The secret that goes with that name; none for a public client.
+    /// The client secret. Omit it for a public client.
     pub client_secret: Option<Secret>,
-    /// The page that people come back to; it posts `code` and `state` to `/api/v1/auth/openid/finish`.
+    /// The redirect URL. That page posts `code` and `state` to `/api/v1/auth/openid/finish`.
     pub redirect_url: Option<String>,
 }
 
@@ -60,7 +60,7 @@ impl OpenIdConfig {
         let Some(issuer) = &self.issuer else { return Vec::new() };
         let mut problems = Vec::new();
         if !Url::parse(issuer).is_ok_and(|url| is_safe(&url)) {
-            problems.push("approvals.openid.issuer is no address that begins with https://".to_owned());
+            problems.push("approvals.openid.issuer must be a URL that begins with https://".to_owned());
         }
         if self.redirect_url.as_ref().is_some_and(|url| Url::parse(url).is_err()) {
             problems.push("approvals.openid.redirect_url must be an absolute URL".to_owned());
@@ -69,7 +69,9 @@ impl OpenIdConfig {
             [("client_id", self.client_id.is_some()), ("redirect_url", self.redirect_url.is_some())]
         {
             if !is_there {
-                problems.push(format!("approvals.openid.{name} is missing: the issuer needs it"));
+                problems.push(format!(
+                    "approvals.openid.{name} is missing: it is required when an issuer is set"
+                ));
             }
         }
         problems
@@ -108,7 +110,8 @@ impl OpenId {
         let issuer = IssuerUrl::new(issuer).map_err(|error| format!("approvals.openid.issuer: {error}"))?;
         let redirect_url = RedirectUrl::new(redirect_url)
             .map_err(|error| format!("approvals.openid.redirect_url: {error}"))?;
-        let transport = Transport::new(issuer.url()).map_err(|error| format!("no HTTP client: {error}"))?;
+        let transport =
+            Transport::new(issuer.url()).map_err(|error| format!("cannot create an HTTP client: {error}"))?;
         let client_id = ClientId::new(client_id);
         Ok(Some(Self(Arc::new(Inner { transport, issuer, client_id, client_secret, redirect_url }))))
     }

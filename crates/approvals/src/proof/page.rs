@@ -100,7 +100,7 @@ pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
         .collect();
     let about = pairs(&[
         ("Status", format!("<strong class=\"{class}\">{}</strong>, in the state {state}", instance.status())),
-        ("Asked for by", escaped(&instance.requester.name)),
+        ("Requested by", escaped(&instance.requester.name)),
         ("Data", format!("<table>{data}</table>")),
         ("Workflow", workflow),
         ("Approval", code(instance.id)),
@@ -130,12 +130,12 @@ pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
     let chains = match chains.is_empty() {
         true => String::new(),
         false => format!(
-            "<h2>On outside chains</h2>\n<table><tr><th>Chain</th><th>Transaction</th><th>Root to compare</th></tr>{chains}</table>\n"
+            "<h2>On external chains</h2>\n<table><tr><th>Chain</th><th>Transaction</th><th>Root to compare</th></tr>{chains}</table>\n"
         ),
     };
     let sequencer = match &trusted.sequencer_key {
-        Some(key) => format!("This page was made with the sequencer's key {}.", code(key)),
-        None => "This page was made with the sequencer's key that the file itself brings: compare it with the one that you know."
+        Some(key) => format!("This page was generated using the sequencer's key {}.", code(key)),
+        None => "This page was generated using the sequencer's key from the proof file. Compare it with a key that you trust."
             .to_owned(),
     };
     format!(

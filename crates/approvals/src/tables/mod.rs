@@ -128,7 +128,7 @@ pub(crate) struct Timers {
 /// The JSON of a row.
 pub(crate) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, StoreError> {
     serde_json::from_str(body)
-        .map_err(|error| StoreError::damaged(format!("a row of approvals can't be read: {error}")))
+        .map_err(|error| StoreError::damaged(format!("cannot read an approvals row: {error}")))
 }
 
 /// An approval or a workflow, as far as the projection is.

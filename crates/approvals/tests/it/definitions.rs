@@ -24,18 +24,18 @@ fn the_example_is_right() {
 fn each_fault_of_a_workflow_is_named() {
     assert_eq!(problems(|_| {}), "");
     for (expected, change) in [
-        ("can't be reached", (|value| value["states"][1]["escalateTo"] = Value::Null) as fn(&mut Value)),
+        ("is unreachable", (|value| value["states"][1]["escalateTo"] = Value::Null) as fn(&mut Value)),
         ("dead end", |value| {
             for transition in [3, 4] {
                 value["transitions"][transition]["fromState"] = json!(0);
             }
         }),
-        ("exactly one state is the first", |value| value["states"][0]["isInitial"] = json!(false)),
+        ("exactly one state must be initial", |value| value["states"][0]["isInitial"] = json!(false)),
         ("another state has the id 0", |value| value["states"][1]["id"] = json!(0)),
         ("there is no state 99", |value| value["transitions"][0]["toState"] = json!(99)),
-        ("approvals end in state 10", |value| value["transitions"][0]["fromState"] = json!(10)),
-        ("the quorum is 1 to 20", |value| value["transitions"][0]["quorum"] = json!(0)),
-        ("each of A-Z", |value| value["transitions"][0]["requiredRoles"] = json!(["boss"])),
+        ("state 10 is terminal", |value| value["transitions"][0]["fromState"] = json!(10)),
+        ("the quorum must be between 1 and 20", |value| value["transitions"][0]["quorum"] = json!(0)),
+        ("made of A-Z", |value| value["transitions"][0]["requiredRoles"] = json!(["boss"])),
         ("JSON pointer", |value| value["transitions"][1]["conditions"][0]["field"] = json!("amount")),
         ("needs a number", |value| value["transitions"][1]["conditions"][0]["value"] = json!("much")),
         ("without control characters", |value| value["name"] = json!("a\nb")),
@@ -49,7 +49,7 @@ fn each_fault_of_a_workflow_is_named() {
         }),
         ("a choice needs", |value| value["fields"] = json!([{"name": "unit", "type": "choice"}])),
         ("slaDays", |value| value["slaDays"] = json!(0)),
-        ("takes slaDays to", |value| value["escalationDays"] = json!(1)),
+        ("must be between slaDays and", |value| value["escalationDays"] = json!(1)),
     ] {
         let found = problems(change);
         assert!(found.contains(expected), "{expected}: {found}");
@@ -92,7 +92,10 @@ fn a_transition_that_too_few_people_may_take_is_named() {
     assert_eq!(purchase.problems_of_staff(&all, &[]), []);
     let lacking = purchase.problems_of_staff(&staff(&["REQUESTER", "APPROVER", "SENIOR"]), &[]);
     assert_eq!(lacking.len(), 1);
-    assert!(lacking[0].message.contains("2 people") && lacking[0].message.contains("1 have"), "{lacking:?}");
+    assert!(
+        lacking[0].message.contains("2 people") && lacking[0].message.contains("eligible people: 1"),
+        "{lacking:?}"
+    );
 
     let mut automatic = self::purchase();
     automatic["transitions"][0]["requiredRoles"] = json!(["MACHINE"]);
@@ -103,7 +106,10 @@ fn a_transition_that_too_few_people_may_take_is_named() {
     let signed = definition(signed);
     assert_eq!(signed.problems_of_staff(&all, &staff(&["SENIOR"])), []);
     let lacking = signed.problems_of_staff(&all, &staff(&["APPROVER"]));
-    assert!(lacking[0].message.contains("a wallet and a role of SENIOR, and 0 have one"), "{lacking:?}");
+    assert!(
+        lacking[0].message.contains("a wallet and one of the roles SENIOR; eligible people: 0"),
+        "{lacking:?}"
+    );
 }
 
 #[test]

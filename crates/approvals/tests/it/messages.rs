@@ -82,7 +82,7 @@ pub(crate) async fn people_are_told_once_of_what_waits_for_them(database: Arc<Te
     let (count, texts) = sent(&rig).await;
     assert_eq!((count, texts.len()), (1, 1), "cat wants none, and ann did it herself: {texts:?}");
     assert!(texts[0].starts_with("bob@x.example: bob,"), "{texts:?}");
-    assert!(texts[0].contains("A printer waits for a decision in the state Pending"), "{texts:?}");
+    assert!(texts[0].contains("A printer is awaiting a decision in the state Pending"), "{texts:?}");
     Projector::rebuild(rig.store.as_ref(), &Approvals::new(rig.store.engine())).await.unwrap();
     assert_eq!(sent(&rig).await.0, 0, "rows that are made anew tell nothing");
 
@@ -94,7 +94,7 @@ pub(crate) async fn people_are_told_once_of_what_waits_for_them(database: Arc<Te
     rig.decide(&bob, decided, APPROVED).await.unwrap();
     rig.clock.set(at(PAUSE_SECS));
     let (count, texts) = sent(&rig).await;
-    assert_eq!((count, texts[1].matches("A printer waits").count()), (1, 2), "{texts:?}");
+    assert_eq!((count, texts[1].matches("A printer is awaiting").count()), (1, 2), "{texts:?}");
 
     rig.decide(&cat, decided, APPROVED).await.unwrap();
     let (count, texts) = sent(&rig).await;
@@ -133,7 +133,7 @@ pub(crate) async fn a_message_goes_where_its_person_wants_it_now(database: Arc<T
     rig.clock.set(at(8 * 86_400));
     assert_eq!(rig.desk.let_time_pass().await.unwrap(), 1);
     let (count, texts) = sent(&rig).await;
-    assert!(count == 1 && texts[0].contains("A printer is late"), "{texts:?}");
+    assert!(count == 1 && texts[0].contains("A printer is overdue"), "{texts:?}");
     rig.desk.set_sender(&admin, None).await.unwrap();
     assert_eq!(address().await, None, "the organization sends no messages any more");
 }

@@ -140,7 +140,7 @@ pub(crate) async fn what_needs_a_wallet_is_decided_by_nothing_else(database: Arc
     signed["transitions"][1]["needsWallet"] = json!(true);
     let admin = rig.person("admin", &["ADMIN", "SENIOR", "APPROVER"]).await;
     let refused = rig.desk.publish(&admin, None, definition(signed.clone())).await.unwrap_err();
-    assert!(refused.message().contains("a wallet and a role of APPROVER"), "{refused:?}");
+    assert!(refused.message().contains("a wallet and one of the roles APPROVER"), "{refused:?}");
     let bob = rig.person(&key.to_hex_string(), &["APPROVER"]).await;
     let workflow = rig.desk.publish(&admin, None, definition(signed)).await.unwrap();
     let id = rig.submitted(&ann, &workflow).await.id;

@@ -27,14 +27,14 @@ const CONNECTIONS: usize = 64;
 /// `bowline-bench agents burst`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Messages a second of the burst
+    /// Messages per second during the burst
     #[arg(long, value_name = "RATE", default_value_t = 100_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     rate: u64,
-    /// Seconds of the burst
+    /// The burst duration, in seconds
     #[arg(long, value_name = "SECS", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,

@@ -24,14 +24,14 @@ const CONNECTIONS: usize = 32;
 /// `bowline-bench agents crowd`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Agents, rounded up to hundreds
+    /// Number of agents, rounded up to a multiple of 100
     #[arg(long, value_name = "COUNT", default_value_t = 10_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=14_000))]
     agents: u64,
-    /// Conversations that clients begin
+    /// Number of conversations that clients start
     #[arg(long, value_name = "COUNT", default_value_t = 50_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     conversations: u64,

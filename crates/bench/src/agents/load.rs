@@ -42,18 +42,18 @@ const LOOKS: u32 = 20;
 /// `bowline-bench agents load`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Seconds of the full rate
+    /// Seconds to run at the full rate
     #[arg(long, value_name = "SECS", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Seconds of half of that rate
+    /// Seconds to run at half that rate
     #[arg(long, value_name = "SECS", default_value_t = 60)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=7_000))]
     even_secs: u64,
-    /// Durable messages
+    /// Number of durable messages
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     durable: u64,

@@ -25,7 +25,7 @@ const MESSAGES_IN_FLIGHT: usize = 256;
 pub(crate) struct Options {
     /// A module or component that forwards each message to the agent in the variable TO
     module: PathBuf,
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Seconds for which the rate is measured

@@ -38,14 +38,14 @@ const POLL: Duration = Duration::from_millis(20);
 /// `bowline-bench agents nats`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The program
+    /// The NATS server executable
     #[arg(long, value_name = "FILE", default_value = "nats-server")]
     server: PathBuf,
-    /// Messages, rounded up to hundreds
+    /// Number of messages, rounded up to a multiple of 100
     #[arg(long, value_name = "COUNT", default_value_t = 5_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     messages: u64,
-    /// Messages that JetStream keeps in a file, rounded up to hundreds
+    /// Number of messages that JetStream stores on disk, rounded up to a multiple of 100
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     durable: u64,

@@ -42,18 +42,18 @@ const GAS_PRICE: u64 = 2_000_000_000;
 pub(crate) struct Options {
     #[command(flatten)]
     anvil: AnvilArgs,
-    /// Calls of the counter
+    /// Number of calls to the counter
     #[arg(long, value_name = "COUNT", default_value_t = 50_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     transactions: u64,
-    /// Accounts that take turns, if the node is started here
+    /// Number of accounts used round-robin, if the benchmark starts the node
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(2..=10_000))]
     senders: u64,
-    /// Open connections, each with one request under way
+    /// Number of connections, each with one request in flight
     #[arg(long, value_name = "COUNT", default_value_t = 64)]
     connections: usize,
-    /// Transactions in one request
+    /// Transactions per request
     #[arg(long, value_name = "COUNT", default_value_t = 50)]
     #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1_000))]
     batch: usize,

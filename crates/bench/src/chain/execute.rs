@@ -26,15 +26,15 @@ const WORKERS: usize = 1;
 /// `bowline-bench chain execute`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Blocks that are measured
+    /// Number of blocks to measure
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     blocks: u64,
-    /// Calls in a block
+    /// Calls per block
     #[arg(long, value_name = "COUNT", default_value_t = 2_500)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     calls: u64,
-    /// Accounts that take turns
+    /// Number of accounts used round-robin
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=10_000))]
     senders: usize,

@@ -32,29 +32,29 @@ const LAG_PERIOD: Duration = Duration::from_millis(20);
 /// `bowline-bench chain load`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Calls of the counter, and as many transfers
+    /// Number of calls to the counter, and of transfers
     #[arg(long, value_name = "COUNT", default_value_t = 100_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     transactions: u64,
-    /// Accounts that take turns
+    /// Number of accounts used round-robin
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(2..=8_000))]
     senders: usize,
-    /// Open connections, each with one request under way
+    /// Number of connections, each with one request in flight
     #[arg(long, value_name = "COUNT", default_value_t = 64)]
     connections: usize,
-    /// Transactions in one request
+    /// Transactions per request
     #[arg(long, value_name = "COUNT", default_value_t = 50)]
     #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1_000))]
     batch: usize,
-    /// Seconds of each of the two even loads
+    /// The duration of each of the two constant-rate runs, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Keep the contracts' events off the line, which has them by default beside the receipts (`chain.events_on_line`)
+    /// Do not write contract events to the line; by default they are written in addition to receipts (`chain.events_on_line`)
     #[arg(long)]
     receipts_only: bool,
 }

@@ -33,10 +33,10 @@ const CHAIN_FOLDER: &str = "chain";
 #[derive(Debug, Args)]
 #[command(after_help = "Each block is durable before the next one is made, so a million takes long.")]
 pub(crate) struct Options {
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Blocks of the chain
+    /// Number of blocks in the chain
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     blocks: u64,

@@ -25,15 +25,15 @@ const STRIDE: u64 = 7_368_787;
 #[derive(Debug, Args)]
 #[command(after_help = "Ten million keys take some gigabytes in the temporary folder.")]
 pub(crate) struct Options {
-    /// Keys of the state
+    /// Number of keys in the state
     #[arg(long, value_name = "COUNT", default_value_t = 10_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
     keys: u64,
-    /// Writes of a block
+    /// Writes per block
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000))]
     writes: u64,
-    /// Blocks that are measured
+    /// Number of blocks to measure
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     blocks: u64,

@@ -30,10 +30,10 @@ const FLOW: Flow = Flow { connections: 64, batch: 50, rate: None };
 /// `bowline-bench chain steady`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The node's program [default: `bowline` beside this one]
+    /// The node executable [default: `bowline` next to this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Calls of the counter
+    /// Number of calls to the counter
     #[arg(long, value_name = "COUNT", default_value_t = 2_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(ROUNDS..=40_000_000))]
     transactions: u64,

@@ -26,10 +26,10 @@ const LOOKED_AT_MAX: usize = 1_000;
 /// The highest sequence number, before which every event is.
 const END: u64 = i64::MAX as u64;
 
-/// A page of a list, in the shape that all lists of the node have.
+/// A page of results, in the node's standard list format.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Page {
-    /// Each as in the answer about one.
+    /// The items, each in the same format as when retrieved individually.
     #[schema(value_type = Vec<Object>)]
     data: Vec<Box<RawValue>>,
     /// The `cursor` of the next page; null at the end of the list.
@@ -47,7 +47,7 @@ impl Pager {
     fn new(limit: Option<usize>) -> Result<Self, Refusal> {
         match limit.unwrap_or(PAGE.0) {
             limit if (1..=PAGE.1).contains(&limit) => Ok(Self { limit, bytes: 0, data: Vec::new() }),
-            _ => Err(Refusal::Query(format!("limit takes 1 to {}", PAGE.1))),
+            _ => Err(Refusal::Query(format!("limit must be between 1 and {}", PAGE.1))),
         }
     }
 
@@ -70,7 +70,7 @@ impl Pager {
 
 type Asked<T> = Result<Query<T>, QueryRejection>;
 
-/// Which blocks.
+/// Filters for listing blocks.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -79,15 +79,15 @@ pub(super) struct BlockQuery {
     from: Option<u64>,
     /// The highest height.
     to: Option<u64>,
-    /// Blocks on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<u64>,
 }
 
-/// Blocks by height, the highest first.
+/// List blocks in descending order of height.
 #[utoipa::path(get, tag = "lists", path = "/blocks", params(BlockQuery), responses(
-    (status = 200, description = "Blocks as `/block/{id}` has them", body = Page)))]
+    (status = 200, description = "Blocks in the format of `/block/{id}`", body = Page)))]
 pub(super) async fn blocks(
     State(network): State<Network>,
     query: Asked<BlockQuery>,
@@ -146,28 +146,27 @@ async fn listed(
     Ok(page.end(last.filter(|_| is_cut)))
 }
 
-/// Which transactions.
+/// Filters for listing transactions.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TransactionQuery {
-    /// Those of the block with that hash.
+    /// Only transactions in the block with this hash.
     block: Option<String>,
-    /// Those that an account sent: its public key, or its hash.
+    /// Filter by the sending account's public key or hash.
     account: Option<String>,
     /// `succeeded`, `failed` or `expired`; the first two if absent.
     #[param(value_type = Option<String>)]
     status: Option<Ending>,
-    /// Transactions on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<u64>,
 }
 
-/// Transactions that ended, by block, account and status.
+/// List finished transactions by block, account and status.
 #[utoipa::path(get, tag = "lists", path = "/transactions", params(TransactionQuery), responses(
-    (status = 200, description = "Transactions as `/transaction/processed/{type}/{hash}` and \
-        `/transaction/expired/{type}/{hash}` have them", body = Page)))]
+    (status = 200, description = "Transactions in the format of `/transaction/processed/{type}/{hash}` or `/transaction/expired/{type}/{hash}`", body = Page)))]
 pub(super) async fn transactions(
     State(network): State<Network>,
     query: Asked<TransactionQuery>,
@@ -176,8 +175,7 @@ pub(super) async fn transactions(
     let block = block.map(|hash| block_hash(&hash)).transpose()?;
     let account = account.map(|account| account_hash(&account));
     if status == Some(Ending::Expired) && (block.is_some() || account.is_some()) {
-        let problem =
-            "nodes report of an expired transaction nothing but its hash: leave block and account out";
+        let problem = "nodes report only the hash of an expired transaction; omit block and account";
         return Err(Refusal::Query(problem.to_owned()));
     }
     let lists = match (&block, &account, status) {
@@ -204,22 +202,22 @@ pub(super) async fn transactions(
 fn block_hash(text: &str) -> Result<String, Refusal> {
     match is_hex(text, &[64]) {
         true => Ok(text.to_ascii_lowercase()),
-        false => Err(Refusal::Query("block takes a hash of 64 hexadecimal digits".to_owned())),
+        false => Err(Refusal::Query("block must be a hash of 64 hexadecimal digits".to_owned())),
     }
 }
 
-/// Which messages.
+/// Filters for listing messages.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct MessageQuery {
-    /// Those under a topic.
+    /// Only messages with this topic.
     topic: Option<String>,
-    /// Those of a contract: its `entity_addr`.
+    /// Only messages from the contract with this `entity_addr`.
     contract: Option<String>,
-    /// Transactions whose messages are on the page: 20 if absent, 1 to 100.
+    /// Number of transactions whose messages are returned per page, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<u64>,
 }
 
@@ -238,9 +236,9 @@ struct Origin {
     topic_name: String,
 }
 
-/// Messages of contracts, by topic and contract.
+/// List contract messages by topic and contract.
 #[utoipa::path(get, tag = "lists", path = "/messages", params(MessageQuery), responses(
-    (status = 200, description = "`{\"transaction_hash\",\"block_hash\",\"message\"}`, each as the node wrote it", body = Page)))]
+    (status = 200, description = "`{\"transaction_hash\",\"block_hash\",\"message\"}`, each in the node's original format", body = Page)))]
 pub(super) async fn messages(
     State(network): State<Network>,
     query: Asked<MessageQuery>,
@@ -250,7 +248,7 @@ pub(super) async fn messages(
     let list = match (&contract, &topic) {
         (Some(contract), _) => (Kind::Contract, digest(contract)),
         (None, Some(topic)) => (Kind::Topic, digest(topic)),
-        (None, None) => return Err(Refusal::Query("name a topic, a contract, or both".to_owned())),
+        (None, None) => return Err(Refusal::Query("specify a topic, a contract, or both".to_owned())),
     };
     listed(&network, &[list], (limit, cursor), |stored, page| {
         let transaction_hash = stored.member("transaction_hash");
@@ -267,18 +265,18 @@ pub(super) async fn messages(
     .await
 }
 
-/// Which transfers.
+/// Filters for listing transfers.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TransferQuery {
-    /// Those that an account sent: its public key, or its hash.
+    /// Filter by the sending account's public key or hash.
     from: Option<String>,
-    /// Those that an account got.
+    /// Only transfers received by this account.
     to: Option<String>,
-    /// Transactions whose transfers are on the page: 20 if absent, 1 to 100.
+    /// Number of transactions whose transfers are returned per page, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<u64>,
 }
 
@@ -302,9 +300,9 @@ enum Moved {
     Version2 { to: Option<String> },
 }
 
-/// Transfers of the token, by sender and recipient.
+/// List token transfers by sender and recipient.
 #[utoipa::path(get, tag = "lists", path = "/transfers", params(TransferQuery), responses(
-    (status = 200, description = "`{\"block_hash\",\"transfer\"}`, the transfer as the node wrote it, amounts in motes", body = Page)))]
+    (status = 200, description = "`{\"block_hash\",\"transfer\"}`, with the transfer in the node's original format and amounts in motes", body = Page)))]
 pub(super) async fn transfers(
     State(network): State<Network>,
     query: Asked<TransferQuery>,
@@ -333,7 +331,7 @@ pub(super) async fn transfers(
     .await
 }
 
-/// How final a block is.
+/// A block's finality.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Finality {
     block_hash: String,
@@ -341,13 +339,13 @@ pub(super) struct Finality {
     era_id: Option<u64>,
     /// The validators that signed it.
     signatures: usize,
-    /// Motes behind the signatures, as a text; null if the line lacks the block that names the era's validators.
+    /// The signers' total weight in motes, as a string; null if the line lacks the block that lists the era's validators.
     signed_weight: Option<String>,
-    /// Motes of all validators of the era, as a text.
+    /// The total weight of the era's validators in motes, as a string.
     total_weight: Option<String>,
     /// Percent of the weight that signed.
     signed_percent: Option<f64>,
-    /// Whether more than two thirds of the weight signed: then no other block can take its place.
+    /// Whether more than two thirds of the weight signed, so that the block cannot be replaced.
     is_final: Option<bool>,
 }
 

@@ -46,7 +46,7 @@ impl From<QueryRejection> for Refusal {
     }
 }
 
-/// The body of a refusal.
+/// An error response.
 #[derive(Serialize, ToSchema)]
 struct Refused {
     /// The HTTP status.
@@ -60,9 +60,10 @@ impl IntoResponse for Refusal {
             Self::Path => (StatusCode::BAD_REQUEST, "Invalid request path provided"),
             Self::Query(problem) => return refuse(StatusCode::BAD_REQUEST, problem),
             Self::NothingFound => (StatusCode::NOT_FOUND, "Query returned no results"),
-            Self::Removed => {
-                (StatusCode::GONE, "The sidecar has removed it, since it is old; ask a node of the network")
-            }
+            Self::Removed => (
+                StatusCode::GONE,
+                "The sidecar has pruned this data because of its age; query a network node",
+            ),
             Self::Store(error) => {
                 tracing::warn!(component = "casper", %error, "Request failed");
                 let unavailable = (StatusCode::SERVICE_UNAVAILABLE, "The database is unavailable; try again");
@@ -87,12 +88,12 @@ type Answer<T> = Result<Json<T>, Refusal>;
 #[openapi(
     info(
         title = "Casper sidecar",
-        description = "The line's events of a Casper network, also while no node is available. The header `Age` has the \
-            seconds since the last one; a block that is named does not change, and has none. Payloads are the nodes' own \
-            JSON; hashes and keys may be in upper case.",
+        description = "Serves a Casper network's events from the line, even when no node is available. The `Age` header gives the \
+         seconds since the last event; it is omitted for a specific block, which never changes. Payloads are the nodes' \
+         original JSON; hashes and keys may be uppercase.",
         license(name = "MIT OR Apache-2.0")
     ),
-    tags((name = "one", description = "One thing, by its name."), (name = "lists", description = "Many, the newest first."))
+    tags((name = "one", description = "Retrieve an item by its identifier."), (name = "lists", description = "List items, newest first."))
 )]
 struct Document;
 
@@ -182,11 +183,11 @@ async fn steps(network: &Network, name: &(String, String)) -> Result<[Option<Sto
     }
 }
 
-/// The newest block.
+/// Get the latest block.
 #[utoipa::path(get, tag = "one", path = "/block", responses(
     (status = 200, description = "`{header,payload,hash}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn latest_block(State(network): State<Network>) -> Result<Response, Refusal> {
     whole(&network, network.numbered(Kind::Block, None).await?.into_iter().next()).await
 }
@@ -207,20 +208,20 @@ pub(super) async fn block_of(network: &Network, id: &str) -> Result<Option<Store
     Ok(left(found)?.into_iter().next())
 }
 
-/// A block. Of one that was asked for later, `header.not_recovered` names what may be missing.
+/// Get a block. For a backfilled block, `header.not_recovered` lists what may be missing.
 #[utoipa::path(get, tag = "one", path = "/block/{id}", params(("id" = String, Path, description = "Hash or height")), responses(
     (status = 200, description = "`{header,payload,hash}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn block(State(network): State<Network>, Path(id): Path<String>) -> Result<Response, Refusal> {
     whole(&network, block_of(&network, &id).await?).await
 }
 
-/// All that is known of a transaction.
+/// Get all stored information about a transaction.
 #[utoipa::path(get, tag = "one", path = "/transaction/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{transaction_hash,transaction_accepted,transaction_processed,transaction_expired}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn transaction(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
@@ -240,11 +241,11 @@ async fn transaction(
     Ok(Json(transaction))
 }
 
-/// A transaction as a node accepted it.
+/// Get a transaction as a node accepted it.
 #[utoipa::path(get, tag = "one", path = "/transaction/accepted/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn accepted(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
@@ -255,12 +256,12 @@ async fn accepted(
     Ok(one(answer)?.into_response())
 }
 
-/// A transaction with its result. If its block was asked for later and no message is there, one may be missing:
-/// `header.not_recovered` says so.
+/// Get a transaction with its result. If its block was backfilled and it has no messages, `header.not_recovered` indicates that some
+/// may be missing.
 #[utoipa::path(get, tag = "one", path = "/transaction/processed/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn processed(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
@@ -268,11 +269,11 @@ async fn processed(
     value_of(&network, &transaction_name(&kind, &hash)?, PROCESSED).await
 }
 
-/// A transaction that no block took in time.
+/// Get an expired transaction.
 #[utoipa::path(get, tag = "one", path = "/transaction/expired/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn expired(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
@@ -286,11 +287,11 @@ async fn value_of(network: &Network, name: &(String, String), event_type: &str) 
     Ok(one(found.value().map(|value| found.with(&network.name, value)))?.into_response())
 }
 
-/// A deploy with its result, for clients of the 1.x API too.
+/// Get a deploy with its result. Also supports clients of the 1.x API.
 #[utoipa::path(get, tag = "one", path = "/deploy/{hash}", params(("hash" = String, Path)), responses(
     (status = 200, description = "`{deploy,execution_info,execution_results}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn deploy(State(network): State<Network>, Path(hash): Path<String>) -> Answer<Deploy> {
     let name = transaction_name("deploy", &hash)?;
     let [accepted, processed] = steps(&network, &name).await?;
@@ -298,11 +299,11 @@ async fn deploy(State(network): State<Network>, Path(hash): Path<String>) -> Ans
     one(is_known.then(|| Deploy::of(accepted.as_ref(), processed.as_ref())))
 }
 
-/// Faults of a validator or of an era.
+/// List the faults of a validator or an era.
 #[utoipa::path(get, tag = "one", path = "/faults/{id}", params(("id" = String, Path, description = "A validator's public key, or an era")), responses(
     (status = 200, description = "A list of `{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn faults(State(network): State<Network>, Path(id): Path<String>) -> Result<Response, Refusal> {
     let found = match id.parse::<u64>() {
         _ if is_hex(&id, &[66, 68]) => {
@@ -314,11 +315,11 @@ async fn faults(State(network): State<Network>, Path(id): Path<String>) -> Resul
     list(&network, found)
 }
 
-/// The finality signatures of a block.
+/// List a block's finality signatures.
 #[utoipa::path(get, tag = "one", path = "/signatures/{block_hash}", params(("block_hash" = String, Path)), responses(
     (status = 200, description = "A list of `{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn signatures(State(network): State<Network>, Path(hash): Path<String>) -> Result<Response, Refusal> {
     if !is_hex(&hash, &[64]) {
         return Err(Refusal::Path);
@@ -334,26 +335,26 @@ fn list(network: &Network, found: Vec<Stored>) -> Result<Response, Refusal> {
     Ok(one((!answers.is_empty()).then_some(answers))?.into_response())
 }
 
-/// The effects of an era's end on the global state.
+/// Get the effects of an era's end on the global state.
 #[utoipa::path(get, tag = "one", path = "/step/{era}", params(("era" = u64, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused),
-    (status = 410, description = "It is old, and was removed", body = Refused)))]
+    (status = 404, description = "Not found", body = Refused),
+    (status = 410, description = "Pruned because of its age", body = Refused)))]
 async fn step(State(network): State<Network>, Path(era): Path<u64>) -> Result<Response, Refusal> {
     let found = left(network.about(("era", &era.to_string()), "Step", 1).await?)?.pop();
     let answer = found.and_then(|stored| Some(stored.with(&network.name, Step::of(&stored)?)));
     Ok(one(answer)?.into_response())
 }
 
-/// Blocks that nodes were asked for, since no process heard their events, and what may be missing of them: then lists of
-/// messages and faults are incomplete, and expired transactions and steps unknown.
+/// List blocks that were backfilled because no process received their events, and what they may be missing. For these blocks,
+/// messages and faults are incomplete, and expired transactions and steps are unknown.
 #[utoipa::path(get, tag = "lists", path = "/backfilled", responses(
-    (status = 200, description = "Ranges of heights, and what nodes do not tell later", body = Backfilled)))]
+    (status = 200, description = "Height ranges, and the data that cannot be backfilled", body = Backfilled)))]
 async fn backfilled(State(network): State<Network>) -> Answer<Backfilled> {
     Ok(Json(network.backfilled().await?))
 }
 
-/// The sidecar's version and its network.
+/// Get the sidecar's version and network.
 #[utoipa::path(get, tag = "one", path = "/status", responses(
     (status = 200, description = "`{version,network_name}`", body = Object)))]
 async fn status(State(network): State<Network>) -> Json<serde_json::Value> {

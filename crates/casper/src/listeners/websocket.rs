@@ -74,7 +74,7 @@ async fn tell(mut socket: WebSocket, mut subscriber: Subscriber, connection: Upg
             break;
         }
     }
-    let reason = Utf8Bytes::from_static("come back with start_from behind your last id");
+    let reason = Utf8Bytes::from_static("reconnect with start_from set after your last id");
     let end = async {
         let close = CloseFrame { code: close_code::AWAY, reason };
         if socket.send(Message::Close(Some(close))).await.is_ok() {

@@ -39,27 +39,27 @@ const LOOK_UP_PAUSES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
 
 /// Why a node is not asked.
-const FOREIGN: &str = "it is of another network or of a version before 2.0";
+const FOREIGN: &str = "it is on another network or runs a version before 2.0";
 
 /// Why there is no value.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum PortError {
     /// The nodes refuse, with this error of the first of them.
-    #[error("the node refuses with error {0}: {text}", text = describe(*.0))]
+    #[error("the node rejected the request with error {0}: {text}", text = describe(*.0))]
     Refused(u16),
     /// No node answers.
-    #[error("no node answers: {causes}")]
+    #[error("no node responded: {causes}")]
     Away { causes: String },
     /// A transaction was sent, its answer was lost, and no node knows it.
     #[error(
-        "the answer to the transaction was lost ({cause}), and no node knows it yet: look it up by its hash"
+        "the response to the transaction was lost ({cause}), and no node reports it yet; look it up by its hash"
     )]
     Lost { cause: String },
     /// The answer has another form than this version expects.
-    #[error("the node's answer is not understood: {0}")]
+    #[error("cannot decode the node's response: {0}")]
     Unreadable(String),
     /// The request can't be written.
-    #[error("the request can't be written: {0}")]
+    #[error("cannot encode the request: {0}")]
     Request(String),
 }
 

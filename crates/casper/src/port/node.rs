@@ -42,10 +42,10 @@ pub(super) enum Unanswered {
     #[error("{0}")]
     Unsent(String),
     /// The node did not get the request, since ours before it take too long.
-    #[error("requests before this one take too long")]
+    #[error("timed out waiting for earlier requests")]
     Busy,
     /// The node closed the connection instead of an answer.
-    #[error("it closed the connection without an answer; it may have reached its max_connections")]
+    #[error("it closed the connection without responding; it may have reached its max_connections")]
     Closed,
     /// The node may have got it.
     #[error("{0}")]
@@ -195,7 +195,7 @@ impl Node {
             Ok(Err(error)) => return Err(Unanswered::Unsent(format!("can't connect: {error}"))),
             Err(_) => {
                 Timer::Connection.ran_out();
-                return Err(Unanswered::Unsent("can't connect: no answer in time".to_owned()));
+                return Err(Unanswered::Unsent("can't connect: timed out".to_owned()));
             }
         };
         connected(began.elapsed());
@@ -242,20 +242,20 @@ impl Connection {
             Ok(sent) => sent.map_err(broken)?,
             Err(_) => {
                 Timer::Request.ran_out();
-                let problem = format!("it did not take the request in {} s", SEND_TIME_MAX.as_secs());
+                let problem = format!("it did not accept the request within {} s", SEND_TIME_MAX.as_secs());
                 return Err(Unanswered::Unclear(problem));
             }
         }
         for _ in 0..=LATE_ANSWERS_MAX {
             let Some(frame) = self.frames.next().await else { return Err(closed()) };
             let (id, answer) = Answer::parse(&frame.map_err(broken)?)
-                .map_err(|error| Unanswered::Unclear(format!("its answer is not understood: {error}")))?;
+                .map_err(|error| Unanswered::Unclear(format!("cannot parse the response: {error}")))?;
             if id == self.last_id {
                 return Ok(answer);
             }
             answered_another();
         }
-        Err(Unanswered::Unclear("it answers other requests than ours".to_owned()))
+        Err(Unanswered::Unclear("its responses do not match the requests".to_owned()))
     }
 }
 
@@ -273,11 +273,11 @@ fn closed() -> Unanswered {
 fn broken(error: std::io::Error) -> Unanswered {
     match error.kind() {
         ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted | ErrorKind::BrokenPipe => closed(),
-        _ => Unanswered::Unclear(format!("the connection broke: {error}")),
+        _ => Unanswered::Unclear(format!("the connection was lost: {error}")),
     }
 }
 
 fn late() -> Unanswered {
     Timer::Answer.ran_out();
-    Unanswered::Unclear(format!("no answer in {} s", ANSWER_TIME_MAX.as_secs()))
+    Unanswered::Unclear(format!("no response within {} s", ANSWER_TIME_MAX.as_secs()))
 }

@@ -61,7 +61,7 @@ pub(crate) enum Ending {
     Succeeded = 0,
     /// It was executed and failed.
     Failed = 1,
-    /// No block took it in time.
+    /// It expired before being included in a block.
     Expired = 2,
 }
 
@@ -83,15 +83,15 @@ pub(crate) struct Mark {
 /// The heights of a network's blocks on the line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Heights {
-    /// The lowest height; none without a block.
+    /// The lowest height, if there are any blocks.
     pub lowest: Option<u64>,
     /// The highest height.
     pub highest: Option<u64>,
-    /// Heights between the two without a block, from the lowest gap on, 100 gaps at most.
+    /// Up to 100 ranges of missing heights between the two, lowest first.
     pub gaps: Vec<Gap>,
 }
 
-/// Heights that follow one another.
+/// A range of consecutive heights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Gap {
     /// The first height.

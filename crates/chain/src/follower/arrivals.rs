@@ -51,7 +51,7 @@ impl Arrivals {
 
     /// The next message. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> Result<Arrival, PeerError> {
-        let ended = || Err(PeerError::Away("it sends no more".to_owned()));
+        let ended = || Err(PeerError::Away("it stopped sending".to_owned()));
         self.verified.recv().await.unwrap_or_else(ended)
     }
 }
@@ -62,7 +62,7 @@ async fn next(
     shared: &Arc<Shared>,
     queue: &mpsc::Sender<Result<Arrival, PeerError>>,
 ) -> Result<Arrival, PeerError> {
-    let ended = || PeerError::Away("it ended its answer".to_owned());
+    let ended = || PeerError::Away("it closed the response".to_owned());
     let (kind, bytes) = stream.next().await?.ok_or_else(ended)?;
     let is_ahead = queue.capacity() < WAITING_MAX;
     background::move_task(is_ahead).await;
@@ -91,7 +91,7 @@ async fn next(
             Ok(Arrival::Block(Arc::new(block)))
         }
         FrameKind::End | FrameKind::Receipt | FrameKind::Transaction => {
-            Err(PeerError::invalid("it sends something else than blocks"))
+            Err(PeerError::invalid("it sent data other than blocks"))
         }
     };
     compute(verify).await.map_err(PeerError::invalid)?

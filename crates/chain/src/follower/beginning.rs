@@ -37,17 +37,14 @@ impl Following<'_> {
             }
         }
         if !has_genesis {
-            return Err(End::Peer(format!(
-                "{} has neither the chain's beginning nor a snapshot",
-                peer.url()
-            )));
+            return Err(End::Peer(format!("{} has neither the genesis block nor a snapshot", peer.url())));
         }
         let genesis = peer.genesis().await.map_err(|error| at_fault(peer, &error))?;
         if let Some(problem) = self.shared.peers.objection(&genesis.header) {
             return Err(End::Peer(format!("{}: {problem}", peer.url())));
         }
         if genesis.chain != self.shared.chain || genesis.rules != self.shared.rules {
-            return Err(End::Peer(format!("{}: its block 0 is of another chain", peer.url())));
+            return Err(End::Peer(format!("{}: its block 0 belongs to another chain", peer.url())));
         }
         crate::activation::rules(genesis.header.header.schedule, 0).map_err(LedgerError::from)?;
         Ok(self.shared.ledger.begin(Arc::new(genesis)).await?)

@@ -21,7 +21,7 @@ impl Following<'_> {
         let Some(theirs) = self.headers(peer, height, 1).await?.pop() else {
             return Err(at_fault(
                 peer,
-                &PeerError::invalid(format!("it does not give the header of block {height}")),
+                &PeerError::invalid(format!("it did not return the header of block {height}")),
             ));
         };
         let ours = shared.state().header_at(height);
@@ -38,7 +38,7 @@ impl Following<'_> {
                     .to_owned(),
             };
             return Err(End::Peer(format!(
-                "{} has another block {height} of epoch {other}; {why}",
+                "{} has a different block {height} in epoch {other}; {why}",
                 peer.url()
             )));
         }
@@ -72,7 +72,10 @@ impl Following<'_> {
             }
             above = from;
         }
-        Err(at_fault(peer, &PeerError::invalid("it has another chain of this name, from block 0 on")))
+        Err(at_fault(
+            peer,
+            &PeerError::invalid("it has a different chain with the same name, starting at block 0"),
+        ))
     }
 
     /// Headers of a peer that have the right heights, links and signatures.
@@ -85,6 +88,6 @@ impl Following<'_> {
         if has_heights && links && is_signed {
             return Ok(headers);
         }
-        Err(at_fault(peer, &PeerError::invalid("its headers are not those of one chain")))
+        Err(at_fault(peer, &PeerError::invalid("its headers do not form a chain")))
     }
 }

@@ -44,7 +44,7 @@ const STUCK_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 enum End {
     /// Another peer is better, or this one changed its branch.
-    #[error("another peer is followed")]
+    #[error("following another peer")]
     Switched,
     /// No peer can be followed, or the one that was is at fault.
     #[error("{0}")]
@@ -272,7 +272,7 @@ impl<'s> Following<'s> {
                 last = (own, Instant::now());
             }
             if best.place().1.max(height) >= own + AHEAD_MIN && last.1.elapsed() >= STUCK_MAX {
-                let problem = PeerError::invalid(format!("it does not send block {}", own + 1));
+                let problem = PeerError::invalid(format!("it did not send block {}", own + 1));
                 return at_fault(followed, &problem);
             }
             let is_ahead = best.place().1 >= own + AHEAD_MIN && height < own + AHEAD_MIN;
@@ -310,7 +310,7 @@ fn in_the_way(seen: &[PeerHead]) -> String {
         Err(error) => format!("{}: {error}", one.peer.url()),
     };
     match seen.is_empty() {
-        true => "chain.peers names no node to follow".to_owned(),
+        true => "chain.peers lists no node to follow".to_owned(),
         false => seen.iter().map(problem).collect::<Vec<_>>().join("; "),
     }
 }
@@ -322,14 +322,14 @@ fn at_fault(peer: &Peer, error: &PeerError) -> End {
 /// The fault, if any, of `header` as the successor of `last`.
 pub(crate) fn problem_of(header: &Header, last: &Header) -> Option<String> {
     if header.chain != last.chain {
-        return Some(format!("is one of the chain {}, not of {}", header.chain, last.chain));
+        return Some(format!("belongs to chain {}, not {}", header.chain, last.chain));
     }
     if header.height != last.height + 1 {
-        return Some(format!("follows on block {}", last.height));
+        return Some(format!("was received directly after block {}", last.height));
     }
     if header.epoch < last.epoch {
         return Some(format!(
-            "is of epoch {}, and the chain is in {}: its sequencer was replaced",
+            "is from epoch {}, but the chain is in epoch {}: its sequencer was replaced",
             header.epoch, last.epoch
         ));
     }

@@ -263,7 +263,7 @@ impl Progress {
         }
         let secs =
             facts.round_began.map(|began| began.elapsed()).filter(|taken| *taken > self.round_max)?.as_secs();
-        let problem = format!("the block that is being made takes {secs} s already");
+        let problem = format!("the current block has been in production for {secs} s");
         Some(Stall { cause: StallCause::Slow, problem, secs })
     }
 

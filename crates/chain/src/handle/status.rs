@@ -14,69 +14,69 @@ use crate::config::Mode;
 pub struct ChainStatus {
     /// The chain's id.
     pub chain_id: String,
-    /// What this node does now; a promotion changes it.
+    /// This node's current mode; a promotion changes it.
     pub mode: Mode,
-    /// Whether it does so and nothing is in the way.
+    /// Whether the node is running in that mode and is not stalled.
     pub running: bool,
-    /// Whether this process writes the chain. Of several on one store one does, and the others follow the line.
+    /// Whether this process is the chain's writer. Among processes that share a store, one writes and the others follow the line.
     pub is_leading: bool,
     /// The last block.
     pub height: u64,
-    /// The highest block that is known of: on a follower that of its peers.
+    /// The highest known block; on a follower, the highest reported by its peers.
     pub target: u64,
     /// Blocks from `height` to `target`.
     pub lag: u64,
-    /// The number of the present sequencer's time.
+    /// The current sequencer epoch.
     pub epoch: u64,
-    /// The last block that this process made or executed.
+    /// The last block that this process produced or executed.
     pub last_block: Option<LastBlock>,
-    /// The sums since the process started.
+    /// Totals since the process started.
     pub totals: Totals,
-    /// What is in the way.
+    /// Why the chain is stalled.
     pub stall: Option<Stall>,
-    /// The other nodes that the settings name.
+    /// The configured peers.
     pub peers: Vec<PeerStatus>,
-    /// Transactions that made execution fail on this node, the last one last. They are in no block.
+    /// Transactions that caused an execution fault on this node, oldest first. They are not in any block.
     pub set_aside: Vec<SetAside>,
 }
 
-/// A block that this process made or executed.
+/// A block that this process produced or executed.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
 pub struct LastBlock {
     /// Its height.
     pub height: u64,
-    /// The block's own time.
+    /// The block's timestamp.
     #[schema(value_type = String, format = "date-time")]
     pub time: Timestamp,
-    /// When it was complete here.
+    /// When this node completed the block.
     #[schema(value_type = String, format = "date-time")]
     pub completed_at: Timestamp,
-    /// Its transactions.
+    /// Number of transactions.
     pub transactions: u32,
-    /// Seconds from its beginning until it was durable and in the state.
+    /// Seconds from the start of the block until it was durable and applied to the state.
     pub duration_secs: f64,
 }
 
-/// Sums since the process started.
+/// Totals since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Totals {
-    /// Blocks that this process made or executed.
+    /// Number of blocks that this process produced or executed.
     pub blocks: u64,
-    /// Their transactions.
+    /// Number of transactions in those blocks.
     pub transactions: u64,
-    /// Those of them that failed.
+    /// Included transactions that failed.
     pub transactions_failed: u64,
-    /// Their gas.
+    /// Total gas used.
     pub gas_used: u64,
-    /// Rounds that ended without the block that they were to make or take.
+    /// Rounds that failed to produce or import a block.
     pub rounds_failed: u64,
 }
 
-/// The kind of a stall.
+/// The type of stall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StallCause {
-    /// The disk or the database of the line has no room.
+    /// The disk or the line's database is full.
     StoreFull,
     /// The line can't be read or written.
     Store,
@@ -84,31 +84,31 @@ pub enum StallCause {
     State,
     /// Blocks can't be executed.
     Execution,
-    /// A block takes far longer than it may.
+    /// A block is taking far longer than allowed.
     Slow,
-    /// No peer gives blocks.
+    /// No peer is providing blocks.
     Peers,
-    /// An operator has to act: the problem says what to do.
+    /// Operator action is required, as described in the problem.
     Stopped,
 }
 
-/// Why no block comes.
+/// Why the chain is not advancing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Stall {
     /// The kind.
     pub cause: StallCause,
-    /// The cause in words, with the remedy where there is one.
+    /// A description of the cause, with the fix if there is one.
     pub problem: String,
     /// Seconds since it began.
     pub secs: u64,
 }
 
-/// Another node of the chain, as this one saw it last.
+/// The last observed status of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct PeerStatus {
     /// Its address, without user and password.
     pub url: String,
-    /// Its last block; none if it did not answer yet.
+    /// Its last block, if it has responded.
     pub height: Option<u64>,
     /// The epoch of that block.
     pub epoch: Option<u64>,
@@ -116,12 +116,12 @@ pub struct PeerStatus {
     pub problem: Option<String>,
 }
 
-/// A transaction that made execution fail.
+/// A transaction that caused an execution fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct SetAside {
     /// Its id, in hex.
     pub transaction: String,
-    /// The contract that it is about.
+    /// The target contract.
     pub contract: Option<String>,
     /// The fault.
     pub problem: String,

@@ -112,7 +112,7 @@ impl Genesis {
         let rules = Rules { pages_max: reader.u32()?, unsigned: reader.flag("unsigned")? };
         let header = SignedHeader::decode(reader.bytes("header in bytes", HEADER_BYTES_MAX)?)?;
         let mut accounts = Vec::new();
-        for _ in 0..reader.count("accounts of genesis", GENESIS_ACCOUNTS_MAX + 1)? {
+        for _ in 0..reader.count("genesis accounts", GENESIS_ACCOUNTS_MAX + 1)? {
             accounts.push((Account(reader.array()?), reader.u64()?));
         }
         let mut namespaces = Vec::new();
@@ -121,7 +121,7 @@ impl Genesis {
         }
         reader.finish()?;
         if header.header.height != 0 || header.header.previous != Hash::ZERO || header.header.chain != chain {
-            return Err(DecodeError::invalid("genesis", "its header is not one of the chain's block 0"));
+            return Err(DecodeError::invalid("genesis", "its header is not that of the chain's block 0"));
         }
         Ok(Self { chain, rules, accounts, namespaces, header })
     }

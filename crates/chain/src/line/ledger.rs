@@ -37,14 +37,14 @@ pub enum LedgerError {
     Fault(#[from] ExecutionFault),
     /// A block of the line comes out differently.
     #[error(
-        "{0}; the state was changed outside of the node, or another build made the block: stop the node and remove `state.redb` from \
-         the chain's folder, and the state is made again"
+        "{0}; the state was modified outside the node, or a different build produced the block: stop the node and remove \
+         `state.redb` from the chain's folder to rebuild the state"
     )]
     Diverged(Box<Divergence>),
     /// The state has blocks that the line lacks.
     #[error(
-        "the chain's state is at block {state}, and the line has {}: its store is an older copy. Restore the newer one; or, to go on \
-         from there, stop the node and remove `state.redb` from the chain's folder",
+        "the chain's state is at block {state}, but the line has {}: its store is an older copy. Restore the newer store \
+         or, to continue from the older one, stop the node and remove `state.redb` from the chain's folder",
         .line.map_or("no block".to_owned(), |line| format!("block {line} as the last one"))
     )]
     Ahead {
@@ -55,17 +55,15 @@ pub enum LedgerError {
     },
     /// The state is that of another chain or another branch.
     #[error(
-        "the chain's state has another block {0} than the line: stop the node and remove `state.redb` from the chain's folder, and the \
-         state is made again"
+        "the chain's state and the line disagree on block {0}: stop the node and remove `state.redb` from the chain's \
+         folder to rebuild the state"
     )]
     Elsewhere(Height),
     /// No snapshot remains from which this block's state can be rebuilt.
-    #[error(
-        "no snapshot is left from which the state of block {0} can be made: begin with an empty data folder"
-    )]
+    #[error("no snapshot remains to rebuild the state at block {0}; start with an empty data folder")]
     NoWayBack(Height),
     /// A task of this process ended early.
-    #[error("the work on the chain broke off: {0}")]
+    #[error("a chain task was aborted: {0}")]
     Broken(#[from] JoinError),
 }
 

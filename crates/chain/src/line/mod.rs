@@ -134,10 +134,10 @@ pub enum LineError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The node's key can't sign events.
-    #[error("the key of `chain.key` can't write to the line: {0}")]
+    #[error("the key in `chain.key` cannot write to the line: {0}")]
     Key(#[from] OwnKeyError),
     /// An event can't be written as it is.
-    #[error("a block can't be an event of the line: {0}")]
+    #[error("cannot store a block as an event on the line: {0}")]
     Event(String),
     /// Events of the line are not what was written.
     #[error("block {height} can't be read from the line: {problem}")]
@@ -232,7 +232,7 @@ impl BlockLine {
         if let Some(tip) = after
             && (tip.height + 1, tip.hash) != (height, previous)
         {
-            return Err(LineError::Event(format!("block {height} does not follow on block {}", tip.height)));
+            return Err(LineError::Event(format!("block {height} does not follow block {}", tip.height)));
         }
         let generation = after.map_or(0, |tip| tip.generation);
         let (author, keys_epoch) = self.author().await?;
@@ -253,7 +253,7 @@ impl BlockLine {
         let height = entry.header().header.height;
         if height == 0 || height > after.height {
             return Err(LineError::Event(format!(
-                "block {height} is no other branch before block {}",
+                "block {height} cannot start a branch at or before block {}",
                 after.height
             )));
         }
@@ -435,7 +435,7 @@ fn beginning(event: &StoredEvent) -> Result<Beginning, String> {
             let header = Box::new(SignedHeader::decode(&bytes).map_err(faulty)?);
             Ok(Beginning::Snapshot { header, rules: says.rules })
         }
-        other => Err(format!("a chain does not begin with an event `{other}`")),
+        other => Err(format!("a chain cannot begin with a `{other}` event")),
     }
 }
 
@@ -446,7 +446,7 @@ fn add_part(body: &mut Vec<u8>, event: &StoredEvent) -> Result<(), String> {
     }
     body.extend_from_slice(&says.bytes()?);
     if body.len() > BLOCK_BYTES_MAX {
-        return Err(format!("it has more than {BLOCK_BYTES_MAX} bytes"));
+        return Err(format!("it exceeds {BLOCK_BYTES_MAX} bytes"));
     }
     Ok(())
 }

@@ -108,12 +108,12 @@ impl Replay {
         let pending = self.state.root_after(&view, &executed.writes)?;
         let compared = [
             (
-                "the root of the receipts",
+                "the receipts root",
                 header.receipts_root.to_string(),
                 receipts_root(&executed.receipts).to_string(),
             ),
-            ("the gas", header.gas_used.to_string(), executed.gas_used.to_string()),
-            ("the state's root", header.state_root.to_string(), pending.root().to_string()),
+            ("the gas used", header.gas_used.to_string(), executed.gas_used.to_string()),
+            ("the state root", header.state_root.to_string(), pending.root().to_string()),
         ];
         for (subject, expected, found) in compared {
             if expected != found {
@@ -146,7 +146,7 @@ impl fmt::Display for Divergence {
         let Self { height, subject, expected, found, transaction } = self;
         write!(
             f,
-            "block {height} comes out differently here: {subject} is {found}, and the header has {expected}"
+            "block {height} diverges on this node: {subject} is {found}, but the header has {expected}"
         )?;
         match transaction {
             Some(TransactionDifference { index, id, expected, found }) => {
@@ -162,7 +162,7 @@ impl fmt::Display for Divergence {
 
 /// A transaction of the block can't be in it, as this node sees it.
 fn refused(height: Height, index: usize, id: TxId, failure: String) -> ReplayError {
-    let expected = "in the block".to_owned();
+    let expected = "included".to_owned();
     let transaction = TransactionDifference { index, id, expected, found: failure.clone() };
     let divergence = Divergence {
         height,

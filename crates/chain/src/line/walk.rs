@@ -40,7 +40,9 @@ impl Walk {
             GENESIS | SNAPSHOT => beginning(event).map(|beginning| Some(Told::Beginning(beginning))),
             RETRACTED if event.envelope.entity_type == BLOCK_ENTITY => {
                 let height = event.envelope.entity_id.parse::<Height>();
-                height.map(|height| Some(Told::TakenBack(height))).map_err(|_| "it names no block".to_owned())
+                height
+                    .map(|height| Some(Told::TakenBack(height)))
+                    .map_err(|_| "it does not reference a block".to_owned())
             }
             _ => Ok(None),
         }

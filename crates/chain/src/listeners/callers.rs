@@ -59,8 +59,8 @@ impl Callers {
         }
         metrics::count_refused(Refused::Unauthorized);
         let problem = match given {
-            Some(_) => "the API key is not known here",
-            None => "this address asks for an API key in the header X-API-Key",
+            Some(_) => "unknown API key",
+            None => "an API key is required in the X-API-Key header",
         };
         Err(Refusal::new(ChainCode::Unauthorized, problem))
     }
@@ -81,7 +81,7 @@ impl Callers {
                 ("too many calls from this address; see the header Retry-After".to_owned(), wait)
             }
             Err(capacity) => {
-                let problem = format!("one request may have {} calls here: send smaller batches", capacity.0);
+                let problem = format!("a request is limited to {} calls; send smaller batches", capacity.0);
                 (problem, Duration::from_secs(1))
             }
         };

@@ -10,18 +10,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServerConfig {
-    /// Keys of which JSON-RPC and what is read of the chain need one, in the header `X-API-Key`. Without any, no key is asked for.
-    /// Health, statistics and the routes between nodes never need one.
+    /// API keys accepted in the `X-API-Key` header for JSON-RPC and chain reads. If empty, no key is required. Health, statistics and
+    /// node-to-node routes never require one.
     pub api_keys: Vec<Secret>,
-    /// Calls a second from one address, of which one more answers 429; 0 is no limit.
+    /// Maximum calls per second per client address; further calls receive 429. 0 disables the limit.
     pub calls_per_sec: u32,
-    /// Calls that an address may make at once after a pause; as many as in a second if 0.
+    /// Maximum burst of calls per client address. If 0, the per-second limit is used.
     pub calls_burst: u32,
-    /// The origins whose pages may call from a browser, such as `https://app.example`; `*` for all.
+    /// Allowed CORS origins, such as `https://app.example`; `*` allows all.
     pub cors_origins: CrossOrigins,
-    /// The certificate; without one both speak plain HTTP.
+    /// The TLS certificate. If unset, both listeners use plain HTTP.
     pub tls: TlsConfig,
-    /// Connections of each address that are served, event streams included; they are shared between callers.
+    /// Maximum connections per listener, including event streams, shared among callers.
     pub connections_max: usize,
 }
 
@@ -46,7 +46,7 @@ impl ServerConfig {
             problems.push("chain.server.tls needs both certificate_file and key_file".to_owned());
         }
         if self.api_keys.iter().any(|key| key.reveal().trim().is_empty()) {
-            problems.push("chain.server.api_keys has an empty key, which everyone knows".to_owned());
+            problems.push("chain.server.api_keys has an empty key, which is insecure".to_owned());
         }
         if self.calls_burst > 0 && self.calls_burst < self.calls_per_sec {
             problems.push(format!(

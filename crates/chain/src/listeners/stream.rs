@@ -42,7 +42,7 @@ pub(super) async fn follow(
 ) -> Result<Response, Refusal> {
     let wish = parameters(wish)?;
     let full =
-        || Refusal::new(ChainCode::Unavailable, "no slot of the event stream is left for your address");
+        || Refusal::new(ChainCode::Unavailable, "no event stream slots are available for your address");
     let slot = open.readers.take(peer.ip()).ok_or_else(full)?;
     let subscriber = Subscriber::new(&open.chain, wish, last_id(&headers)).await?;
     let reader = Reader { subscriber, chain: open.chain, _slot: slot };

@@ -64,7 +64,7 @@ async fn tell(mut socket: WebSocket, mut reader: Reader, connection: Upgraded) {
             return;
         }
     }
-    let reason = Utf8Bytes::from_static("come back with `from`, one above your last block");
+    let reason = Utf8Bytes::from_static("reconnect with `from` set to your last block plus one");
     let end = async {
         let close = CloseFrame { code: close_code::AWAY, reason };
         if socket.send(Message::Close(Some(close))).await.is_ok() {

@@ -32,8 +32,8 @@ const NETWORKS: [(&str, &str); 4] = [
 const UNITS: [(&str, &str); 3] = [("_ms", " (ms)"), ("_secs", " (s)"), ("_mib", " (MiB)")];
 
 /// The problem reported when the bridge is enabled without a key page, as in the original's runbook.
-const NO_KEY_PAGE: &str = "bridge.key_page is missing: name the key page that signs, such as acc://accumen.acme/book/1, and start again; \
-                           nothing is anchored until then";
+const NO_KEY_PAGE: &str = "bridge.key_page is missing: set it to the signing key page, such as acc://accumen.acme/book/1, and restart; nothing is \
+ anchored until then";
 
 /// The prefix of settings that replace the others for a follower on its sequencer's machine.
 const LOCAL_FOLLOWER: &str = "local_follower.";
@@ -88,7 +88,7 @@ impl Original {
         match NETWORKS.iter().find(|(name, _)| *name == network) {
             Some((_, endpoint)) => complete(&mut draft, network, endpoint),
             None => problems
-                .push(format!("there is no network `{network}`: take mainnet, testnet, devnet or local")),
+                .push(format!("unknown network `{network}`: expected mainnet, testnet, devnet or local")),
         }
         if !problems.is_empty() {
             return Err(problems);
@@ -170,9 +170,9 @@ fn apply(draft: &mut Draft, leaves: Vec<(String, &Value)>) -> Vec<String> {
             continue;
         };
         match given.iter().find(|(known, _)| *known == index) {
-            Some((_, first)) if *first == name => problems.push(format!("`{name}` is there twice")),
+            Some((_, first)) if *first == name => problems.push(format!("`{name}` is set twice")),
             Some((_, first)) => {
-                problems.push(format!("`{first}` and `{name}` are one setting: keep one of them"));
+                problems.push(format!("`{first}` and `{name}` are aliases of one setting; keep only one"));
             }
             None => {
                 let read = (KEYS[index].read)(draft, value);
@@ -245,7 +245,7 @@ fn unknown(name: &str) -> String {
     let scored = all.map(|known| (strsim::jaro_winkler(&normal(name), &normal(known)), known));
     let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);
     let near = near.map(|(_, near)| format!(": did you mean `{near}`?")).unwrap_or_default();
-    format!("there is no setting `{name}`{near}")
+    format!("unknown setting `{name}`{near}")
 }
 
 #[cfg(test)]

@@ -94,7 +94,7 @@ fn everything_that_is_wrong_is_named_at_once() {
     );
     let refused = refused.unwrap_err();
     assert_eq!(refused.len(), 4, "{refused:#?}");
-    for named in ["`block_time`?", "`mempool.max_size`?", "soon", "`execution.workers` is there twice"] {
+    for named in ["`block_time`?", "`mempool.max_size`?", "soon", "`execution.workers` is set twice"] {
         assert!(refused.iter().any(|problem| problem.contains(named)), "{named}: {refused:#?}");
     }
     let twice = read("{ blockTime: 1s, block_time: 2s }").unwrap_err();

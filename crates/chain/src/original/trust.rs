@@ -22,10 +22,10 @@ const QUESTIONS_MAX: usize = 10_000;
 /// # Errors
 /// The settings name no chain or no peer, or the system gives no HTTP client.
 pub async fn sequencers_of(config: &Config) -> Result<Vec<Account>, String> {
-    let chain = config.id.as_ref().ok_or("the settings name no chain")?;
+    let chain = config.id.as_ref().ok_or("no chain is configured")?;
     let peers = Peer::all(&config.peers).map_err(|error| error.to_string())?;
     if peers.is_empty() {
-        return Err("the settings name no other node".to_owned());
+        return Err("no peers are configured".to_owned());
     }
     loop {
         for peer in &peers {
@@ -44,9 +44,9 @@ pub async fn sequencers_of(config: &Config) -> Result<Vec<Account>, String> {
 async fn ask(peer: &Peer, chain: &ChainId) -> Result<Vec<Account>, PeerError> {
     let head = peer.head().await?;
     if head.chain_id != *chain {
-        return Err(PeerError::invalid(format_args!("it has the chain {}, not {chain}", head.chain_id)));
+        return Err(PeerError::invalid(format_args!("it is on chain {}, not {chain}", head.chain_id)));
     }
-    let last = signed(head.header.ok_or_else(|| PeerError::invalid("its chain has not begun"))?, chain)?;
+    let last = signed(head.header.ok_or_else(|| PeerError::invalid("its chain has not started"))?, chain)?;
     let first = header(peer, chain, head.first).await?;
     let mut found = BTreeMap::from([epoch(&first), epoch(&last)]);
     let mut spans = vec![(first, last)];
@@ -79,7 +79,7 @@ fn signed(header: SignedHeader, chain: &ChainId) -> Result<SignedHeader, PeerErr
     match header.header.chain == *chain && header.verify() {
         true => Ok(header),
         false => Err(PeerError::invalid(
-            "a header of it is of another chain, or not signed by the key that it names",
+            "one of its headers belongs to another chain or is not signed by its stated key",
         )),
     }
 }

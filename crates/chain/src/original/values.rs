@@ -21,7 +21,7 @@ pub(super) fn text(value: &Value) -> Result<String, Refused> {
     match value {
         Value::String(text) => Ok(text.trim().to_owned()),
         Value::Number(number) => Ok(number.to_string()),
-        _ => Err("takes a text".to_owned()),
+        _ => Err("must be a string".to_owned()),
     }
 }
 
@@ -42,7 +42,7 @@ pub(super) fn secret(value: &Value) -> Result<Option<Secret>, Refused> {
 pub(super) fn number<N: TryFrom<u64>>(value: &Value) -> Result<N, Refused> {
     let number = value.as_u64().or_else(|| value.as_str()?.trim().parse().ok());
     let fits = number.and_then(|number| N::try_from(number).ok());
-    fits.ok_or_else(|| format!("is {value}: it takes a whole number"))
+    fits.ok_or_else(|| format!("is {value}: expected a whole number"))
 }
 
 pub(super) fn some_number(value: &Value) -> Result<Option<u64>, Refused> {
@@ -55,13 +55,13 @@ pub(super) fn flag(value: &Value) -> Result<bool, Refused> {
         Value::Bool(flag) => Ok(*flag),
         Value::String(text) if text == "true" => Ok(true),
         Value::String(text) if text == "false" => Ok(false),
-        _ => Err(format!("is {value}: it takes true or false")),
+        _ => Err(format!("is {value}: expected true or false")),
     }
 }
 
 /// A duration such as `500ms` or `1m30s`, in milliseconds.
 pub(super) fn millis(value: &Value) -> Result<u64, Refused> {
-    let refuse = || format!("is {value}: it takes a duration such as 500ms, 10s or 1m30s");
+    let refuse = || format!("is {value}: expected a duration such as 500ms, 10s or 1m30s");
     let given = value.as_str().ok_or_else(refuse)?.trim();
     let (mut rest, mut sum) = (given, 0.0);
     while !rest.is_empty() {
@@ -98,7 +98,7 @@ pub(super) fn address(value: &Value) -> Result<Option<SocketAddr>, Refused> {
     };
     full.parse()
         .map(Some)
-        .map_err(|_| format!("is {given:?}: it takes an address such as :8081 or 127.0.0.1:8081"))
+        .map_err(|_| format!("is {given:?}: expected an address such as :8081 or 127.0.0.1:8081"))
 }
 
 /// A list of texts; one text may have several with commas between them.

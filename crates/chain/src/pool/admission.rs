@@ -18,28 +18,28 @@ impl Pending {
         let refuse = |code, message: String| Err(Refused { code, message });
         if entry.encoded_bytes > settings.transaction_bytes_max {
             let message =
-                format!("{} bytes, and the limit is {}", entry.encoded_bytes, settings.transaction_bytes_max);
+                format!("{} bytes, but the limit is {}", entry.encoded_bytes, settings.transaction_bytes_max);
             return refuse(ChainCode::Validation, message);
         }
         if entry.valid_until != 0 && entry.valid_until <= height {
-            let message = format!("valid until height {}, and the chain is at {height}", entry.valid_until);
+            let message = format!("valid until height {}, but the chain is at {height}", entry.valid_until);
             return refuse(ChainCode::Validation, message);
         }
         if !entry.ordered {
             return Ok(());
         }
         if entry.price < settings.price_min {
-            let message = format!("gas price {}, and the lowest is {}", entry.price, settings.price_min);
+            let message = format!("gas price {}, but the minimum is {}", entry.price, settings.price_min);
             return refuse(ChainCode::Validation, message);
         }
         if entry.nonce < account.nonce || entry.nonce == u64::MAX {
             return refuse(
                 ChainCode::Nonce,
-                format!("nonce {}, and the next is {}", entry.nonce, account.nonce),
+                format!("nonce {}, but the next is {}", entry.nonce, account.nonce),
             );
         }
         if entry.cost > u128::from(account.balance) {
-            let message = format!("it may cost {}, and the balance is {}", entry.cost, account.balance);
+            let message = format!("it may cost {}, but the balance is {}", entry.cost, account.balance);
             return refuse(ChainCode::Credits, message);
         }
         Ok(())
@@ -53,7 +53,7 @@ pub(super) fn replaceable(present: &Entry, entry: &Entry) -> Result<(), Refused>
         return Ok(());
     }
     let message = format!(
-        "nonce {} is taken at gas price {}; a replacement pays at least 10 % more",
+        "nonce {} is already pending at gas price {}; a replacement must pay at least 10% more",
         entry.nonce, present.price
     );
     Err(Refused { code: ChainCode::Nonce, message })

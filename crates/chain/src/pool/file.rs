@@ -296,7 +296,7 @@ fn record(entry: &Entry) -> Vec<u8> {
 }
 
 fn read(sequence: u64, record: &[u8]) -> Result<Entry, String> {
-    let (time, bytes) = record.split_first_chunk::<8>().ok_or("it is shorter than a time")?;
+    let (time, bytes) = record.split_first_chunk::<8>().ok_or("it is too short to contain a timestamp")?;
     let transaction = SignedTransaction::decode(bytes).map_err(|error| error.to_string())?;
     Ok(Entry::new(transaction, sequence, Timestamp::from_micros(i64::from_be_bytes(*time))))
 }

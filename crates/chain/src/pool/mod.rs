@@ -70,7 +70,7 @@ pub enum PoolError {
         problem: String,
     },
     /// Another version of this program wrote the file.
-    #[error("pool file {path} has format {found}, and this build knows {known}: upgrade bowline")]
+    #[error("pool file {path} has format {found}, but this build supports {known}; upgrade bowline")]
     Format {
         /// The file.
         path: PathBuf,
@@ -119,43 +119,43 @@ pub enum Submitted {
     Known,
 }
 
-/// What is in the pool, what came and went since the start, and the limits.
+/// The pool's current size, counters since startup, and limits.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = ChainPoolStats)]
 pub struct PoolStats {
     /// Transactions in the pool.
     pub size: usize,
-    /// Accounts that have transactions in it.
+    /// Number of accounts with pending transactions.
     pub accounts: usize,
-    /// Bytes of the encoded transactions.
+    /// Total encoded size of the transactions, in bytes.
     pub bytes: u64,
-    /// Bytes of memory that they take, about.
+    /// Approximate memory usage in bytes.
     pub memory_bytes: u64,
-    /// Seconds since the arrival of the oldest one; none if the pool is empty.
+    /// Age of the oldest transaction in seconds; not set if the pool is empty.
     pub oldest_age_secs: Option<u64>,
     /// The mean gas price.
     pub average_gas_price: u64,
-    /// Transactions that came in.
+    /// Transactions added.
     pub added: u64,
-    /// Transactions that left because of a block.
+    /// Transactions removed as a result of a block.
     pub removed: u64,
-    /// Transactions whose place another one of their sender took.
+    /// Transactions replaced by another from the same sender.
     pub replaced: u64,
-    /// Transactions that a full pool gave up for better ones.
+    /// Transactions evicted from a full pool for higher-paying ones.
     pub evicted: u64,
-    /// Transactions that waited too long.
+    /// Transactions that expired.
     pub expired: u64,
-    /// Transactions that a full pool refused.
+    /// Transactions rejected because the pool was full.
     pub refused_full: u64,
-    /// The limit of transactions.
+    /// Maximum number of transactions.
     pub max_size: usize,
-    /// The limit of one account's transactions.
+    /// Maximum number of transactions per account.
     pub account_limit: usize,
-    /// The limit of memory in bytes.
+    /// The memory limit in bytes.
     pub bytes_max: u64,
-    /// Seconds that a transaction may wait.
+    /// Seconds before a pending transaction expires.
     pub ttl_secs: u64,
-    /// The lowest gas price.
+    /// The minimum gas price.
     pub price_min: u64,
 }
 

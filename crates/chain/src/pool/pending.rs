@@ -171,7 +171,7 @@ impl Pending {
                 self.counts.refused_full += 1;
                 return Err(Refused::new(
                     ChainCode::MempoolFull,
-                    "the pool is full, and what is in it pays as much or more",
+                    "the pool is full of transactions that pay at least as much",
                 ));
             };
             self.unlink(last.sequence);
@@ -317,7 +317,8 @@ impl Pending {
         match sender.last() {
             Some(last) if entry.ordered && entry.nonce < last.nonce => Ok(Some(Arc::clone(last))),
             _ => {
-                let message = format!("{} transactions of the account are pending, the limit", sender.len());
+                let message =
+                    format!("the account has reached its limit of {} pending transactions", sender.len());
                 Err(Refused { code: ChainCode::MempoolFull, message })
             }
         }

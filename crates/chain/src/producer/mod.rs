@@ -318,7 +318,7 @@ impl BlockMaker {
         let seen = shared.peers.look().await;
         if let Some(PeerHead { peer, .. }) = seen.iter().find(|one| one.place().0 > 0) {
             shared.progress.stop(&format!(
-                "the line has no block of {}, and {} has: set chain.mode to follower, or give the node its former store",
+                "the line has no blocks of chain {}, but {} does; set chain.mode to follower, or restore the node's previous store",
                 shared.chain,
                 peer.url()
             ));

@@ -19,7 +19,7 @@ use crate::listeners::network;
 use crate::metrics;
 use crate::rpc::{Caller, Request, refuse};
 
-/// One call, or a list of up to 1,000.
+/// One call, or a batch of up to 1,000.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RpcRequest)]
 #[serde(untagged)]
@@ -29,22 +29,22 @@ enum Described {
     Batch(Vec<Call>),
 }
 
-/// A call of JSON-RPC 2.0.
+/// A JSON-RPC 2.0 request.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RpcCall)]
 #[allow(dead_code, reason = "it describes a body that is read as text")]
 struct Call {
-    /// `2.0`; it may be missing.
+    /// `2.0`; optional.
     jsonrpc: Option<String>,
-    /// A text or a finite number, which the answer repeats.
+    /// A string or finite number, echoed in the response.
     id: Option<Value>,
-    /// Such as `accumen.status`.
+    /// The method name, such as `accumen.status`.
     method: String,
-    /// The method's parameters by their names.
+    /// The method's named parameters.
     params: Option<Value>,
 }
 
-/// The answer to one call, or the list of answers to a batch.
+/// The response to one call, or an array of responses to a batch.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RpcResponse)]
 #[serde(untagged)]
@@ -54,39 +54,39 @@ enum Answered {
     Batch(Vec<Answer>),
 }
 
-/// An answer of JSON-RPC 2.0: a result or an error.
+/// A JSON-RPC 2.0 response: a result or an error.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RpcAnswer)]
 #[allow(dead_code, reason = "it describes a body that is written as text")]
 struct Answer {
     /// `2.0`.
     jsonrpc: String,
-    /// That of the call.
+    /// The request's ID.
     id: Value,
-    /// What the method answers.
+    /// The method's result.
     result: Option<Value>,
-    /// Why there is no result.
+    /// The error, if the call failed.
     error: Option<Failure>,
 }
 
-/// Why a call has no result.
+/// A JSON-RPC error.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RpcFailure)]
 #[allow(dead_code, reason = "it describes a body that is written as text")]
 struct Failure {
-    /// The reason as a number, such as -32602.
+    /// The error code, such as -32602.
     code: i32,
-    /// The reason for people.
+    /// A human-readable message.
     message: String,
-    /// The code's name as `name`, and more for programs.
+    /// Machine-readable details, including the code's symbolic `name`.
     data: Value,
 }
 
-/// Call a method of the chain, or several in one request. What needs a transaction needs the permission to write.
+/// Call a chain method, or a batch of methods. Methods that submit a transaction require write permission.
 #[utoipa::path(post, path = "/rpc", operation_id = "chain_rpc", tag = "chain", request_body = Described, responses(
-    (status = 200, description = "The answers, also of refused calls", body = Answered),
-    (status = 204, description = "No call wanted an answer"),
-    (status = 400, description = "The body is no JSON, or no list of calls", body = Answer),
+    (status = 200, description = "The responses, including errors for rejected calls", body = Answered),
+    (status = 204, description = "All calls were notifications"),
+    (status = 400, description = "The body is not valid JSON or not a valid batch", body = Answer),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn call(
     State(state): State<ChainRoutes>,

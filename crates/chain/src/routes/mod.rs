@@ -49,8 +49,10 @@ impl ChainRoutes {
     fn served(&self) -> Result<(&Chain, &EventStreams), ApiError> {
         let problem = match self {
             Self::Here(chain, streams) => return Ok((chain, streams)),
-            Self::Unset => "this node has no chain of contracts: name one in `chain.id`",
-            Self::Elsewhere => "another process runs the chain: ask the one with the role `chain`",
+            Self::Unset => "this node has no contract chain; set `chain.id`",
+            Self::Elsewhere => {
+                "another process runs the chain; send the request to the one with the role `chain`"
+            }
         };
         Err(ApiError::new(Code::SubsystemDisabled, problem))
     }

@@ -20,21 +20,21 @@ use crate::state::{Manifest, SnapshotError};
 /// Bytes of a refused write on a page.
 const LETTER_BYTES: usize = 2 << 10;
 
-/// How to take over.
+/// Promotion options.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = PromotionRequest)]
 pub(super) struct Wish {
-    /// Whether to take over also if the present sequencer does not yield: blocks that only it has are abandoned.
+    /// Whether to take over even if the current sequencer does not yield. Blocks that only it has are lost.
     force: bool,
 }
 
-/// Make this node the sequencer. It begins behind the last block of the present one, which yields.
+/// Promote this node to sequencer. The current sequencer yields, and this node continues after its last block.
 #[utoipa::path(post, path = "/api/v1/chain/promote", operation_id = "promote_chain_node", tag = "chain", request_body = Wish, responses(
-    (status = 200, description = "The node makes the blocks from now on", body = Promotion),
-    (status = 409, description = "`ALREADY_EXISTS`: the node makes the blocks already"),
+    (status = 200, description = "The node is now the sequencer", body = Promotion),
+    (status = 409, description = "`ALREADY_EXISTS`: the node is already the sequencer"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain"),
-    (status = 503, description = "Nothing has changed: the node is behind, not listed, or the present sequencer does not yield")))]
+    (status = 503, description = "Nothing was changed: the node is behind or not listed, or the current sequencer did not yield")))]
 pub(super) async fn promote(
     State(state): State<ChainRoutes>,
     principal: Principal,
@@ -57,7 +57,8 @@ fn refused(error: PromotionError) -> ApiError {
     let refusal = ApiError::new(code, error.to_string());
     match error {
         PromotionError::IsSequencer => {
-            let fix = "promote a follower, if another node shall make them; `bowline chain status` says what a node does";
+            let fix =
+                "to change the sequencer, promote a follower; `bowline chain status` shows a node's mode";
             refusal.without_retry_after().with_details(json!({ "fix": fix }))
         }
         PromotionError::NotListed(_) => {
@@ -65,7 +66,7 @@ fn refused(error: PromotionError) -> ApiError {
             refusal.without_retry_after().with_details(json!({ "fix": fix }))
         }
         PromotionError::Forked { .. } | PromotionError::NotYielded(_) => {
-            let fix = "`bowline chain promote --force`, if the other node's blocks may be lost";
+            let fix = "`bowline chain promote --force`, if losing the other node's blocks is acceptable";
             refusal.without_retry_after().with_details(json!({ "fix": fix }))
         }
         PromotionError::Behind(_) | PromotionError::NotCaughtUp(_) | PromotionError::Ledger(_) => refusal,
@@ -73,21 +74,21 @@ fn refused(error: PromotionError) -> ApiError {
     }
 }
 
-/// A copy of the chain's state.
+/// A snapshot of the chain's state.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainSnapshot)]
 pub(super) struct Snapshot {
-    /// The block after which the state was this.
+    /// The last block included in the snapshot.
     height: u64,
     /// The hash of that block's header.
     block_hash: String,
-    /// The root of the state.
+    /// The state root.
     state_root: String,
     /// The key that signed the header.
     sequencer: String,
-    /// Entries of the state.
+    /// Number of state entries.
     entries: u64,
-    /// Bytes of the copy.
+    /// Snapshot size in bytes.
     bytes: u64,
 }
 
@@ -105,9 +106,9 @@ impl Snapshot {
     }
 }
 
-/// The copies of the chain's state that this node has, the oldest first.
+/// List this node's state snapshots, oldest first.
 #[utoipa::path(get, path = "/api/v1/chain/snapshots", operation_id = "chain_snapshots", tag = "chain", responses(
-    (status = 200, description = "The copies", body = List<Snapshot>),
+    (status = 200, description = "The snapshots", body = List<Snapshot>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn snapshots(
     State(state): State<ChainRoutes>,
@@ -124,16 +125,16 @@ pub(super) async fn snapshots(
     };
     let data = compute(read).await.map_err(Refusal::from)?.map_err(|error| {
         tracing::warn!(component = "chain", %error, "Snapshots can't be listed");
-        ApiError::new(Code::ServiceUnavailable, "the snapshots can't be read now; the node's log says why")
+        ApiError::new(Code::ServiceUnavailable, "cannot read the snapshots; see the node's log")
     })?;
     Ok(Json(List { data }))
 }
 
-/// Write a copy of the chain's state now, as of its last block. Blocks go on meanwhile, and old copies are removed.
+/// Create a state snapshot at the latest block. The chain keeps running, and old snapshots are removed.
 #[utoipa::path(post, path = "/api/v1/chain/snapshots", operation_id = "write_chain_snapshot", tag = "chain", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "The copy", body = Snapshot),
+    (status = 200, description = "The snapshot", body = Snapshot),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain"),
-    (status = 503, description = "One is being written, or the disk has no room")))]
+    (status = 503, description = "A snapshot is already being written, or the disk is full")))]
 pub(super) async fn write_snapshot(
     State(state): State<ChainRoutes>,
     principal: Principal,
@@ -144,46 +145,47 @@ pub(super) async fn write_snapshot(
     let chain = state.chain()?;
     NoMembers::parse(&body)?;
     let begun = chain.handle.ledger().write_snapshot();
-    let written = begun.ok_or_else(|| unavailable("a snapshot is being written: ask again".to_owned()))?;
+    let written =
+        begun.ok_or_else(|| unavailable("a snapshot is being written; try again later".to_owned()))?;
     let manifest = written.await.map_err(Refusal::from)?.map_err(unavailable)?;
     Ok(Json(Snapshot::of(&manifest)))
 }
 
-/// Which refused writes.
+/// Parameters for listing rejected writes.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct LettersQuery {
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
-    /// Writes on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
-/// A write that the outside ledger refused for good.
+/// A write that the external ledger permanently rejected.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = OutsideLetter)]
 pub(super) struct Letter {
-    /// Its name, by which it is sent again.
+    /// The write's ID, used to retry it.
     id: String,
     /// The account that it would have changed.
     account: String,
-    /// What the ledger said.
+    /// The ledger's error message.
     problem: String,
 }
 
-/// Writes that the outside ledger refused for good.
+/// Writes that the external ledger permanently rejected.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = OutsideLetters)]
 pub(super) struct Letters {
-    /// The writes, in the order of their blocks.
+    /// The writes, in block order.
     data: Vec<Letter>,
     /// `cursor` of the next page; null on the last one.
     next: Option<String>,
 }
 
-/// What the outside ledger refused for good.
+/// List writes that the external ledger permanently rejected.
 #[utoipa::path(get, path = "/api/v1/chain/bridge/letters", operation_id = "outside_letters", tag = "chain", params(LettersQuery), responses(
-    (status = 200, description = "The page; empty if the bridge is off", body = Letters),
+    (status = 200, description = "A page of writes; empty if the bridge is disabled", body = Letters),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn letters(
     State(state): State<ChainRoutes>,
@@ -210,26 +212,26 @@ fn row(field: &str, text: &str) -> Result<RowId, ApiError> {
     text.parse().map_err(|problem| ApiError::field(field, problem))
 }
 
-/// A refused write.
+/// A rejected write.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = OutsideRetryRequest)]
 pub(super) struct RetryRequest {
-    /// Its name.
+    /// The write's ID.
     id: String,
 }
 
-/// Whether a refused write is sent again.
+/// Whether a rejected write will be retried.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = OutsideRetry)]
 pub(super) struct Retry {
-    /// `false` if there is no such write any more.
+    /// `false` if the write no longer exists.
     is_sent_again: bool,
 }
 
-/// Send a write again that the outside ledger refused. Later writes to the same account may be done already.
+/// Retry a write that the external ledger rejected. Later writes to the same account may already have been executed.
 #[utoipa::path(post, path = "/api/v1/chain/bridge/retry", operation_id = "retry_outside_letter", tag = "chain", request_body = RetryRequest, responses(
-    (status = 200, description = "Whether it is sent again", body = Retry),
+    (status = 200, description = "Whether the write will be retried", body = Retry),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn retry(
     State(state): State<ChainRoutes>,

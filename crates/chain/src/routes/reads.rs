@@ -30,7 +30,7 @@ use crate::rpc::Refusal;
 /// Bytes of a header on a page.
 const HEADER_BYTES: usize = 2 << 10;
 
-/// The chain on this node with all of its figures.
+/// Get the chain's full status and metrics on this node.
 #[utoipa::path(get, path = "/api/v1/chain/status", operation_id = "chain_status", tag = "chain", responses(
     (status = 200, description = "The state of the chain", body = Overview),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
@@ -42,9 +42,9 @@ pub(super) async fn status(
     Ok(Json(figures::overview(state.chain()?).await))
 }
 
-/// The chain's node in short.
+/// Get summary statistics for this chain node.
 #[utoipa::path(get, path = "/stats", operation_id = "chain_stats", tag = "chain", responses(
-    (status = 200, description = "The figures", body = Stats),
+    (status = 200, description = "The statistics", body = Stats),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn stats(
     State(state): State<ChainRoutes>,
@@ -54,9 +54,9 @@ pub(super) async fn stats(
     Ok(Json(figures::stats(state.chain()?).await))
 }
 
-/// The transactions that wait for a block.
+/// The transaction pool.
 #[utoipa::path(get, path = "/mempool/stats", operation_id = "chain_pool_stats", tag = "chain", responses(
-    (status = 200, description = "The figures", body = PoolStats),
+    (status = 200, description = "The statistics", body = PoolStats),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn pool(
     State(state): State<ChainRoutes>,
@@ -66,9 +66,9 @@ pub(super) async fn pool(
     Ok(Json(state.chain()?.handle.pool().stats()))
 }
 
-/// How contracts are executed.
+/// Contract execution metrics.
 #[utoipa::path(get, path = "/execution/stats", operation_id = "chain_execution_stats", tag = "chain", responses(
-    (status = 200, description = "The figures", body = ExecutionStats),
+    (status = 200, description = "The statistics", body = ExecutionStats),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn execution(
     State(state): State<ChainRoutes>,
@@ -78,9 +78,9 @@ pub(super) async fn execution(
     Ok(Json(figures::execution_stats(state.chain()?)))
 }
 
-/// The way to the outside ledger.
+/// The bridge to the external ledger.
 #[utoipa::path(get, path = "/bridge/stats", operation_id = "chain_bridge_stats", tag = "chain", responses(
-    (status = 200, description = "The figures", body = BridgeStats),
+    (status = 200, description = "The statistics", body = BridgeStats),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn bridge(
     State(state): State<ChainRoutes>,
@@ -90,17 +90,17 @@ pub(super) async fn bridge(
     Ok(Json(figures::bridge_stats(state.chain()?).await))
 }
 
-/// Which blocks.
+/// Parameters for listing blocks.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct BlocksQuery {
-    /// Only blocks below this one: `next` of the page before. From the last block down if absent.
+    /// Only blocks below this height; use `next` from the previous page. If omitted, the list starts at the latest block.
     cursor: Option<u64>,
-    /// Blocks on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
-/// Headers of blocks, the newest first.
+/// Block headers, newest first.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = ChainBlocks)]
 pub(super) struct Blocks {
@@ -110,9 +110,9 @@ pub(super) struct Blocks {
     next: Option<u64>,
 }
 
-/// The chain's blocks, the newest first.
+/// List blocks, newest first.
 #[utoipa::path(get, path = "/api/v1/chain/blocks", operation_id = "chain_blocks", tag = "chain", params(BlocksQuery), responses(
-    (status = 200, description = "The page", body = Blocks),
+    (status = 200, description = "A page of results", body = Blocks),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn blocks(
     State(state): State<ChainRoutes>,
@@ -140,9 +140,9 @@ pub(super) async fn blocks(
     Ok(Json(blocks))
 }
 
-/// Receipts by contract, sender, type of event and height.
+/// Search receipts by contract, sender, event type and height.
 #[utoipa::path(get, path = "/api/v1/chain/receipts", operation_id = "chain_receipts", tag = "chain", params(Wish), responses(
-    (status = 200, description = "The page", body = Receipts),
+    (status = 200, description = "A page of results", body = Receipts),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn receipts(
     State(state): State<ChainRoutes>,
@@ -157,11 +157,11 @@ pub(super) async fn receipts(
     Ok(Json(receipts::list(chain, wish).await?))
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[utoipa::path(get, path = "/api/v1/chain/receipts/{id}", operation_id = "chain_receipt", tag = "chain",
     params(("id" = String, Path, description = "The transaction's id, 64 hex digits")), responses(
     (status = 200, description = "The receipt", body = ReceiptAnswer),
-    (status = 404, description = "`RESOURCE_NOT_FOUND`: no block has the transaction, or its receipt was removed"),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the transaction is not in any block, or its receipt was pruned"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn receipt(
     State(state): State<ChainRoutes>,
@@ -176,11 +176,11 @@ pub(super) async fn receipt(
     Ok(Json(receipts::one(chain, &id).await?))
 }
 
-/// The life of a transaction: received, included, executed, on the line, on the outside ledger; or what it waits for.
+/// Get a transaction's lifecycle (received, included, executed, on the line, on the external ledger) and what it is waiting for.
 #[utoipa::path(get, path = "/api/v1/chain/transactions/{id}/explain", operation_id = "explain_transaction", tag = "chain",
     params(("id" = String, Path, description = "The transaction's id, 64 hex digits")), responses(
-    (status = 200, description = "Its life", body = Life),
-    (status = 404, description = "`RESOURCE_NOT_FOUND`: it neither waits here, nor is it in a block"),
+    (status = 200, description = "The transaction's lifecycle", body = Life),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the transaction is neither pending on this node nor in a block"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn explain(
     State(state): State<ChainRoutes>,
@@ -196,12 +196,12 @@ pub(super) async fn explain(
     Ok(Json(chapters::life(chain, &id).await.map_err(|refusal| chain.unless_unreadable(refusal))?))
 }
 
-/// Follow the chain: receipts that fit, and each block behind its receipts, as `text/event-stream`.
+/// Stream matching receipts, followed by their block, as `text/event-stream`.
 ///
-/// `id:` is the height of a whole block, `event:` is `receipt`, `block` or `reverted`. Before the server ends the connection it sends
-/// `event: error` with `{"code","message"}`.
+/// Every block is sent. `id:` is the height of a completed block, and `event:` is `receipt`, `block` or `reverted`. Before closing
+/// the connection, the server sends `event: error` with `{"code","message"}`.
 #[utoipa::path(get, path = "/api/v1/chain/events", operation_id = "follow_chain", tag = "chain", params(FeedWish,
-        ("last-event-id" = Option<u64>, Header, description = "The last block that the client has")),
+        ("last-event-id" = Option<u64>, Header, description = "The last block that the client received")),
     responses((status = 200, description = "The stream", content_type = "text/event-stream", body = String),
         (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain"),
         (status = 503, description = "Too many open streams, or draining")))]

@@ -16,17 +16,17 @@ use crate::state::{StateProof, keys};
 /// Contracts of one answer.
 const CONTRACTS_MAX: usize = 1_000;
 
-/// An entry of the state: of a contract's storage, a contract's record, an account, or any.
+/// A state entry: a contract storage entry, a contract record, an account, or any state key.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct ProofWish {
     contract: Option<String>,
-    /// A key of the contract's storage, as a text.
+    /// A contract storage key, as a string.
     key: Option<String>,
-    /// The same in hex.
+    /// A contract storage key in hex.
     key_hex: Option<String>,
     account: Option<Account>,
-    /// A key of the whole state in hex.
+    /// A global state key in hex.
     state_key: Option<String>,
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn proof(chain: &Chain, wish: ProofWish) -> Result<Proof, Refus
         (None, None, Some(account), None) => keys::account(&account),
         (None, None, None, Some(key)) => hex_bytes(&key, "stateKey")?,
         _ => {
-            let problem = "give a contract, alone or with a key of its storage; or an account; or a stateKey";
+            let problem = "specify a contract (optionally with a storage key), an account, or a stateKey";
             return Err(Refusal::params(problem));
         }
     };

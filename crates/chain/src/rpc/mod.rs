@@ -108,7 +108,9 @@ impl<'de: 'b, 'b> Deserialize<'de> for Calls<'b> {
                 let mut calls = Vec::new();
                 while let Some(call) = list.next_element::<&'de RawValue>()? {
                     if calls.len() == BATCH_CALLS_MAX {
-                        return Err(A::Error::custom(format!("a batch has {BATCH_CALLS_MAX} calls at most")));
+                        return Err(A::Error::custom(format!(
+                            "a batch is limited to {BATCH_CALLS_MAX} calls"
+                        )));
                     }
                     calls.push(call);
                 }
@@ -142,7 +144,7 @@ impl<'b> Request<'b> {
         };
         let calls = calls.map_err(refuse)?;
         if calls.is_empty() {
-            return Err(Refusal::new(ChainCode::InvalidRequest, "the batch has no call"));
+            return Err(Refusal::new(ChainCode::InvalidRequest, "the batch is empty"));
         }
         Ok(Self { calls: calls.into_iter().map(Call::parse).collect(), is_batch })
     }
@@ -206,7 +208,7 @@ impl Answers {
         if self.is_full {
             return Some(too_large());
         }
-        let problem = "the calls before this one took too long: send it again";
+        let problem = "earlier calls in the batch took too long; retry this call";
         (self.began.elapsed() > BATCH_TIME_MAX).then(|| Refusal::new(ChainCode::Unavailable, problem))
     }
 
@@ -252,13 +254,13 @@ impl<'b> Call<'b> {
         let refuse = |problem: String| Refusal::new(ChainCode::InvalidRequest, problem);
         // serde would also accept an array as the call's members.
         if !text.get().starts_with('{') {
-            return Err(refuse("a call is an object".to_owned()));
+            return Err(refuse("a call must be an object".to_owned()));
         }
         let Members { jsonrpc, id, method, params } =
             serde_json::from_str(text.get()).map_err(|error| refuse(error.to_string()))?;
         if id.is_some_and(|id| id.get().len() > ID_BYTES_MAX || !is_plain(id.get())) {
             let problem =
-                format!("an id is a text, a finite number or null, of {ID_BYTES_MAX} bytes at most");
+                format!("id must be a string, a finite number or null, and at most {ID_BYTES_MAX} bytes");
             return Err(refuse(problem));
         }
         let is_notification = id.is_none() && jsonrpc.is_some();
@@ -303,7 +305,7 @@ async fn make(
         let method = Method::named(&call.method).ok_or_else(|| unknown(&call.method))?;
         metrics::count_call(method.name());
         if method.writes() && !caller.may_write {
-            let problem = "the credential may read the chain and send no transaction";
+            let problem = "the credential is read-only and cannot submit transactions";
             return Err(Refusal::new(ChainCode::Forbidden, problem));
         }
         if method != Method::Status {
@@ -314,7 +316,7 @@ async fn make(
             return outcome.await;
         }
         // A slow read must not delay the results of the batch's transactions.
-        let late = |_| Refusal::new(ChainCode::Unavailable, "the answer takes too long: ask again");
+        let late = |_| Refusal::new(ChainCode::Unavailable, "the call timed out; try again");
         tokio::time::timeout(READ_TIME_MAX, outcome).await.map_err(late)?
     };
     let outcome = outcome.await.map_err(|refusal| chain.unless_unreadable(refusal));
@@ -330,7 +332,7 @@ fn unknown(name: &str) -> Refusal {
     let shown: String = name.chars().take(64).collect();
     let scored = Method::ALL.iter().map(|method| (strsim::jaro_winkler(&shown, method.name()), method));
     let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).map_or("", |(_, method)| method.name());
-    Refusal::new(ChainCode::MethodNotFound, format!("there is no method `{shown}`: did you mean `{near}`?"))
+    Refusal::new(ChainCode::MethodNotFound, format!("unknown method `{shown}`: did you mean `{near}`?"))
 }
 
 /// Writes the answer to a call. A result may be long, and is copied once.

@@ -15,12 +15,12 @@ use crate::model::{Address, ChainCode};
 /// The bytes of a text in hex, with or without `0x`.
 pub(super) fn hex_bytes(text: &str, name: &str) -> Result<Vec<u8>, Refusal> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
-    hex::decode(digits).map_err(|problem| Refusal::params(format!("{name} is no hex: {problem}")))
+    hex::decode(digits).map_err(|problem| Refusal::params(format!("{name} is not valid hex: {problem}")))
 }
 
 /// The bytes of a text in base64.
 pub(super) fn base64_bytes(text: &str, name: &str) -> Result<Vec<u8>, Refusal> {
-    STANDARD.decode(text).map_err(|problem| Refusal::params(format!("{name} is no base64: {problem}")))
+    STANDARD.decode(text).map_err(|problem| Refusal::params(format!("{name} is not valid base64: {problem}")))
 }
 
 /// Arguments: an object or null. Refused if parsing them would take too much memory.
@@ -31,7 +31,7 @@ pub(super) fn arguments(args: Option<&RawValue>) -> Result<Value, Refusal> {
     }
     match parse_foreign(text.as_bytes()) {
         Ok(args @ (Value::Object(_) | Value::Null)) => Ok(args),
-        Ok(_) => Err(Refusal::params("args are an object or null")),
+        Ok(_) => Err(Refusal::params("args must be an object or null")),
         Err(error) => Err(Refusal::params(format!("args: {error}"))),
     }
 }
@@ -39,7 +39,7 @@ pub(super) fn arguments(args: Option<&RawValue>) -> Result<Value, Refusal> {
 /// A function's input: bytes in hex, or arguments in the original's form.
 pub(super) fn function_input(args: Option<&RawValue>, input: Option<&str>) -> Result<Vec<u8>, Refusal> {
     match (args, input) {
-        (Some(_), Some(_)) => Err(Refusal::params("give args or input")),
+        (Some(_), Some(_)) => Err(Refusal::params("specify either args or input")),
         (None, Some(input)) => hex_bytes(input, "input"),
         (args, None) => Ok(execution::input_of(&arguments(args)?)),
     }
@@ -48,7 +48,7 @@ pub(super) fn function_input(args: Option<&RawValue>, input: Option<&str>) -> Re
 /// A key of a contract's storage, as a text or in hex; none if neither is given.
 pub(super) fn storage_key(key: Option<String>, key_hex: Option<&str>) -> Result<Option<Vec<u8>>, Refusal> {
     match (key, key_hex) {
-        (Some(_), Some(_)) => Err(Refusal::params("give key or keyHex")),
+        (Some(_), Some(_)) => Err(Refusal::params("specify either key or keyHex")),
         (Some(key), None) => Ok(Some(key.into_bytes())),
         (None, Some(key)) => hex_bytes(key, "keyHex").map(Some),
         (None, None) => Ok(None),
@@ -59,7 +59,7 @@ pub(super) fn storage_key(key: Option<String>, key_hex: Option<&str>) -> Result<
 pub(super) fn within(limit: Option<usize>, max: usize) -> Result<usize, Refusal> {
     match limit.unwrap_or(max) {
         limit if (1..=max).contains(&limit) => Ok(limit),
-        limit => Err(Refusal::params(format!("limit is {limit}: take 1 to {max}"))),
+        limit => Err(Refusal::params(format!("limit is {limit}: expected 1 to {max}"))),
     }
 }
 

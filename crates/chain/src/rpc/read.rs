@@ -141,7 +141,7 @@ pub(super) async fn query(chain: &Chain, asker: Asker, query: Query) -> Result<F
                 ..found
             })
         }
-        _ => Err(Refusal::params("give a key of the storage, or an entry to call")),
+        _ => Err(Refusal::params("specify a storage key or an entry to call")),
     }
 }
 
@@ -188,7 +188,7 @@ pub(super) async fn transaction(chain: &Chain, ById { id }: ById) -> Result<Sent
         return Err(Refusal::dropped(ChainCode::NotFound, dropped));
     }
     let missing =
-        || Refusal::missing(format!("no block has the transaction {id}, and it does not wait here"));
+        || Refusal::missing(format!("transaction {id} is neither in a block nor pending on this node"));
     let (height, index) = chain.handle.state().find_transaction(id).ok_or_else(missing)?;
     let block = chain.handle.block(height).await?;
     let found = block.as_ref().and_then(|block| block.transactions.get(index as usize));
@@ -232,7 +232,7 @@ pub(super) async fn outside_receipt(chain: &Chain, ById { id }: ById) -> Result<
     };
     let l0_tx_ids = chain.bridge.transactions_of(found.height, found.receipt.index).await?;
     let Some(dn_tx_id) = l0_tx_ids.first().cloned() else {
-        return Err(Refusal::missing(format!("the outside ledger has nothing of {id} yet")));
+        return Err(Refusal::missing(format!("the external ledger has no record of {id} yet")));
     };
     // A header names the one before it, so a later one stands for all of them.
     let anchor = chain.bridge.stats().await.last_anchor.filter(|anchor| anchor.height >= found.height);

@@ -143,7 +143,7 @@ impl From<DecodeError> for Refusal {
 impl From<StateError> for Refusal {
     fn from(error: StateError) -> Self {
         tracing::warn!(component = "api", %error, "The chain's state gives no answer");
-        Self::new(ChainCode::State, "the chain's state can't be read now; the node's log says why")
+        Self::new(ChainCode::State, "cannot read the chain's state; see the node's log")
     }
 }
 
@@ -159,7 +159,7 @@ impl From<ExecutionFault> for Refusal {
             | ExecutionFault::Invalid { .. }
             | ExecutionFault::Threads(_) => {
                 tracing::error!(component = "api", %fault, "The chain can't answer");
-                Self::new(ChainCode::Internal, "the node failed; its log says why")
+                Self::new(ChainCode::Internal, "internal error; see the node's log")
             }
         }
     }
@@ -168,21 +168,21 @@ impl From<ExecutionFault> for Refusal {
 impl From<LineError> for Refusal {
     fn from(error: LineError) -> Self {
         tracing::warn!(component = "api", %error, "The line gives no block");
-        Self::new(ChainCode::Unavailable, "the chain's blocks can't be read now; the node's log says why")
+        Self::new(ChainCode::Unavailable, "cannot read the chain's blocks; see the node's log")
     }
 }
 
 impl From<bridge::StoreError> for Refusal {
     fn from(error: bridge::StoreError) -> Self {
         tracing::warn!(component = "bridge", %error, "The bridge's file gives no answer");
-        Self::new(ChainCode::Unavailable, "the bridge's file can't be read now; the node's log says why")
+        Self::new(ChainCode::Unavailable, "cannot read the bridge's file; see the node's log")
     }
 }
 
 impl From<JoinError> for Refusal {
     fn from(error: JoinError) -> Self {
         tracing::error!(component = "api", %error, "An answer of the chain broke off");
-        Self::new(ChainCode::Internal, "the node failed; its log says why")
+        Self::new(ChainCode::Internal, "internal error; see the node's log")
     }
 }
 

@@ -18,7 +18,7 @@ use crate::execution::{Asker, CallTrace, LogLine};
 use crate::model::{Account, Action, Address, SignedTransaction};
 use crate::service::Chain;
 
-/// A transaction to try out: a call, or any signed one.
+/// A transaction to simulate: a call, or any signed transaction.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Simulation {
@@ -27,11 +27,11 @@ pub(super) struct Simulation {
     contract: Option<String>,
     entry: Option<String>,
     args: Option<Box<RawValue>>,
-    /// Bytes for the function in hex, in place of arguments.
+    /// Raw function input in hex, as an alternative to arguments.
     input: Option<String>,
-    /// The account that calls; the development sender if absent.
+    /// The calling account. Defaults to the development sender.
     sender: Option<Account>,
-    /// Fee tokens that the call carries.
+    /// Fee tokens sent with the call.
     value: u64,
 }
 
@@ -142,7 +142,7 @@ pub(super) async fn simulate(chain: &Chain, asker: Asker, wish: Simulation) -> R
             let action = Action::Call { contract, entry, input, value: wish.value };
             transaction(chain, wish.sender.unwrap_or(Account::DEVELOPMENT), action)
         }
-        _ => return Err(Refusal::params("give rawTx, or contract and entry")),
+        _ => return Err(Refusal::params("specify rawTx, or contract and entry")),
     };
     let view = chain.handle.state().view();
     let context = chain.handle.shared().next_block(&view)?;

@@ -31,7 +31,7 @@ pub(super) struct Submission {
     /// A signed transaction's encoding in base64.
     #[serde(alias = "signed")]
     raw_tx: Option<String>,
-    /// The original's five fields as a CBOR map in base64.
+    /// Accumen's five fields as a CBOR map in base64.
     #[serde(rename = "rawCBOR", alias = "rawCbor")]
     raw_cbor: Option<String>,
     contract: Option<String>,
@@ -52,7 +52,7 @@ pub(super) struct Submitted {
 pub(super) async fn submit(chain: &Chain, submission: Submission) -> Result<Submitted, Refusal> {
     let signed = match submission.raw_tx.as_ref() {
         Some(_) if submission.raw_cbor.is_some() || submission.contract.is_some() => {
-            return Err(Refusal::params("give rawTx, rawCBOR, or contract and entry"));
+            return Err(Refusal::params("specify rawTx, rawCBOR, or contract and entry"));
         }
         Some(signed) => SignedTransaction::decode(&base64_bytes(signed, "rawTx")?)?,
         None => {
@@ -71,19 +71,22 @@ fn original(chain: &Chain, submission: Submission) -> Result<Action, Refusal> {
     let (contract, entry) = match (raw_cbor, contract, entry) {
         (Some(cbor), None, None) => return Ok(decode_original(&base64_bytes(&cbor, "rawCBOR")?)?),
         (None, Some(contract), Some(entry)) => (contract, entry),
-        _ => return Err(Refusal::params("give rawTx, rawCBOR, or contract and entry")),
+        _ => return Err(Refusal::params("specify rawTx, rawCBOR, or contract and entry")),
     };
     let nonce = match nonce {
         Some(nonce) => base64_bytes(&nonce, "nonce")?,
         None => random_nonce()?,
     };
     if nonce.is_empty() || nonce.len() > ORIGINAL_NONCE_BYTES_MAX {
-        let problem = format!("nonce has {} bytes: take 1 to {ORIGINAL_NONCE_BYTES_MAX}", nonce.len());
+        let problem = format!("nonce has {} bytes: expected 1 to {ORIGINAL_NONCE_BYTES_MAX}", nonce.len());
         return Err(Refusal::new(ChainCode::Validation, problem));
     }
     let timestamp_ns = timestamp.unwrap_or_else(|| now_ns(chain));
     if timestamp_ns <= 0 {
-        return Err(Refusal::new(ChainCode::Validation, "timestamp is in nanoseconds since 1970, above 0"));
+        return Err(Refusal::new(
+            ChainCode::Validation,
+            "timestamp must be a positive number of nanoseconds since 1970",
+        ));
     }
     Ok(Action::Original {
         contract: contract.parse()?,
@@ -115,8 +118,9 @@ pub(super) fn transaction(chain: &Chain, sender: Account, action: Action) -> Tra
 
 fn random_nonce() -> Result<Vec<u8>, Refusal> {
     let mut nonce = vec![0; NONCE_BYTES];
-    getrandom::fill(&mut nonce)
-        .map_err(|error| Refusal::new(ChainCode::Internal, format!("no random bytes: {error}")))?;
+    getrandom::fill(&mut nonce).map_err(|error| {
+        Refusal::new(ChainCode::Internal, format!("cannot generate random bytes: {error}"))
+    })?;
     Ok(nonce)
 }
 
@@ -129,7 +133,7 @@ pub(super) fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
     match chain.handle.mode() {
         Mode::Sequencer => Ok(()),
         Mode::Follower => {
-            let problem = "this node follows the chain: ask the sequencer";
+            let problem = "this node follows the chain; send the request to the sequencer";
             Err(Refusal::new(ChainCode::MethodNotFound, problem))
         }
     }
@@ -141,8 +145,7 @@ pub(super) fn must_take_unsigned(chain: &Chain) -> Result<(), Refusal> {
     if chain.handle.rules().unsigned {
         return Ok(());
     }
-    let problem = "this chain takes signed transactions alone: sign yours, and send its encoding in base64 with accumen.submitTx as \
-                   `rawTx`";
+    let problem = "this chain accepts only signed transactions; sign the transaction and send it in base64 as `rawTx` with accumen.submitTx";
     Err(Refusal::new(ChainCode::Validation, problem))
 }
 
@@ -178,7 +181,7 @@ pub(super) async fn deploy(chain: &Chain, wish: Deployment) -> Result<Deployed, 
 fn call(entry: Option<String>, args: Option<&RawValue>) -> Result<Option<(String, Vec<u8>)>, Refusal> {
     match entry {
         Some(entry) => Ok(Some((entry, function_input(args, None)?))),
-        None if args.is_some() => Err(Refusal::params("there are arguments, and no entry that reads them")),
+        None if args.is_some() => Err(Refusal::params("arguments were given without an entry to call")),
         None => Ok(None),
     }
 }

@@ -15,14 +15,14 @@ pub enum StateError {
     Storage(String),
     /// Bytes of the file are not what was written.
     #[error(
-        "the chain's state is damaged: {0}; restore a snapshot, or remove its file and let the line be executed again"
+        "the chain's state is damaged: {0}; restore a snapshot, or remove the state file to rebuild it from the line"
     )]
     Damaged(String),
     /// Another process has the file open.
     #[error("another process has the chain's state open")]
     Locked,
     /// A newer build wrote the file.
-    #[error("the chain's state has format {found}, and this build knows {known}: upgrade bowline")]
+    #[error("the chain's state has format {found}, but this build supports {known}; upgrade bowline")]
     Format {
         /// The format's number in the file.
         found: u64,
@@ -30,7 +30,7 @@ pub enum StateError {
         known: u64,
     },
     /// A key or a value is longer than its limit.
-    #[error("an entry of the state has {found} bytes, and the limit is {max}")]
+    #[error("a state entry is {found} bytes; the limit is {max}")]
     TooLarge {
         /// Bytes of the key or of the value.
         found: usize,
@@ -46,7 +46,7 @@ pub enum StateError {
         at: Height,
     },
     /// The receipts are not those of the block's transactions.
-    #[error("the block has {expected} transactions, and there are {found} receipts")]
+    #[error("the block has {expected} transactions but {found} receipts")]
     Receipts {
         /// Receipts that were given.
         found: usize,
@@ -54,7 +54,7 @@ pub enum StateError {
         expected: usize,
     },
     /// The header names another root than the changes lead to.
-    #[error("the header's state root is {header}, and the changes lead to {computed}")]
+    #[error("the header's state root is {header}, but the computed root is {computed}")]
     RootDiffers {
         /// The header's.
         header: Hash,

@@ -42,13 +42,13 @@ struct OtherLeaf {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
     /// The proof has a version that this build does not know.
-    #[error("the proof has version {0}, and this build knows 1")]
+    #[error("the proof has version {0}, but this build supports version 1")]
     Version(u32),
     /// The parts don't fit together, so that no tree could give such a proof.
-    #[error("the proof contradicts itself: {0}")]
+    #[error("the proof is inconsistent: {0}")]
     Contradiction(&'static str),
     /// The proof leads to another root.
-    #[error("the proof leads to the root {computed}, and the header has {expected}")]
+    #[error("the proof's computed root is {computed}, but the header has {expected}")]
     Root {
         /// The root that the proof leads to.
         computed: Hash,
@@ -79,11 +79,15 @@ impl StateProof {
         let end = match (&self.value, self.other) {
             (Some(value), None) => leaf_of(&key_hash, &sha256(value)),
             (Some(_), Some(_)) => {
-                return Err(ProofError::Contradiction("the key is there and another one in its place"));
+                return Err(ProofError::Contradiction(
+                    "it has both a value for the key and another key's leaf",
+                ));
             }
             (None, None) => Hash::ZERO,
             (None, Some(other)) if other.key_hash == key_hash => {
-                return Err(ProofError::Contradiction("the leaf in the key's place is its own"));
+                return Err(ProofError::Contradiction(
+                    "the leaf that should prove the key's absence belongs to that key",
+                ));
             }
             (None, Some(other))
                 if !(0..self.path.len()).all(|d| bit(&key_hash, d) == bit(&other.key_hash, d)) =>

@@ -331,9 +331,7 @@ impl Engine {
     }
 
     fn database(&self) -> Result<&Database, StateError> {
-        self.database
-            .as_ref()
-            .ok_or_else(|| StateError::Storage("the file could not be opened again".to_owned()))
+        self.database.as_ref().ok_or_else(|| StateError::Storage("the file could not be reopened".to_owned()))
     }
 }
 

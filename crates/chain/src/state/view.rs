@@ -109,10 +109,7 @@ impl View {
         let path = tree::path_of(&*self.0, &key_hash)?;
         let in_tree = path.end.filter(|leaf| leaf.key_hash == key_hash).map(|leaf| leaf.value_hash);
         if in_tree != value.as_deref().map(sha256) {
-            return Err(StateError::Damaged(format!(
-                "entry {} is not the one of the tree",
-                hex::encode(key)
-            )));
+            return Err(StateError::Damaged(format!("entry {} does not match the tree", hex::encode(key))));
         }
         Ok(StateProof::new(key, value.map(|value| value.to_vec()), path))
     }
@@ -160,7 +157,7 @@ impl PageSource for Moment {
         let Some(bytes) = self.pages.get(path)? else {
             return Ok(None);
         };
-        let damaged = || StateError::Damaged(format!("the tree's page at {} is none", hex::encode(path)));
+        let damaged = || StateError::Damaged(format!("the tree's page at {} is invalid", hex::encode(path)));
         Page::decode(bytes.value()).map(Some).ok_or_else(damaged)
     }
 }

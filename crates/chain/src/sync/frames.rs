@@ -73,10 +73,10 @@ impl Frames {
         let Some((head, rest)) = left.split_first_chunk::<HEAD_BYTES>() else { return Ok(None) };
         let [kind, length @ ..] = *head;
         let kind = FrameKind::ALL.into_iter().find(|known| known.byte() == kind);
-        let kind = kind.ok_or_else(|| format!("{} is no kind of frame", head[0]))?;
+        let kind = kind.ok_or_else(|| format!("unknown frame type {}", head[0]))?;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if length > FRAME_BYTES_MAX {
-            return Err(format!("a frame has {length} bytes, and the limit is {FRAME_BYTES_MAX}"));
+            return Err(format!("a frame is {length} bytes; the limit is {FRAME_BYTES_MAX}"));
         }
         let Some(content) = rest.get(..length) else { return Ok(None) };
         let content = content.to_vec();
@@ -123,6 +123,6 @@ mod tests {
         assert!(frames.next().unwrap_err().contains("limit"));
         let mut frames = Frames::default();
         frames.push(&[9, 0, 0, 0, 0]);
-        assert!(frames.next().unwrap_err().contains("no kind"));
+        assert!(frames.next().unwrap_err().contains("unknown frame type"));
     }
 }

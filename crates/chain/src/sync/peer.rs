@@ -49,7 +49,7 @@ pub(crate) enum PeerError {
     #[error("{0}")]
     Away(String),
     /// It answers that it can't or won't.
-    #[error("it answers {status}: {message}")]
+    #[error("it returned {status}: {message}")]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -102,7 +102,7 @@ impl FrameStream {
             }
             let silent = |_| PeerError::Away(format!("it was silent for {} s", SILENCE_MAX.as_secs()));
             let chunk = tokio::time::timeout(SILENCE_MAX, self.response.chunk()).await.map_err(silent)??;
-            let chunk = chunk.ok_or_else(|| PeerError::Away("it broke off".to_owned()))?;
+            let chunk = chunk.ok_or_else(|| PeerError::Away("the connection was interrupted".to_owned()))?;
             self.frames.push(&chunk);
         }
     }
@@ -250,11 +250,11 @@ struct BlockReceipts {
 impl BlockReceipts {
     fn add(&mut self, kind: FrameKind, bytes: &[u8]) -> Result<(), PeerError> {
         if kind != FrameKind::Receipt || self.receipts.len() == BLOCK_TRANSACTIONS_MAX {
-            return Err(PeerError::invalid("its receipts are none"));
+            return Err(PeerError::invalid("it returned malformed receipts"));
         }
         self.bytes += bytes.len();
         if self.bytes > RECEIPTS_BYTES_MAX {
-            let problem = format!("the block's receipts have more than {RECEIPTS_BYTES_MAX} bytes");
+            let problem = format!("the block's receipts exceed {RECEIPTS_BYTES_MAX} bytes");
             return Err(PeerError::Invalid(problem));
         }
         self.receipts.push(Receipt::decode(bytes).map_err(PeerError::invalid)?);
@@ -278,7 +278,7 @@ fn with_pass(request: RequestBuilder, pass: Option<NodePass>) -> RequestBuilder 
 async fn frames(request: RequestBuilder) -> Result<FrameStream, PeerError> {
     let answer = async { accepted(request.send().await?).await };
     let answered = tokio::time::timeout(SILENCE_MAX, answer).await;
-    let response = answered.map_err(|_| PeerError::Away("it does not answer".to_owned()))??;
+    let response = answered.map_err(|_| PeerError::Away("it is not responding".to_owned()))??;
     Ok(FrameStream { response, frames: Frames::default() })
 }
 
@@ -297,7 +297,7 @@ async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, PeerE
     let mut bytes = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         if bytes.len() + chunk.len() > bytes_max {
-            return Err(PeerError::Invalid(format!("its answer has more than {bytes_max} bytes")));
+            return Err(PeerError::Invalid(format!("its response exceeds {bytes_max} bytes")));
         }
         bytes.extend_from_slice(&chunk);
     }

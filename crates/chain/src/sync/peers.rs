@@ -64,12 +64,12 @@ impl Peers {
     pub(crate) fn objection(&self, header: &SignedHeader) -> Option<String> {
         let (height, chain) = (header.header.height, &header.header.chain);
         if *chain != self.chain {
-            return Some(format!("block {height} is one of the chain {chain}, not of {}", self.chain));
+            return Some(format!("block {height} belongs to chain {chain}, not {}", self.chain));
         }
         let sequencer = &header.header.sequencer;
         let is_vouched = (self.lists(sequencer) || *sequencer == self.own) && header.verify();
         (!is_vouched).then(|| {
-            format!("block {height} has no valid signature of a key in chain.sequencers ({sequencer})")
+            format!("block {height} has no valid signature from a key in chain.sequencers ({sequencer})")
         })
     }
 
@@ -87,10 +87,7 @@ impl Peers {
 
     fn checked(&self, head: Head) -> Result<Head, PeerError> {
         if head.chain_id != self.chain {
-            return Err(PeerError::Invalid(format!(
-                "it has the chain {}, not {}",
-                head.chain_id, self.chain
-            )));
+            return Err(PeerError::Invalid(format!("it is on chain {}, not {}", head.chain_id, self.chain)));
         }
         if let Some(difference) = self.rules.difference(&head.rules) {
             return Err(PeerError::Invalid(difference));

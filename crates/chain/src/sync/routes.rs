@@ -98,7 +98,7 @@ async fn genesis(State(nodes): State<Nodes>) -> Result<Response, Refusal> {
     match nodes.handle.shared().ledger.line.beginning().await.map_err(failed)? {
         Some(Beginning::Genesis(genesis)) => Ok(binary(genesis.encode())),
         Some(Beginning::Snapshot { .. }) => Err(missing("this node started from a snapshot")),
-        None => Err(missing("the chain has not begun")),
+        None => Err(missing("the chain has not started")),
     }
 }
 
@@ -129,7 +129,7 @@ async fn blocks(
     let first =
         shared.ledger.line.beginning().await.map_err(failed)?.map_or(0, |beginning| beginning.first());
     if range.from < first.max(1) {
-        return Err(missing(&format!("this node has blocks from {} on", first.max(1))));
+        return Err(missing(&format!("this node's earliest block is {}", first.max(1))));
     }
     let reader = Reader {
         heights: shared.progress.heights(),
@@ -152,8 +152,8 @@ impl Nodes {
         let own = own.and_then(|account| self.slots.take(SyncClient::Node(account)));
         own.or_else(|| self.slots.take(SyncClient::Stranger(network(peer.ip())))).ok_or_else(|| {
             failed(format!(
-                "{STRANGERS_MAX} nodes read blocks already, or {OF_ADDRESS_MAX} of your address: follow another one, \
-                 or have your node's key named in chain.followers here"
+                "the limit of {STRANGERS_MAX} block readers, or {OF_ADDRESS_MAX} per address, has been reached; follow \
+                 another node, or have your node's key added to this node's chain.followers"
             ))
         })
     }
@@ -248,7 +248,7 @@ async fn receipts(
         (count == 0 || state.receipt(height, 0).is_some()).then_some(count)
     };
     let count = compute(count).await.map_err(failed)?;
-    let count = count.ok_or_else(|| missing("this node has no receipts of that block"))?;
+    let count = count.ok_or_else(|| missing("this node has no receipts for that block"))?;
     let receipts = Receipts { handle: nodes.handle, height, left: Some(0..count), _slot: slot };
     Ok(in_pieces(receipts, |receipts| Box::pin(receipts.next())))
 }
@@ -324,7 +324,7 @@ async fn pending(State(nodes): State<Nodes>) -> Result<Response, Refusal> {
     if matches!(shared.progress.role(), Role::Sequencer { .. }) {
         return Err((
             StatusCode::CONFLICT,
-            "this node makes the blocks and keeps its transactions".to_owned(),
+            "this node is the sequencer and does not hand over its transactions".to_owned(),
         ));
     }
     // A slow reader holds only the ids in memory, and misses transactions that leave the pool before their turn.

@@ -306,7 +306,7 @@ pub(crate) async fn a_former_sequencer_without_peers_is_told_to_stop(database: A
     let (new, address, _) = follower_and_older_copy(&one, &two, listen(None).await).await;
     new.handle.promote(true).await.unwrap();
     let old = one.start(&config(json!({})), Some(listen(Some(address)).await)).await;
-    until(async || has_problem(&old, "name the new sequencer in chain.peers")).await;
+    until(async || has_problem(&old, "add the new sequencer to chain.peers")).await;
     old.stop().await;
     new.stop().await;
 }

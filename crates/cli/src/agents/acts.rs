@@ -24,7 +24,7 @@ pub(super) struct One {
     pub(super) agent: String,
 }
 
-/// Agents by name, or all of a kind.
+/// Agents selected by name or by filter.
 #[derive(Debug, Args)]
 pub(super) struct Chosen {
     /// The agents' names or ids
@@ -34,7 +34,7 @@ pub(super) struct Chosen {
     /// All agents of this priority: low, normal or high
     #[arg(long, value_name = "PRIORITY", value_parser = ["low", "normal", "high"])]
     priority: Option<String>,
-    /// All agents without a message for this time, such as 1h
+    /// All agents that have been idle for this long, such as 1h
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     inactive_for: Option<Duration>,
 }
@@ -44,10 +44,10 @@ pub(super) struct Chosen {
 pub(super) struct DisableOptions {
     #[command(flatten)]
     one: One,
-    /// Time for the call under way, such as 30s
+    /// How long to wait for the call in progress, such as 30s
     #[arg(long, alias = "grace-period", value_name = "DURATION", value_parser = parse_duration)]
     grace: Option<Duration>,
-    /// Let it handle the messages in its mailbox first
+    /// Process the messages in its mailbox first
     #[arg(long)]
     drain: bool,
 }
@@ -57,7 +57,7 @@ pub(super) struct DisableOptions {
 pub(super) struct DeleteOptions {
     #[command(flatten)]
     pub(super) one: One,
-    /// Delete it even while it runs
+    /// Delete the agent even if it is running
     #[arg(long)]
     force: bool,
 }
@@ -67,22 +67,22 @@ pub(super) struct DeleteOptions {
 pub(super) struct InvokeOptions {
     #[command(flatten)]
     one: One,
-    /// The content: JSON, or a text
+    /// The message content, as JSON or text
     #[arg(default_value = "null")]
     content: String,
     /// The purpose of the message, such as request or query-ref
     #[arg(long, value_name = "WORD", default_value = "request", value_parser = performative)]
     performative: Performative,
-    /// How long to wait for the answer, such as 10s; up to 28s with the node's default request timeout
+    /// How long to wait for the response, such as 10s; up to 28s with the node's default request timeout
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     timeout: Option<Duration>,
-    /// The conversation; a new one if left out
+    /// The conversation [default: a new one]
     #[arg(long, alias = "conversation-id", value_name = "ID")]
     conversation: Option<ConversationId>,
     /// The delivery guarantee; exactly_once by default with an id or key, else at_most_once
     #[arg(long, value_name = "WORD", value_parser = ["at_most_once", "at_least_once", "exactly_once"])]
     delivery: Option<String>,
-    /// The message's id; a repeat has no second effect and prints the first reply
+    /// The message id; resending it only prints the original reply
     #[arg(long, alias = "id", value_name = "UUID")]
     message_id: Option<MessageId>,
     /// Like --message-id, with any text of up to 255 bytes
@@ -95,7 +95,7 @@ pub(super) struct InvokeOptions {
 pub(super) struct RestartOptions {
     #[command(flatten)]
     pub(super) one: One,
-    /// Start without the exported state; keys and timers stay
+    /// Start without the exported state; keys and timers are kept
     #[arg(long)]
     pub(super) discard_state: bool,
 }
@@ -114,7 +114,7 @@ pub(super) struct RollbackOptions {
 pub(super) fn performative(text: &str) -> Result<Performative, String> {
     text.parse().map_err(|_| {
         let words: Vec<&str> = Performative::ALL.iter().map(|one| one.as_str()).collect();
-        format!("take one of {}", words.join(", "))
+        format!("expected one of {}", words.join(", "))
     })
 }
 
@@ -231,8 +231,8 @@ pub(super) async fn invoke(api: &Api<'_>, options: InvokeOptions) -> Outcome {
     }
     if is_no {
         let reason = output::shown(&content, REASON_CHARS_MAX);
-        return Err(Failure::no(format!("{} answers {said}: {reason}", options.one.agent))
-            .next(format!("`bowline agent logs {}` shows what it logged", options.one.agent)));
+        return Err(Failure::no(format!("{} responded with {said}: {reason}", options.one.agent))
+            .next(format!("check its logs with `bowline agent logs {}`", options.one.agent)));
     }
     output::line(&output::shown(&content, usize::MAX))?;
     Ok(Exit::Done)

@@ -28,10 +28,10 @@ const ORGANIZATION: &str = "x-organization-id";
 /// Entries of one page where a command needs a whole list.
 pub(super) const PAGE: usize = 100;
 
-/// The organization of the agents.
+/// The organization that owns the agents.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(super) struct OrganizationArgs {
-    /// The organization; the key's own if left out, and the remembered one with an administrator's key
+    /// The organization [default: the API key's, or the saved one with an administrator's key]
     #[arg(long, global = true, value_name = "UUID", env = "BOWLINE_ORGANIZATION")]
     pub(super) organization: Option<TenantId>,
 }
@@ -163,8 +163,8 @@ fn refused(error: ApiError) -> Failure {
             "check `bowline cluster status`, then repeat the command on a node in the majority"
         }
         Some("AGENT_NOT_FOUND") => "`bowline agent list` shows the agents",
-        Some("AGENT_STATE_CONFLICT") => "`bowline agent show NAME` tells an agent's state",
-        Some("INVALID_WASM") => "`bowline agent create NAME` makes a folder with an agent that builds",
+        Some("AGENT_STATE_CONFLICT") => "`bowline agent show NAME` shows an agent's state",
+        Some("INVALID_WASM") => "`bowline agent create NAME` creates a working agent project",
         Some("TOO_MANY_AGENTS") => {
             "delete agents, or raise agents.agents_max or agents.per_tenant_max in the node's settings"
         }

@@ -57,7 +57,7 @@ pub(crate) struct Cli {
     command: Command,
 }
 
-/// Options of every command.
+/// Options common to all commands.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
 struct Common {
@@ -71,18 +71,18 @@ struct Common {
     )]
     #[arg(value_parser = parse_url)]
     api: Url,
-    /// The API key; for a node on this machine, admin.key of its data folder is used if there is none
+    /// The API key; for a local node, defaults to admin.key in its data folder
     #[arg(long, global = true, env = "CAXTON_TOKEN", value_name = "KEY", hide_env_values = true)]
     token: Option<String>,
-    /// The node's data folder [default: that of the settings file, else /var/lib/caxton if it is there, else data]
+    /// The node's data folder [default: from the settings file, else /var/lib/caxton if it exists, else data]
     #[arg(long, global = true, env = "CAXTON_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     organization: OrganizationArgs,
-    /// table, wide, json, or custom-columns=TITLE:.member,…; the file for commands that write one
+    /// table, wide, json, or custom-columns=TITLE:.member,…; for commands that write a file, its path
     #[arg(long, short, global = true, value_name = "FORM")]
     output: Option<String>,
-    /// The same as --output, and the format of an exported file
+    /// Same as --output; also sets the format of an exported file
     #[arg(long, global = true, value_name = "FORM", hide = true)]
     format: Option<String>,
 }
@@ -106,25 +106,25 @@ enum Command {
     /// Send messages, and trace them
     #[command(subcommand, alias = "messages")]
     Message(traces::MessageCommand),
-    /// The mailboxes of all agents
+    /// Inspect or drain agent mailboxes
     #[command(subcommand, alias = "queues")]
     Queue(machine::QueueCommand),
-    /// Show the node's processor time and memory
+    /// Show the node's CPU time and memory usage
     Resources {
-        /// The same
+        /// Optional; has no effect
         #[arg(value_parser = ["status"], hide = true)]
         _word: Option<String>,
     },
-    /// The memory of the node and of its agents
+    /// Manage node and agent memory
     #[command(subcommand)]
     Memory(machine::MemoryCommand),
-    /// Stop all agents at once, or the node
+    /// Stop all agents, or the node, immediately
     #[command(subcommand)]
     Emergency(machine::EmergencyCommand),
-    /// Open or close the circuit breaker: while it is open, messages wait
+    /// Open or close the circuit breaker; messages are queued while it is open
     #[command(subcommand)]
     CircuitBreaker(machine::BreakerCommand),
-    /// Show the steps of a conversation, or the failures that led to others
+    /// Trace a conversation, or show cascading failures
     Trace(traces::TraceOptions),
     /// Show how an agent spends its time
     Profile(traces::ProfileOptions),
@@ -140,10 +140,10 @@ enum Command {
     /// Back up the node, check backups, and restore one
     #[command(subcommand)]
     Backup(backups::Command),
-    /// Make API keys
+    /// Create and list API keys
     #[command(subcommand)]
     Auth(keys::Command),
-    /// Show the audit log of people's actions
+    /// Show the audit log of user actions
     #[command(subcommand)]
     Audit(audit::Command),
     /// Create and rotate certificates, and show their validity

@@ -36,16 +36,16 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// `bowline agent deploy`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A new name creates an agent; an existing one gets its next version. --manifest replaces the whole manifest, and the
-other options change only what they name. Without --strategy instances change one after another.
+A new name creates an agent; an existing name deploys its next version. --manifest replaces the whole manifest;
+other options change only their own fields. Without --strategy, instances are replaced one at a time.
 
-Example: 5 % of the conversations for 5 minutes, then 25 % for 10, then all:
+Example: 5% of conversations for 5 minutes, then 25% for 10, then all:
   bowline agent deploy echo.wasm --canary-stages 5:5m,25:10m --rollback-on 'error_rate>1%,p99>100ms'")]
 pub(super) struct Options {
     /// The WASM module
     #[arg(value_name = "FILE")]
     module: PathBuf,
-    /// The agent's name; the file's name without its ending if left out
+    /// The agent's name [default: the file name without its extension]
     #[arg(long, short, value_name = "NAME")]
     name: Option<AgentName>,
     #[command(flatten)]
@@ -55,7 +55,7 @@ pub(super) struct Options {
     /// Sign the deployment with the key in this file, 64 hex digits, for a node that requires signatures
     #[arg(long, value_name = "FILE", requires = "manifest")]
     signing_key: Option<PathBuf>,
-    /// Do not wait until the version runs
+    /// Do not wait until the new version is running
     #[arg(long)]
     detach: bool,
     /// Proceed even if state cannot be carried over, or removed instances hold data
@@ -69,10 +69,10 @@ pub(super) struct Options {
 /// `bowline agent deployments`.
 #[derive(Debug, Args)]
 pub(super) struct ListOptions {
-    /// The deployment to show; all of them if left out
+    /// The deployment to show [default: all]
     #[arg(value_name = "DEPLOYMENT")]
     id: Option<String>,
-    /// Go back to the version before that deployment
+    /// Roll back to the version before this deployment
     #[arg(long, requires = "id")]
     rollback: bool,
 }
@@ -84,8 +84,8 @@ fn read_module(file: &Path) -> Result<Vec<u8>, Failure> {
             Err(unreadable(file, &format!("a module is limited to {} MiB", MODULE_BYTES_MAX >> 20)))
         }
         true => Ok(code),
-        false => Err(unreadable(file, &"it is no WASM module")
-            .next("`bowline agent create NAME` makes a folder whose README says how one is built")),
+        false => Err(unreadable(file, &"not a WASM module")
+            .next("`bowline agent create NAME` creates a project whose README explains how to build one")),
     }
 }
 

@@ -18,12 +18,12 @@ use crate::terminal::output;
 /// `bowline agent letters`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List letters, the newest first
+    /// List dead letters, newest first
     List(ListOptions),
-    /// Send letters again
+    /// Resend dead letters
     #[command(visible_alias = "replay")]
     Retry(Chosen),
-    /// Delete letters for good
+    /// Permanently delete dead letters
     #[command(visible_alias = "purge")]
     Delete {
         #[command(flatten)]
@@ -36,28 +36,28 @@ pub(super) enum Command {
 /// `bowline agent letters list`.
 #[derive(Debug, Args)]
 pub(super) struct ListOptions {
-    /// Only those to this agent
+    /// Only dead letters addressed to this agent
     #[arg(long, value_name = "AGENT")]
     agent: Option<String>,
-    /// Letters at most, 1 to 100
+    /// Maximum number of dead letters, 1 to 100
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     limit: u64,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
 
-/// Which letters.
+/// The dead letters to act on.
 #[derive(Debug, Args)]
 pub(super) struct Chosen {
-    /// The letters' messages
+    /// The message ids of the dead letters
     #[arg(value_name = "MESSAGE", required_unless_present_any = ["agent", "all"])]
     #[arg(conflicts_with_all = ["agent", "all"])]
     ids: Vec<MessageId>,
-    /// All those to this agent
+    /// All dead letters addressed to this agent
     #[arg(long, value_name = "AGENT", conflicts_with = "all")]
     agent: Option<String>,
-    /// All of them
+    /// All dead letters
     #[arg(long)]
     all: bool,
 }

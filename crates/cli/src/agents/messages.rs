@@ -36,17 +36,17 @@ pub(crate) struct Options {
 enum Command {
     /// Send a message to an agent, or to those with a capability
     Send {
-        /// The content: JSON, or a text
+        /// The message content, as JSON or text
         #[arg(default_value = "null")]
         content: String,
         #[command(flatten)]
         options: SendOptions,
     },
-    /// Show the trace of a message or of a conversation: causes and effects by time
+    /// Trace a message or conversation, with causes and effects in chronological order
     Trace(TraceOptions),
     /// Print messages as they are handled
     Stream(FilterOptions),
-    /// List the last messages, the newest first
+    /// List recent messages, newest first
     List(FilterOptions),
     /// Count messages whose metadata or errors match a pattern
     Analyze(AnalyzeOptions),
@@ -58,26 +58,26 @@ pub(super) struct SendOptions {
     /// The receiver's name or id
     #[arg(long, value_name = "AGENT", required_unless_present = "capability", conflicts_with = "capability")]
     to: Option<String>,
-    /// What the receiver must be able to do
+    /// The capability that the receiver must have
     #[arg(long, value_name = "CAPABILITY")]
     capability: Option<Capability>,
-    /// With --capability: send it to all that have it
+    /// With --capability, send to all matching agents
     #[arg(long, requires = "capability")]
     broadcast: bool,
     /// The purpose of the message, such as request or inform
     #[arg(long = "type", alias = "performative", value_name = "WORD", default_value = "inform")]
     #[arg(value_parser = performative)]
     performative: Performative,
-    /// The conversation; a new one if left out
+    /// The conversation [default: a new one]
     #[arg(long, alias = "conversation-id", value_name = "ID")]
     conversation: Option<ConversationId>,
     /// The delivery guarantee: at_most_once, at_least_once or exactly_once
     #[arg(long, value_name = "WORD", value_parser = ["at_most_once", "at_least_once", "exactly_once"])]
     delivery: Option<String>,
-    /// Which messages come first: low, normal, high or critical
+    /// The priority: low, normal, high or critical
     #[arg(long, value_name = "WORD", value_parser = ["low", "normal", "high", "critical"])]
     priority: Option<String>,
-    /// The message's id; a durable message that is sent again under its id counts once
+    /// The message id; durable messages with the same id are deduplicated
     #[arg(long, value_name = "UUID")]
     id: Option<MessageId>,
     /// Write the message, and the messages that it causes in its conversation, to the line as signed events
@@ -91,7 +91,7 @@ pub(super) struct TraceOptions {
     /// The message
     #[arg(value_name = "MESSAGE", required_unless_present = "conversation", conflicts_with = "conversation")]
     message: Option<MessageId>,
-    /// A whole conversation instead
+    /// Trace an entire conversation instead
     #[arg(long, alias = "conversation-id", value_name = "ID")]
     conversation: Option<ConversationId>,
 }
@@ -102,7 +102,7 @@ impl TraceOptions {
         match (&self.message, &self.conversation) {
             (Some(message), _) => Ok((get(&["messages", &message.to_string()]), "data")),
             (None, Some(conversation)) => Ok((get(&["conversations", conversation.as_str()]), "hops")),
-            (None, None) => Err(Failure::usage("name a message or a conversation")),
+            (None, None) => Err(Failure::usage("specify a message or a conversation")),
         }
     }
 }
@@ -110,7 +110,7 @@ impl TraceOptions {
 /// `bowline message stream|list`.
 #[derive(Debug, Args)]
 pub(super) struct FilterOptions {
-    /// Only of this conversation
+    /// Only messages in this conversation
     #[arg(long, alias = "conversation-id", value_name = "ID")]
     conversation: Option<ConversationId>,
     /// Only from this sender
@@ -142,7 +142,7 @@ pub(super) fn content(typed: &str) -> Result<Box<RawValue>, Failure> {
     match RawValue::from_string(typed.to_owned()) {
         Ok(content) => Ok(content),
         Err(error) if typed.trim_start().starts_with(['{', '[', '"']) => {
-            Err(Failure::usage(format!("the content begins like JSON and is none: {error}"))
+            Err(Failure::usage(format!("the content looks like JSON but is invalid: {error}"))
                 .next("quote it for the shell, such as '{\"order\": 7}'"))
         }
         Err(_) => to_raw_value(typed).map_err(|error| Failure::usage(error.to_string())),
@@ -236,7 +236,7 @@ async fn list(api: &Api<'_>, options: FilterOptions) -> Outcome {
 /// Prints hops as a table, each with its outcome.
 fn print_hops(hops: &[Value]) -> Outcome {
     if hops.is_empty() {
-        output::talk("the node knows no such message, or no longer");
+        output::talk("the message is unknown to the node, or no longer retained");
         return Ok(Exit::No);
     }
     output::table(["at", "from", "to", "purpose", "waited", "took", "outcome"], hops.iter().map(hop_row))?;
@@ -286,7 +286,7 @@ pub(super) async fn stream(api: &Api<'_>, options: FilterOptions) -> Outcome {
         let kind = event.as_object_mut().and_then(|event| event.remove("type")).unwrap_or_default();
         if kind == "missed" {
             let missed = text(&event["count"]);
-            output::talk(&format!("messages come faster than they are shown: {missed} are left out"));
+            output::talk(&format!("messages are arriving too fast to display: {missed} skipped"));
         }
         let is_wanted =
             wanted.iter().all(|(member, value)| value.as_ref().is_none_or(|value| event[member] == *value));
@@ -300,7 +300,7 @@ pub(super) async fn stream(api: &Api<'_>, options: FilterOptions) -> Outcome {
         output::line(&line)?;
         output::flush()?;
     }
-    Err(Failure::new(Exit::Unreachable, "the node has ended the stream").next("begin it again"))
+    Err(Failure::new(Exit::Unreachable, "the node closed the stream").next("run the command again"))
 }
 
 pub(super) async fn analyze(api: &Api<'_>, options: AnalyzeOptions) -> Outcome {
@@ -353,6 +353,6 @@ mod tests {
                 format!("{{\"to\":\"echo\",\"content\":{sent}}}")
             );
         }
-        assert!(content("{broken").unwrap_err().cause.contains("begins like JSON"));
+        assert!(content("{broken").unwrap_err().cause.contains("looks like JSON"));
     }
 }

@@ -23,15 +23,15 @@ const DRAIN_STEP_SECS: u64 = 5;
 /// `bowline agent breaker`.
 #[derive(Debug, Args)]
 pub(super) struct BreakerOptions {
-    /// Open: messages wait, and no agent handles any. Closed: they are handled again
+    /// While open, messages are queued and not processed; closing resumes processing
     #[arg(value_enum)]
     state: Breaker,
-    /// When it closes: the time until all messages are handled again; their share grows meanwhile
+    /// When closing, ramp up message processing over this period
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ramp: Option<Duration>,
 }
 
-/// The wished state of the breaker.
+/// The desired circuit breaker state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Breaker {
     Open,
@@ -41,7 +41,7 @@ pub(super) enum Breaker {
 /// `bowline agent drain`.
 #[derive(Debug, Args)]
 pub(super) struct DrainOptions {
-    /// The longest time to wait
+    /// The maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
 }
@@ -57,7 +57,7 @@ pub(super) struct CollectOptions {
 /// `bowline agent emergency-stop`.
 #[derive(Debug, Args)]
 pub(super) struct StopOptions {
-    /// End the emergency: agents handle messages again
+    /// End the emergency stop and resume message processing
     #[arg(long)]
     lift: bool,
     /// Do not ask before stopping
@@ -84,7 +84,7 @@ fn fields(node: &Value) -> Vec<(&'static str, String)> {
         let times = &node["latencies"][name];
         let time =
             |member: &str| times[member].as_f64().map_or_else(|| ABSENT.to_owned(), |us| latency(us / 1e3));
-        format!("{} median, {} in the slowest hundredth", time("p50_us"), time("p99_us"))
+        format!("{} median, {} p99", time("p50_us"), time("p99_us"))
     });
     let [routing, handling, start] = times;
     let mut fields = vec![
@@ -121,12 +121,12 @@ pub(super) fn states(mut agents: Vec<(String, u64)>) -> String {
 /// The reason why a node's messages wait; `None` if they are handled.
 pub(super) fn trouble(node: &Value) -> Option<String> {
     if let Some(stuck) = node["store"]["stuck"].as_str() {
-        return Some(format!("nothing can be written: {stuck}"));
+        return Some(format!("writes are failing: {stuck}"));
     }
     let is = |member: &str| node[member] == true;
     match (is("is_stopped"), is("is_draining"), node["breaker"]["state"].as_str()) {
-        (true, ..) => Some("all agents are stopped in an emergency".to_owned()),
-        (_, true, _) => Some("it drains its mailboxes".to_owned()),
+        (true, ..) => Some("emergency stop: all agents are stopped".to_owned()),
+        (_, true, _) => Some("mailboxes are draining".to_owned()),
         (_, _, Some("open")) => Some("the circuit breaker is open".to_owned()),
         _ => None,
     }
@@ -140,7 +140,9 @@ pub(super) async fn set_breaker(api: &Api<'_>, state: Breaker, ramp: Option<Dura
     let mut body = json!({ "state": if state == Breaker::Open { "open" } else { "closed" } });
     match ramp {
         Some(_) if state == Breaker::Open => {
-            return Err(Failure::usage("a breaker opens at once").next("leave the duration out"));
+            return Err(
+                Failure::usage("a circuit breaker cannot be opened gradually").next("omit the duration")
+            );
         }
         Some(ramp) => body["ramp_secs"] = json!(ramp.as_secs()),
         None => {}
@@ -176,12 +178,12 @@ pub(super) async fn drain(api: &Api<'_>, options: DrainOptions) -> Outcome {
         return Ok(if remaining == 0 { Exit::Done } else { Exit::No });
     }
     if remaining == 0 {
-        output::line("no message waits")?;
+        output::line("no messages are queued")?;
         return Ok(Exit::Done);
     }
-    let messages = output::counted(remaining, "message still waits", "messages still wait");
+    let messages = output::counted(remaining, "message is still queued", "messages are still queued");
     Err(Failure::no(format!("{messages}; none is lost"))
-        .next("`bowline agent slow` and `bowline agent list` show what holds them back, or wait longer"))
+        .next("find the cause with `bowline agent slow` and `bowline agent list`, or wait longer"))
 }
 
 pub(super) async fn collect(api: &Api<'_>, options: CollectOptions) -> Outcome {
@@ -201,7 +203,7 @@ pub(super) async fn collect(api: &Api<'_>, options: CollectOptions) -> Outcome {
 fn freed(collected: &Value) -> String {
     let [before, after] = ["bytes_before", "bytes_after"].map(|member| count(&collected[member]));
     let agents = output::counted(count(&collected["unloaded"]), "agent", "agents");
-    format!("freed {} of {}; {agents} left the memory", size(before.saturating_sub(after)), size(before))
+    format!("freed {} of {}; {agents} unloaded", size(before.saturating_sub(after)), size(before))
 }
 
 /// Asks for confirmation on a terminal. Without a terminal the answer is yes, since an emergency can't wait.
@@ -214,7 +216,7 @@ pub(super) async fn agreed_at_terminal(question: &str, yes: bool) -> Result<(), 
 
 pub(super) async fn emergency_stop(api: &Api<'_>, options: StopOptions) -> Outcome {
     if !options.lift && !api.context.only_prints() {
-        agreed_at_terminal("stop all agents at once?", options.yes).await?;
+        agreed_at_terminal("stop all agents immediately?", options.yes).await?;
     }
     switch_all(api, options.lift).await
 }
@@ -233,7 +235,7 @@ pub(super) async fn switch_all(api: &Api<'_>, start: bool) -> Outcome {
     let agents = output::counted(count(&answer["count"]), "agent", "agents");
     match start {
         true => output::line(&format!("{agents} started again"))?,
-        false => output::line(&format!("{agents} stopped; their messages wait"))?,
+        false => output::line(&format!("{agents} stopped; their messages stay queued"))?,
     }
     Ok(Exit::Done)
 }
@@ -259,7 +261,7 @@ mod tests {
             |name: &str| well.iter().find(|(field, _)| *field == name).map(|(_, value)| value.as_str());
         assert_eq!(shown("states"), Some("2 running, 1 failed"));
         assert_eq!(shown("memory"), Some("1MB of 4MB"));
-        assert_eq!(shown("routing"), Some("12μs median, 1.5ms in the slowest hundredth"));
+        assert_eq!(shown("routing"), Some("12μs median, 1.5ms p99"));
         assert_eq!(shown("trouble"), None);
         assert!(trouble(&node(json!({ "is_stopped": true }))).unwrap().contains("emergency"));
         assert!(
@@ -270,6 +272,6 @@ mod tests {
     #[test]
     fn a_collection_tells_what_it_freed() {
         let freed = freed(&json!({ "bytes_before": 3_145_728, "bytes_after": 1_048_576, "unloaded": 1 }));
-        assert_eq!(freed, "freed 2MB of 3MB; 1 agent left the memory");
+        assert_eq!(freed, "freed 2MB of 3MB; 1 agent unloaded");
     }
 }

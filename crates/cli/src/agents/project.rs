@@ -26,10 +26,10 @@ const NAME: &str = "{{name}}";
 pub(super) struct Options {
     /// The agent's name
     name: AgentName,
-    /// The language that it is written in
+    /// The programming language
     #[arg(long, value_enum, default_value = "rust")]
     language: Language,
-    /// The folder; one with the agent's name if left out
+    /// The project folder [default: the agent's name]
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
 }
@@ -62,7 +62,7 @@ pub(super) fn run(context: &Context, options: &Options) -> Outcome {
         return Ok(Exit::Done);
     }
     let shown = folder.display();
-    output::line(&format!("{shown} has an agent that answers what it is asked"))?;
+    output::line(&format!("created {shown} with an agent that replies to requests"))?;
     output::talk(&format!(
         "next: `bowline agent test {shown}` builds and tests it; its README.md explains how to deploy it"
     ));
@@ -72,11 +72,11 @@ pub(super) fn run(context: &Context, options: &Options) -> Outcome {
 fn write(folder: &Path, template: &[File], name: &AgentName) -> Result<(), Failure> {
     let refuse = |path: &Path, error: &std::io::Error| {
         Failure::usage(format!("cannot write {}: {error}", path.display()))
-            .next("name a folder that you may write to with --folder")
+            .next("specify a writable folder with --folder")
     };
     if std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::usage(format!("the folder {} is not empty", folder.display()))
-            .next("name another one with --folder"));
+            .next("specify another folder with --folder"));
     }
     for (path, text) in template {
         let path = folder.join(path);

@@ -27,7 +27,7 @@ pub(super) struct ListOptions {
     #[arg(long, alias = "status", value_name = "STATE")]
     #[arg(value_parser = ["loaded", "running", "draining", "suspended", "stopped", "failed"])]
     state: Option<String>,
-    /// Only agents that can do this
+    /// Only agents with this capability
     #[arg(long, value_name = "CAPABILITY")]
     capability: Option<Capability>,
 }
@@ -37,10 +37,10 @@ pub(super) struct ListOptions {
 pub(super) struct LogsOptions {
     #[command(flatten)]
     one: One,
-    /// Go on with new lines until Ctrl-C
+    /// Follow the log until Ctrl-C
     #[arg(long, short)]
     follow: bool,
-    /// Lines of the past at most; the node keeps 1,000
+    /// Maximum number of past lines; the node keeps 1,000
     #[arg(long, alias = "tail", value_name = "COUNT", default_value_t = 100)]
     lines: usize,
 }
@@ -48,7 +48,7 @@ pub(super) struct LogsOptions {
 /// `bowline agent slow`.
 #[derive(Debug, Args)]
 pub(super) struct SlowOptions {
-    /// Agents that take longer than this, on average or in the slowest hundredth of their calls
+    /// Only agents whose average or p99 call time exceeds this
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
     pub(super) threshold: Duration,
 }
@@ -80,7 +80,7 @@ pub(super) async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
         return Ok(Exit::Done);
     }
     if agents.is_empty() {
-        output::talk("there is no such agent; `bowline agent deploy` puts one on the node");
+        output::talk("no agents found; deploy one with `bowline agent deploy`");
         return Ok(Exit::Done);
     }
     let row = |agent: &Value| {
@@ -164,7 +164,7 @@ fn fields(agent: &Value) -> Vec<(&'static str, String)> {
         (
             "latency",
             format!(
-                "{} on average, {} median, {} in the slowest hundredth",
+                "{} on average, {} median, {} p99",
                 millis(&latency["average"]),
                 millis(&latency["p50"]),
                 millis(&latency["p99"])
@@ -257,7 +257,7 @@ pub(super) async fn slow(api: &Api<'_>, options: SlowOptions) -> Outcome {
         return Ok(Exit::Done);
     }
     if agents.is_empty() {
-        output::talk("no agent is that slow");
+        output::talk("no agent exceeds the threshold");
         return Ok(Exit::Done);
     }
     output::table(["agent", "average", "p99"], agents.iter().map(slow_row))?;
@@ -286,9 +286,9 @@ pub(super) async fn profile(api: &Api<'_>, options: ProfileOptions) -> Outcome {
         ("calls", format!("{}, {} failed", count(&profile["calls"]), count(&profile["failed"]))),
         (
             "time",
-            format!("{}, {} waited on average", millis(&profile["total_ms"]), millis(&profile["queued_ms"])),
+            format!("{}, {} queued on average", millis(&profile["total_ms"]), millis(&profile["queued_ms"])),
         ),
-        ("memory", format!("{}, {} at the most", memory[0], memory[1])),
+        ("memory", format!("{}, {} peak", memory[0], memory[1])),
     ])?;
     let kinds: Vec<_> = profile["by_performative"].as_object().into_iter().flatten().collect();
     if !kinds.is_empty() {

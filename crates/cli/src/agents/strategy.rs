@@ -17,19 +17,19 @@ const SHADOW_SECS: u64 = 300;
 /// The strategy of a deployment.
 #[derive(Debug, Args)]
 pub(super) struct StrategyArgs {
-    /// How the version takes over: immediate, rolling, blue-green, canary or shadow
+    /// The deployment strategy: immediate, rolling, blue-green, canary or shadow
     #[arg(long, value_name = "WORD", value_parser = ["immediate", "rolling", "blue-green", "canary", "shadow"])]
     strategy: Option<String>,
     /// The same as --strategy canary
     #[arg(long, conflicts_with = "strategy")]
     canary: bool,
-    /// The same as --strategy shadow: it gets copies, and its effects are compared and dropped
+    /// Same as --strategy shadow: the new version receives message copies; its effects are compared and discarded
     #[arg(long, conflicts_with_all = ["strategy", "canary"])]
     shadow: bool,
-    /// A canary's shares of the conversations in percent, each with its time: 5:5m,25:10m,50:10m
+    /// Canary stages, each a percentage of conversations and a duration: 5:5m,25:10m,50:10m
     #[arg(long, value_name = "STAGES", value_parser = parse_stages)]
     canary_stages: Option<Stages>,
-    /// The limits beyond which a canary is taken back: 'error_rate>1%,p99>100ms'
+    /// Thresholds above which a canary is rolled back: 'error_rate>1%,p99>100ms'
     #[arg(long, value_name = "RULES", value_parser = parse_rules)]
     rollback_on: Option<Rules>,
 }
@@ -53,7 +53,9 @@ fn parse_stages(text: &str) -> Result<Stages, String> {
         Some((percent, parse_duration(time).ok()?.as_secs()))
     };
     let stages: Option<Vec<(u8, u64)>> = text.split(',').map(stage).collect();
-    stages.map(Stages).ok_or_else(|| "expected PERCENT:DURATION with commas, such as 5:5m,25:10m".to_owned())
+    stages
+        .map(Stages)
+        .ok_or_else(|| "expected comma-separated PERCENT:DURATION pairs, such as 5:5m,25:10m".to_owned())
 }
 
 fn parse_rules(text: &str) -> Result<Rules, String> {
@@ -74,7 +76,7 @@ fn parse_rules(text: &str) -> Result<Rules, String> {
             _ => false,
         };
         if !read {
-            return Err(format!("`{rule}` is no rule: take error_rate>PERCENT% or p99>DURATION"));
+            return Err(format!("invalid rule `{rule}`; expected error_rate>PERCENT% or p99>DURATION"));
         }
     }
     Ok(rules)
@@ -104,8 +106,10 @@ impl StrategyArgs {
     pub(super) fn json(&self) -> Result<Option<Value>, Failure> {
         let Some(word) = self.word() else { return Ok(None) };
         if word != "canary" && self.has_canary_rules() {
-            return Err(Failure::usage(format!("--canary-stages and --rollback-on are not for `{word}`"))
-                .next("leave them out, or take --strategy canary"));
+            return Err(Failure::usage(format!(
+                "--canary-stages and --rollback-on do not apply to `{word}`"
+            ))
+            .next("omit them, or use --strategy canary"));
         }
         Ok(Some(match word {
             "canary" => self.canary(),
@@ -163,7 +167,7 @@ mod tests {
         );
         assert_eq!(json_of("x --canary").unwrap()["canary"]["stages"].as_array().unwrap().len(), 3);
         let odd = Line::try_parse_from(["x", "--strategy", "immediate", "--canary-stages", "5:5m"]).unwrap();
-        assert!(odd.strategy.json().unwrap_err().cause.contains("not for `immediate`"));
+        assert!(odd.strategy.json().unwrap_err().cause.contains("do not apply to `immediate`"));
         for faulty in ["--canary-stages 5", "--canary-stages 0:5m", "--rollback-on p50>1ms", "--strategy big"]
         {
             assert!(Line::try_parse_from(format!("x {faulty}").split(' ')).is_err(), "{faulty}");

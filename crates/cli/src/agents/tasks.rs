@@ -19,35 +19,35 @@ use crate::terminal::output;
 /// `bowline agent tasks`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List tasks, the newest first
+    /// List tasks, newest first
     List,
     /// Show a task with its proposals
     Show {
         /// The task
         task: String,
     },
-    /// Call for proposals, and give the work to the best
+    /// Call for proposals and award the task to the best one
     Create(CreateOptions),
 }
 
 /// `bowline agent tasks create`.
 #[derive(Debug, Args)]
 pub(super) struct CreateOptions {
-    /// What an agent must be able to do
+    /// The required capability
     capability: Capability,
-    /// The work: JSON, or a text
+    /// The task content, as JSON or text
     #[arg(default_value = "null")]
     content: String,
-    /// The time in which proposals are taken
+    /// How long to accept proposals
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     deadline: Duration,
-    /// The number of proposals after which the choice is made at once
+    /// Choose as soon as this many proposals have arrived
     #[arg(long, value_name = "COUNT")]
     proposals: Option<u32>,
-    /// The best proposal: the one with the lowest or highest figure, or the first
+    /// Which proposal wins: the lowest value, the highest value, or the first
     #[arg(long, value_name = "WORD", default_value = "lowest", value_parser = ["lowest", "highest", "first"])]
     choice: String,
-    /// The member of a proposal that holds the figure
+    /// The proposal field that contains the value to compare
     #[arg(long, value_name = "NAME", default_value = "cost")]
     field: String,
 }
@@ -91,7 +91,7 @@ pub(super) async fn run(api: &Api<'_>, command: Command) -> Outcome {
     if !proposals.is_empty() {
         output::line("")?;
         let row = |proposal: &Value| ["agent", "value", "is_accepted"].map(|member| text(&proposal[member]));
-        output::table(["proposal of", "figure", "accepted"], proposals.iter().map(row))?;
+        output::table(["proposed by", "figure", "accepted"], proposals.iter().map(row))?;
     }
     Ok(Exit::Done)
 }

@@ -27,7 +27,7 @@ pub(crate) struct RetryOptions {
 /// `bowline anchors switch`.
 #[derive(Debug, Args)]
 pub(crate) struct SwitchOptions {
-    /// Confirm that everything is anchored again in the new contract
+    /// Confirm re-anchoring everything in the new contract
     #[arg(long, required = true)]
     yes: bool,
 }
@@ -77,11 +77,11 @@ pub(super) async fn send(context: &Context, one: One) -> Outcome {
     output::fields(fields.into_iter().filter_map(|(name, value)| Some((name, value?))))?;
     match sent.status.as_str() {
         "mined" => output::talk(&format!(
-            "final after {} on top; it is marked then",
+            "will be marked final once it has {} on top",
             output::counted(sent.confirmations_needed, "block", "blocks")
         )),
-        "sent" => output::talk("no block has it yet; the node keeps trying, see `bowline anchors status`"),
-        "pending" => output::talk("another process has not taken it up yet; see `bowline anchors status`"),
+        "sent" => output::talk("not in a block yet; the node keeps retrying, see `bowline anchors status`"),
+        "pending" => output::talk("waiting for another process to pick it up; see `bowline anchors status`"),
         _ => {}
     }
     Ok(Exit::Done)
@@ -107,7 +107,7 @@ pub(super) async fn retry(context: &Context, options: RetryOptions) -> Outcome {
         return Ok(Exit::Done);
     }
     output::line(&format!(
-        "{} set aside, tried again now",
+        "{} set aside; retrying now",
         output::counted(unblocked, "stream was", "streams were")
     ))?;
     if unblocked > 0 {
@@ -143,8 +143,8 @@ pub(super) async fn verify(context: &Context, one: One) -> Outcome {
             output::talk("next: `bowline anchors send` anchors it now");
             Ok(Exit::No)
         }
-        (false, true) => Err(Failure::no("the node marks it as anchored, and the chain does not know it")
-            .next("the node sends it again within ANCHOR_RECONCILE_SECS; see `bowline anchors status`")),
+        (false, true) => Err(Failure::no("the node has marked it as anchored, but it is not on the chain")
+            .next("the node will resend it within ANCHOR_RECONCILE_SECS; see `bowline anchors status`")),
     }
 }
 

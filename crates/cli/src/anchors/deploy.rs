@@ -29,9 +29,9 @@ const GWEI: u128 = 1_000_000_000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The private key is read from --private-key-file or from SEQUENCER_PRIVATE_KEY.
-Nothing is sent if the chain has another id than --chain-id.")]
+Nothing is sent if the chain's id differs from --chain-id.")]
 pub(crate) struct Options {
-    /// The chain's JSON-RPC endpoint; several with commas between them
+    /// The chain's JSON-RPC endpoints, comma-separated
     #[arg(long, env = "L2_RPC_URL", value_name = "URL", hide_env_values = true)]
     rpc_url: Option<String>,
     /// The chain's id
@@ -46,10 +46,10 @@ pub(crate) struct Options {
     /// The account that nodes will anchor with [default: the account that pays]
     #[arg(long, value_name = "ADDRESS")]
     committer: Option<EvmAddress>,
-    /// Gwei a unit of gas at most
+    /// The maximum fee per unit of gas, in gwei
     #[arg(long, env = "ANCHOR_FEE_GWEI_MAX", value_name = "GWEI", default_value_t = Config::default().fee_gwei_max)]
     fee_gwei_max: u64,
-    /// Seconds to wait for a block that has the transaction
+    /// Seconds to wait for the transaction to be included in a block
     #[arg(long, value_name = "SECONDS", default_value_t = 180, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     wait: u64,
     /// Do not ask before sending
@@ -75,7 +75,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         until_interrupted(agreed("Send it?", "nothing was sent")).await?;
     }
     let sent = plan.send(&rpc, &wallet).await.map_err(failed)?;
-    output::talk(&format!("sent transaction {}, waiting for a block that has it", sent.tx_hash()));
+    output::talk(&format!("sent transaction {}, waiting for it to be included in a block", sent.tx_hash()));
     let wait = Duration::from_secs(options.wait);
     let deployed = until_interrupted(async { sent.mined(&rpc, wait).await.map_err(failed) }).await?;
     report(context, &options, deployment, &deployed)?;
@@ -83,12 +83,12 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
 }
 
 fn wallet(file: Option<&Path>) -> Result<Wallet, Failure> {
-    let next = "name a file with --private-key-file, or set SEQUENCER_PRIVATE_KEY";
+    let next = "pass --private-key-file, or set SEQUENCER_PRIVATE_KEY";
     let (key, from) = match file {
         Some(path) => (read_document(path)?, path.display().to_string()),
         None => {
             let key = std::env::var(KEY_VARIABLE).ok().filter(|key| !key.trim().is_empty());
-            let key = key.ok_or_else(|| Failure::usage("no private key is given").next(next))?;
+            let key = key.ok_or_else(|| Failure::usage("no private key specified").next(next))?;
             (key, KEY_VARIABLE.to_owned())
         }
     };
@@ -136,7 +136,7 @@ fn report(
     ])?;
     let urls = endpoint::shown(options.rpc_url.as_deref().unwrap_or_default());
     output::talk(&format!(
-        "\nA node anchors there with\n  L2_RPC_URL={urls}\n  L2_CHAIN_ID={chain_id}\n  SET_REGISTRY_ADDRESS={}\n  \
+        "\nTo anchor to this contract, set\n  L2_RPC_URL={urls}\n  L2_CHAIN_ID={chain_id}\n  SET_REGISTRY_ADDRESS={}\n  \
          SEQUENCER_PRIVATE_KEY=(the key of {committer})",
         deployed.contract
     ));
@@ -147,7 +147,7 @@ fn failed(error: DeployError) -> Failure {
     let text = error.to_string();
     match error {
         DeployError::WrongChain { found, .. } => Failure::usage(text)
-            .next(format!("give --chain-id {found} if that is the chain you mean, or another --rpc-url")),
+            .next(format!("pass --chain-id {found} if that is the intended chain, or use another --rpc-url")),
         DeployError::NoBaseFee => Failure::no(text).next("use a chain with EIP-1559"),
         DeployError::AboveCap(_) => {
             Failure::no(text).next("wait until gas is cheaper, or raise --fee-gwei-max")
@@ -156,10 +156,12 @@ fn failed(error: DeployError) -> Failure {
         DeployError::Unsignable(_) => Failure::usage(text),
         DeployError::Broadcast { tx_hash, .. } | DeployError::NotMined { tx_hash, .. } => {
             Failure::new(Exit::Unreachable, text).next(format!(
-                "look {tx_hash} up at the chain before you try again: it may still make the contract"
+                "look up {tx_hash} on the chain before retrying: it may still create the contract"
             ))
         }
-        DeployError::Reverted(_) => Failure::no(text).next("look the transaction up at the chain to see why"),
+        DeployError::Reverted(_) => {
+            Failure::no(text).next("look up the transaction on the chain to find the cause")
+        }
         DeployError::NotAsAsked { .. } => Failure::no(text).next("do not use that contract; try again"),
         DeployError::Rpc(error) => endpoint::failed(&error),
     }

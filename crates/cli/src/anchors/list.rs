@@ -22,10 +22,10 @@ const BARS_MAX: usize = 60;
 pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
-    /// Start after the end of the list before, which is a position of the chain
+    /// The cursor from the previous page (a position in the commitment chain)
     #[arg(long, alias = "after", value_name = "POSITION")]
     cursor: Option<u64>,
-    /// Commitments at most
+    /// Maximum number of commitments
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
 }
@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     }
     let page: Page = answers::parse(&text)?;
     if page.data.is_empty() {
-        output::talk("there are no commitments; `bowline commitments create` makes one");
+        output::talk("there are no commitments; create one with `bowline commitments create`");
         return Ok(Exit::Done);
     }
     let header = ["pos", "batch", "events", "state", "block", "gas", "seconds", "transaction"];

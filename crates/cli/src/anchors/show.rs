@@ -62,7 +62,7 @@ pub(super) async fn run(context: &Context, one: One) -> Outcome {
     }
     if is_open {
         output::talk(
-            "next: `bowline anchors send` anchors it now; `bowline anchors status` names the problem",
+            "next: `bowline anchors send` anchors it now; `bowline anchors status` shows the problem",
         );
     }
     Ok(Exit::Done)

@@ -56,7 +56,7 @@ fn of_tenant(context: &Context, status: &TenantStatus, text: &str) -> Outcome {
         ("contract", or_none(status.contract.map(|address| address.to_string()))),
     ])?;
     set_aside(&status.blocked)?;
-    output::talk("the figures of all streams need the key of an administrator of every tenant");
+    output::talk("metrics for all streams require an administrator's key for all tenants");
     Ok(exit)
 }
 
@@ -102,12 +102,12 @@ fn fields(status: &Status) -> Vec<(&'static str, String)> {
     let open = status.pending + status.under_way;
     fields.extend([
         ("pending", status.pending.to_string()),
-        ("under way", status.under_way.to_string()),
+        ("in flight", status.under_way.to_string()),
         ("anchored", status.anchored.to_string()),
         ("not final", format!("{open}{oldest}")),
     ]);
     if let Some(Trouble { code, message, since, .. }) = &status.trouble {
-        fields.push(("in the way", format!("{code} since {since}: {message}")));
+        fields.push(("blocked by", format!("{code} since {since}: {message}")));
     }
     fields
 }
@@ -133,7 +133,7 @@ fn chain(status: &Status, fields: &mut Vec<(&'static str, String)>) {
             let may = match state.may_commit {
                 Some(true) => "may commit",
                 Some(false) => "may NOT commit",
-                None => "whether it may commit is not known",
+                None => "commit permission unknown",
             };
             fields.push(("account", format!("{sender}, {}, {may}", ether(&state.balance_wei))));
         }

@@ -23,7 +23,7 @@ pub(crate) struct Options {
     /// The target state's id or name
     #[arg(long, value_name = "STATE")]
     to: Option<String>,
-    /// Why
+    /// The reason for the decision
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
 }
@@ -219,18 +219,17 @@ fn select(current: &Snapshot, verb: Verb) -> Result<u8, Failure> {
         [] => {
             let reason =
                 current.blocked_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            Err(Failure::no(format!("you may not do this to the approval as it is now{reason}")).next(
-                format!(
-                    "see it with `bowline approvals instances {}`; with --to STATE the node gives its reason",
+            Err(Failure::no(format!("you may not take this action in the approval's current state{reason}"))
+                .next(format!(
+                    "view it with `bowline approvals instances {}`; pass --to STATE to get the node's reason",
                     current.id
-                ),
-            ))
+                )))
         }
         _ => {
             let names = meant.iter().map(|meant| format!("{} ({})", meant.to_state, meant.name));
             let names = names.collect::<Vec<_>>().join(", ");
             Err(Failure::usage(format!("several transitions are possible: {names}"))
-                .next("name one with --to STATE"))
+                .next("choose one with --to STATE"))
         }
     }
 }

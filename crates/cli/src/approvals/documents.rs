@@ -37,7 +37,7 @@ pub(super) struct DownloadOptions {
     id: Uuid,
     /// The document's name in the request
     name: String,
-    /// Where to write it; `-` is standard output
+    /// The output file; `-` for standard output
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
 }

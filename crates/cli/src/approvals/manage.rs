@@ -19,7 +19,7 @@ use crate::terminal::output;
 pub(super) struct CancelOptions {
     #[command(flatten)]
     target: Target,
-    /// Why; required when an administrator overrides the workflow
+    /// The reason; required when an administrator overrides the workflow
     #[arg(long, alias = "comment", value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -32,7 +32,7 @@ pub(super) struct ReassignOptions {
     /// Each person's name, login or id
     #[arg(required = true, value_name = "PERSON")]
     people: Vec<String>,
-    /// Why
+    /// The reason
     #[arg(long, value_name = "TEXT")]
     reason: String,
 }

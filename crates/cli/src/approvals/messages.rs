@@ -14,13 +14,13 @@ use crate::terminal::exit::Outcome;
 /// `bowline approvals messages`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The email address for messages
+    /// The email address for notifications
     #[arg(conflicts_with = "off")]
     email: Option<String>,
     /// The topics: waiting, asked, late, decided [default: all]
     #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "email")]
     about: Vec<String>,
-    /// Get no more messages
+    /// Turn off notifications
     #[arg(long)]
     off: bool,
 }

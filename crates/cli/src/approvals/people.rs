@@ -80,7 +80,7 @@ pub(super) async fn find(context: &Context, listener: &Listener, person: &str) -
         several => {
             let ids = several.iter().map(|known| known.id.to_string()).collect::<Vec<_>>().join(", ");
             Err(Failure::usage(format!("several people have the name {person}: {ids}"))
-                .next("name the person by id"))
+                .next("specify the person by id"))
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::terminal::output;
 pub(crate) struct Options {
     /// The workflow's name or id
     workflow: String,
-    /// What you ask for, in a few words
+    /// A short title for the request
     #[arg(long, value_name = "TEXT")]
     title: String,
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub(crate) struct Options {
     /// A document to attach; may be repeated
     #[arg(long, value_name = "FILE")]
     document: Vec<PathBuf>,
-    /// Leave it as a draft, and submit nothing
+    /// Save it as a draft without submitting it
     #[arg(long)]
     draft: bool,
 }
@@ -77,7 +77,7 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
     let completed = complete(context, listener, response, uploads, !draft).await;
     decide::warn_if_blocked(context, listener, id).await;
     let response = completed
-        .inspect_err(|_| output::talk(&format!("{id} was begun, but this command did not submit it")))?;
+        .inspect_err(|_| output::talk(&format!("{id} was created, but this command did not submit it")))?;
     match Reviews::open(context, listener).await {
         Ok(reviews) => reviews.display(context, &response, View::Result),
         // The request exists, and an API key that may only write has no views to record.

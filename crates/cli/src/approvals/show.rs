@@ -89,15 +89,15 @@ pub(super) fn mailbox(data: &Value) -> Result<(), Failure> {
     match data["email"].as_str() {
         Some(email) => {
             let topics = rows(&data["about"]).map(text).collect::<Vec<_>>().join(", ");
-            output::line(&format!("{email} gets messages: {topics}"))
+            output::line(&format!("{email} receives notifications: {topics}"))
         }
-        None => output::line("you get no messages"),
+        None => output::line("notifications are off"),
     }
 }
 
 pub(super) fn instances(data: &Value) -> Result<(), Failure> {
     if rows(data).next().is_none() {
-        output::talk("there is nothing");
+        output::talk("no results");
         return Ok(());
     }
     let row = |instance: &Value| {
@@ -124,7 +124,7 @@ pub(super) fn instance(data: &Value) -> Result<(), Failure> {
         ("workflow", format!("{}, version {}", text(&data["workflowName"]), text(&data["workflowVersion"]))),
         ("asked by", text(&data["requester"]["name"])),
         ("version", text(&data["version"])),
-        ("said so far", joined(&data["votes"], "by")),
+        ("votes cast", joined(&data["votes"], "by")),
         ("reassigned to", joined(&data["reassignedTo"], "name")),
         ("blocked", text(&data["blockedReason"])),
         ("due", text(&data["dueAt"])),
@@ -143,7 +143,7 @@ fn registered(registration: &Value) -> String {
 
 pub(super) fn problems(problems: &[Value]) -> Result<(), Failure> {
     if problems.is_empty() {
-        return output::line("nothing is wrong with it");
+        return output::line("no problems found");
     }
     let fields = ["path", "message"];
     output::table(fields, problems.iter().map(|problem| fields.map(|field| text(&problem[field]))))

@@ -35,8 +35,8 @@ struct Asked {
 pub(super) fn make(file: &Path) -> Outcome {
     let (agent, is_made) = Agent::load_or_create(file)?;
     output::line(&agent.key.public().to_string())?;
-    let what = if is_made { "made" } else { "was there" };
-    output::talk(&format!("{} {what}; an administrator adds you with this public key", file.display()));
+    let what = if is_made { "made" } else { "already exists" };
+    output::talk(&format!("{} {what}; give this public key to an administrator to register", file.display()));
     Ok(Exit::Done)
 }
 
@@ -53,8 +53,9 @@ pub(super) fn signed(
     if details["event"].is_null() {
         return Err(refused.into());
     }
-    let unusable =
-        |problem: String| Failure::no(format!("the node asks for a signature that is not given: {problem}"));
+    let unusable = |problem: String| {
+        Failure::no(format!("cannot provide the signature that the node requested: {problem}"))
+    };
     let asked: Asked =
         serde_json::from_value(details["event"].clone()).map_err(|error| unusable(error.to_string()))?;
     let record: Record =
@@ -68,8 +69,8 @@ pub(super) fn signed(
         return Err(unusable("the event differs from what you typed or saw".to_owned()));
     }
     let agent = Agent::load(file)?.ok_or_else(|| {
-        Failure::usage(format!("{} is not there", file.display()))
-            .next("make a key with `bowline approvals key FILE`")
+        Failure::usage(format!("{} does not exist", file.display()))
+            .next("generate a key with `bowline approvals key FILE`")
     })?;
     let draft = Draft {
         stream,

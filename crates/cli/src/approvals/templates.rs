@@ -25,16 +25,16 @@ const PAGE: usize = 100;
 /// `bowline approvals templates`.
 #[derive(Debug, Args)]
 pub(super) struct Options {
-    /// Publish the workflow of this YAML or JSON file
+    /// Publish the workflow in this YAML or JSON file
     #[arg(long, value_name = "FILE")]
     publish: Option<PathBuf>,
     /// Publish it as the next version of this workflow (name or id) [default: the name in the file]
     #[arg(long, value_name = "WORKFLOW", requires = "publish", conflicts_with_all = ["check", "example"])]
     update: Option<Option<String>>,
-    /// Check the workflow of this YAML or JSON file, without publishing it
+    /// Validate the workflow in this YAML or JSON file without publishing it
     #[arg(long, value_name = "FILE", conflicts_with = "publish")]
     check: Option<PathBuf>,
-    /// Print a workflow to begin with: a purchase with an approver, an escalation and ways to cancel
+    /// Print an example workflow: a purchase with an approver, an escalation and cancellation
     #[arg(long, conflicts_with_all = ["publish", "check"])]
     example: bool,
     #[command(flatten)]
@@ -127,7 +127,7 @@ pub(super) async fn find(context: &Context, listener: &Listener, workflow: &str)
         several => {
             let ids = several.iter().map(Uuid::to_string).collect::<Vec<_>>().join(", ");
             Err(Failure::usage(format!("several workflows have the name {workflow}: {ids}"))
-                .next("name the workflow by id"))
+                .next("specify the workflow by id"))
         }
     }
 }

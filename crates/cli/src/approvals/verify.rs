@@ -24,16 +24,16 @@ use crate::verify::read_document;
 pub(crate) struct Options {
     /// The proof's JSON; `-` is standard input
     file: PathBuf,
-    /// The known public key of the sequencer
+    /// The sequencer's trusted public key
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex)]
     sequencer_key: Option<AgentPublicKey>,
-    /// A known Merkle root of a commitment; may be repeated
+    /// A trusted Merkle root of a commitment; may be repeated
     #[arg(long, value_name = "HEX", value_parser = Hash::parse_hex)]
     root: Vec<Hash>,
     /// A document that the approval must have; may be repeated
     #[arg(long, value_name = "FILE")]
     document: Vec<PathBuf>,
-    /// Write the proof as a page for people, which can be printed
+    /// Write the proof as a human-readable, printable page
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -66,7 +66,7 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         let found = hash_of_document(&content);
         if !instance.documents.values().any(|document| document.sha256 == found) {
             return Err(Failure::no(format!(
-                "{} is no document of this approval: its SHA-256 is {found}",
+                "{} is not a document of this approval: its SHA-256 is {found}",
                 path.display()
             )));
         }
@@ -113,7 +113,7 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     output::line(&format!("the proof is valid; the request is {}{open}", instance.status()))?;
     if !key_given && !roots_given {
         output::talk(
-            "note: keys and roots came with the file; give those that you know with --sequencer-key and --root",
+            "note: keys and roots came from the file; pass trusted ones with --sequencer-key and --root",
         );
     }
     Ok(Exit::Done)

@@ -16,14 +16,14 @@ use crate::terminal::{output, progress};
 /// `bowline casper prune`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Events stay on the line with their numbers, signatures, receipts and proofs; only their JSON goes, which
-is nearly all of their size. The newest block stays whole. SQLite gives the space to later events: the
-file stops growing and does not shrink. casper.payloads_keep_days does the same regularly.")]
+Events keep their sequence numbers, signatures, receipts and proofs; only their JSON, nearly all of their
+size, is removed. The newest block is kept intact. SQLite reuses the space for later events, so the
+file stops growing but does not shrink. casper.payloads_keep_days prunes periodically.")]
 pub(crate) struct Options {
-    /// Time before the newest event in which payloads stay: 30d, 12h, 45m or 90s
+    /// Keep payloads within this period before the newest event: 30d, 12h, 45m or 90s
     #[arg(long, value_name = "AGE", value_parser = parse_age)]
     keep: u64,
-    /// Count what would be removed, and remove nothing
+    /// Only count what would be removed
     #[arg(long)]
     dry_run: bool,
     /// Do not ask before removing
@@ -70,7 +70,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let events = output::counted(events, "event", "events");
     output::line(&format!("the payloads of {events} {done}: {}", size(bytes)))?;
     if let Some(follower) = held_by {
-        output::talk(&format!("others are as old, and stay until the follower `{follower}` has read them"));
+        output::talk(&format!(
+            "other expired payloads are kept until the follower `{follower}` has read them"
+        ));
     }
     Ok(Exit::Done)
 }

@@ -35,11 +35,11 @@ const PROGRAM: Program = Program {
     help: "accucli help COMMAND",
 };
 
-/// Calls contracts, deploys them, and shows a chain
+/// Calls and deploys contracts, and inspects a chain
 #[derive(Debug, Parser)]
 #[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
 pub(crate) struct Cli {
-    /// The chain's JSON-RPC
+    /// The chain's JSON-RPC endpoint
     #[arg(
         long,
         global = true,
@@ -49,7 +49,7 @@ pub(crate) struct Cli {
     )]
     #[arg(value_parser = parse_url)]
     rpc: Url,
-    /// The API key that the address asks for, if it does
+    /// The API key, if the endpoint requires one
     #[arg(long, global = true, env = "ACCUMEN_API_KEY", value_name = "KEY", hide_env_values = true)]
     api_key: Option<String>,
     #[command(subcommand)]
@@ -65,13 +65,13 @@ enum Command {
     Deploy(contracts::DeployOptions),
     /// Add a version to a contract
     Upgrade(contracts::UpgradeOptions),
-    /// Choose the version of a contract that answers
+    /// Set a contract's active version
     Activate(contracts::ActivateOptions),
     /// Call a contract, and wait for the receipt
     Submit(contracts::SubmitOptions),
-    /// Read a key of a contract's storage, or ask a function that writes nothing
+    /// Read a contract's storage key, or call a read-only function
     Query(contracts::QueryOptions),
-    /// Execute a call beside the chain, and keep nothing
+    /// Simulate a call without changing the chain
     Simulate(contracts::CallOptions),
     /// Show an account
     Account {
@@ -79,41 +79,41 @@ enum Command {
         #[arg(value_name = "HEX")]
         account: Account,
     },
-    /// Get fee tokens on a chain for development
+    /// Get fee tokens on a development chain
     Faucet {
         /// The receiving account
         #[arg(value_name = "HEX")]
         account: Account,
     },
-    /// List the events of contracts
+    /// List contract events
     Events(EventsOptions),
-    /// Prove what the chain's state has, for `bowline verify state-proof`
+    /// Get a state proof for `bowline verify state-proof`
     Proof {
         /// The contract
         #[arg(long, value_name = "ADDRESS")]
         contract: Address,
-        /// A key of its storage [default: the contract's own record]
+        /// A storage key [default: the contract's own record]
         #[arg(long)]
         key: Option<String>,
     },
-    /// Show what became of a transaction
+    /// Show a transaction's receipt
     Receipt {
         /// Its hash
         hash: TxId,
     },
-    /// Secret keys in files
+    /// Manage secret key files
     #[command(subcommand)]
     Keys(keystore::KeysCommand),
-    /// Secret keys by name, in a folder
+    /// Manage named secret keys in a keystore folder
     #[command(subcommand)]
     Keystore(keystore::Command),
-    /// Transactions of the Accumulate network
+    /// Sign and submit Accumulate transactions
     #[command(subcommand)]
     Tx(ledger::Command),
-    /// Pause a contract, or see what it may do on Accumulate
+    /// Pause a contract, or show its permissions on Accumulate
     #[command(subcommand)]
     Scope(contracts::ScopeCommand),
-    /// Check whether a module may be a contract; exit code 1 if not
+    /// Check whether a module is a valid contract; exit 1 if not
     AuditWasm {
         /// The module
         #[arg(long, value_name = "FILE")]
@@ -122,23 +122,23 @@ enum Command {
         #[arg(long, value_name = "VERSION")]
         rules: Option<u32>,
     },
-    /// Copies of the chain's state
+    /// Manage snapshots of the chain's state
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
 }
 
 #[derive(Debug, Args)]
 struct EventsOptions {
-    /// Only this contract's
+    /// Only events from this contract
     #[arg(long, value_name = "ADDRESS")]
     contract: Option<Address>,
-    /// Only of this type
+    /// Only events of this type
     #[arg(long = "type", value_name = "TYPE")]
     event_type: Option<String>,
     /// The first block
     #[arg(long, value_name = "HEIGHT")]
     from: Option<Height>,
-    /// `next` of the answer before
+    /// The `next` value from the previous response
     #[arg(long, value_name = "PLACE")]
     after: Option<String>,
 }
@@ -154,7 +154,7 @@ enum SnapshotCommand {
         #[arg(long, value_name = "DIR", default_value = "data")]
         data_dir: PathBuf,
     },
-    /// Make the state of a stopped node that of a file
+    /// Restore a stopped node's state from a file
     Import {
         /// The file
         #[arg(long = "in", value_name = "FILE")]
@@ -162,13 +162,13 @@ enum SnapshotCommand {
         /// The node's data folder
         #[arg(long, value_name = "DIR", default_value = "data")]
         data_dir: PathBuf,
-        /// Replace the state that is there
+        /// Replace the existing state
         #[arg(long)]
         force: bool,
     },
     /// List the snapshots
     List {
-        /// The folder of snapshots, or the data folder
+        /// The snapshot folder or the data folder
         #[arg(long, value_name = "DIR", default_value = "data")]
         snapshot_dir: PathBuf,
     },

@@ -26,26 +26,26 @@ const ENDING_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time between two looks at the folder.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Runs a node of a chain of contracts
+/// Runs a contract chain node
 #[derive(Debug, Parser)]
 #[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
 pub(crate) struct Cli {
-    /// Make the blocks, or follow the node that does: sequencer or follower [default: what the file says]
+    /// The node's role: sequencer (produces blocks) or follower [default: from the settings file]
     #[arg(long, value_name = "ROLE", value_parser = parse_role)]
     role: Option<Mode>,
-    /// The settings file, in the original's format
+    /// The settings file, in Accumen's format
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// The Accumulate network of the bridge
     #[arg(long, value_name = "NAME", value_parser = ["mainnet", "testnet", "devnet", "local"])]
     network: Option<String>,
-    /// Log lines of this level and above
+    /// The minimum log level
     #[arg(long, value_name = "LEVEL", value_parser = ["debug", "info", "warn", "error"])]
     log_level: Option<String>,
-    /// Where JSON-RPC is served, such as :8666
+    /// The JSON-RPC listen address, such as :8666
     #[arg(long, value_name = "ADDRESS")]
     rpc: Option<String>,
-    /// Where metrics are served, such as :8081
+    /// The metrics listen address, such as :8081
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<String>,
 }
@@ -92,8 +92,9 @@ async fn wait_for_folder(config: &Config) {
         if !has_said {
             has_said = true;
             let (data, secs) = (config.data.display(), ENDING_TIME_MAX.as_secs());
-            let text =
-                format!("another node has the data folder {data}: waiting up to {secs} s until it ends");
+            let text = format!(
+                "another node is using the data folder {data}: waiting up to {secs} s for it to exit"
+            );
             match config.log.format {
                 LogStyle::Text => output::talk(&text),
                 LogStyle::Json => tracing::warn!(component = "node", "{text}"),
@@ -112,7 +113,7 @@ fn refused(error: Error, file: &Path) -> Failure {
         }
         Error::Data(DataError::InUse(data) | DataError::NotShared(data)) => {
             Failure::usage(format!("the data folder {} is in use by another node", data.display()))
-                .next(format!("stop that one, or name another folder in `storage.path` of {file}"))
+                .next(format!("stop that node, or set another folder in `storage.path` of {file}"))
         }
         Error::Http(error) => Failure::usage(error.to_string())
             .next(format!("choose another address in {file}, or stop the process that listens there")),

@@ -37,35 +37,35 @@ const INPUT: &str = r#"{"amount":1}"#;
 /// Bytes that an input may be filled up to.
 const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
-/// Puts a chain under load and prints a report as JSON
+/// Load-tests a chain and prints a JSON report
 #[derive(Debug, Parser)]
 #[command(name = NAME, version = crate::VERSION, after_help = EXIT_CODES_HELP)]
 pub(crate) struct Cli {
-    /// The chain's JSON-RPC
+    /// The chain's JSON-RPC endpoint
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8666", value_parser = parse_url)]
     rpc: Url,
-    /// The API key that the address asks for, if it does
+    /// The API key, if the endpoint requires one
     #[arg(long, env = "ACCUMEN_API_KEY", value_name = "KEY", hide_env_values = true)]
     api_key: Option<String>,
-    /// A file with the secret key of an account that pays; the chain's faucet pays without one
+    /// The secret key file of the paying account [default: use the chain's faucet]
     #[arg(long, value_name = "FILE", env = "ACCUMEN_KEY")]
     key: Option<PathBuf>,
-    /// Contracts that are deployed and called in turn
+    /// Number of contracts to deploy and call round-robin
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     contracts: u32,
-    /// Transactions a second
+    /// Transactions per second
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     tps: u32,
-    /// How long, such as 30s or 2m
+    /// The test duration, such as 30s or 2m
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
     duration: Duration,
-    /// Bytes of each call's input: it is filled up with blanks
+    /// The input size of each call in bytes, padded with spaces
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = parse_payload)]
     payload_bytes: usize,
-    /// Accounts that send at the same time
+    /// Number of accounts that send concurrently
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     workers: u32,
-    /// Say on stderr what is done
+    /// Print progress to stderr
     #[arg(long)]
     verbose: bool,
 }
@@ -129,7 +129,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     let time = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
     time.filter(|ms| *ms > 0)
         .map(Duration::from_millis)
-        .ok_or_else(|| "expected a time above 0, such as 30s, 500ms or 2m".to_owned())
+        .ok_or_else(|| "expected a positive duration, such as 30s, 500ms or 2m".to_owned())
 }
 
 fn parse_payload(text: &str) -> Result<usize, String> {

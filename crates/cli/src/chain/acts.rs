@@ -33,26 +33,26 @@ pub(crate) struct CallOptions {
     contract: Address,
     /// The function
     entry: String,
-    /// The input as the contract takes it; those of the SDK take a JSON object
+    /// The input, in the contract's format; SDK contracts expect a JSON object
     #[arg(default_value = "{}")]
     input: String,
-    /// The input is hex digits of any bytes
+    /// Treat the input as hex-encoded bytes
     #[arg(long)]
     hex: bool,
-    /// Only ask: no transaction, no fee, and the contract can write nothing
+    /// Make a read-only call, with no transaction or fee
     #[arg(long, conflicts_with_all = ["simulate", "value"])]
     query: bool,
     /// Execute it without a transaction, and show its gas, events, log lines, call tree and backtraces
     #[arg(long)]
     simulate: bool,
-    /// Fee tokens that go to the contract with the call
+    /// Fee tokens to transfer to the contract with the call
     #[arg(long, value_name = "AMOUNT", default_value_t = 0)]
     value: u64,
     #[command(flatten)]
     send: SendArgs,
 }
 
-/// A module, and what is called when it is there.
+/// A module and the function to call after deploying it.
 #[derive(Debug, Args)]
 pub(crate) struct CodeOptions {
     /// The contract's address, such as acc://counter.acme
@@ -75,7 +75,7 @@ pub(crate) struct CodeOptions {
 pub(crate) struct ActivateOptions {
     /// The contract's address
     contract: Address,
-    /// The version's number, from 1
+    /// The version number, starting at 1
     #[arg(value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]
     number: u32,
     #[command(flatten)]
@@ -85,7 +85,7 @@ pub(crate) struct ActivateOptions {
 /// `bowline chain transfer`.
 #[derive(Debug, Args)]
 pub(crate) struct TransferOptions {
-    /// The receiving account: 64 hex digits, or a name on this machine
+    /// The receiving account: 64 hex digits, or a local account name
     #[arg(value_parser = AccountRef::parse)]
     to: AccountRef,
     /// Fee tokens, in their smallest unit
@@ -106,10 +106,10 @@ pub(crate) struct PauseOptions {
 /// `bowline chain bind`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The file names the key page that signs on Accumulate, and what the contract may do there:
+The file specifies the key page that signs on Accumulate, and the contract's permissions:
   {\"key_book\":\"acc://alice.acme/book\",\"key_page\":\"acc://alice.acme/book/1\",\"key_hash\":\"HEX\",
    \"scope\":{\"write_data\":[{\"target\":\"acc://alice.acme/data/*\",\"bytes_max\":1024,\"per_block_max\":10}]}}
-The scope counts once the account with that key has sent the same binding, too.")]
+The scope takes effect once the account with that key has also sent the same binding.")]
 pub(crate) struct BindOptions {
     /// The contract's address
     contract: Address,
@@ -123,7 +123,7 @@ pub(crate) struct BindOptions {
 /// `bowline chain faucet`.
 #[derive(Debug, Args)]
 pub(crate) struct FaucetOptions {
-    /// The receiving account: 64 hex digits, or a name on this machine
+    /// The receiving account: 64 hex digits, or a local account name
     #[arg(default_value = keys::DEFAULT_NAME, value_parser = AccountRef::parse)]
     to: AccountRef,
 }
@@ -132,7 +132,7 @@ pub(super) async fn call(context: &Context, options: CallOptions) -> Outcome {
     let CallOptions { contract, entry, input, hex: is_hex, query, simulate, value, send } = options;
     let input = match is_hex {
         true => hex::decode(input.trim_start_matches("0x"))
-            .map_err(|error| Failure::usage(format!("the input is no hex: {error}")))?,
+            .map_err(|error| Failure::usage(format!("the input is not valid hex: {error}")))?,
         false => input.into_bytes(),
     };
     if !query && !simulate {

@@ -14,10 +14,10 @@ use crate::terminal::output;
 /// `bowline chain letters`.
 #[derive(Debug, Args)]
 pub(crate) struct LettersOptions {
-    /// How many, 1 to 100
+    /// Maximum number of writes, 1 to 100
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     limit: u64,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -25,7 +25,7 @@ pub(crate) struct LettersOptions {
 /// `bowline chain retry`.
 #[derive(Debug, Args)]
 pub(crate) struct RetryOptions {
-    /// The refused write, as `bowline chain letters` lists it
+    /// The rejected write, as listed by `bowline chain letters`
     id: String,
 }
 
@@ -67,12 +67,12 @@ pub(super) async fn retry(context: &Context, options: RetryOptions) -> Outcome {
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     let Retried { is_sent_again } = answers::parse(&text)?;
     if !is_sent_again {
-        return Err(Failure::no(format!("there is no refused write {}", options.id))
+        return Err(Failure::no(format!("there is no rejected write {}", options.id))
             .next("`bowline chain letters` lists them"));
     }
     match context.is_json() {
         true => output::line(&text)?,
-        false => output::talk("it is sent again"),
+        false => output::talk("the write will be resent"),
     }
     Ok(Exit::Done)
 }

@@ -33,7 +33,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     until_interrupted(async {
         if !options.yes && !context.only_prints() {
             agreed(
-                "Is the clock of the sequencer's host right? Contracts will act on its time.",
+                "Is the clock on the sequencer's host correct? Contracts will use its time.",
                 "nothing has changed",
             )
             .await?;

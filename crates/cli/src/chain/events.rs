@@ -28,19 +28,19 @@ const PAGE_RECEIPTS: usize = 1_000;
 /// `bowline chain events`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Only this contract's
+    /// Only events from this contract
     #[arg(long, value_name = "ADDRESS")]
     contract: Option<Address>,
-    /// Only of this type
+    /// Only events of this type
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
-    /// Only of this account's transactions: 64 hex digits, or a name on this machine
+    /// Only events from this account's transactions: 64 hex digits, or a local account name
     #[arg(long, value_name = "ACCOUNT", value_parser = AccountRef::parse)]
     sender: Option<AccountRef>,
-    /// Begin with this block [default: the next one; with --no-follow the first]
+    /// Start at this block [default: the next one, or the first with --no-follow]
     #[arg(long, value_name = "HEIGHT")]
     from: Option<Height>,
-    /// End at the last block
+    /// Stop at the latest block
     #[arg(long)]
     no_follow: bool,
 }
@@ -153,7 +153,7 @@ impl Wish {
         loop {
             let before = self.from;
             match self.connected(client).await {
-                Ok(()) => output::talk("the connection ended; trying again"),
+                Ok(()) => output::talk("the connection closed; trying again"),
                 Err(End::Broke(problem)) => output::talk(&format!("{problem}; trying again")),
                 Err(End::Failed(failure)) => return Err(failure),
             }
@@ -176,7 +176,7 @@ impl Wish {
                 Message::Block(ResumePoint { height }) => self.from = Some(height + 1),
                 Message::Reverted(ResumePoint { height }) => {
                     output::talk(&format!(
-                        "the chain went back to block {height}; what came after it no longer counts"
+                        "the chain rolled back to block {height}; later events are no longer valid"
                     ));
                     (self.from, self.printed) = (Some(height + 1), None);
                 }

@@ -32,14 +32,14 @@ const FILE_BYTES_MAX: u64 = 1 << 10;
 /// `bowline chain keys`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make an account on this machine
+    /// Create a local account
     #[command(visible_alias = "generate")]
     Create {
-        /// Its name on this machine
+        /// The account's local name
         #[arg(default_value = DEFAULT_NAME, value_parser = parse_agent_name)]
         name: String,
     },
-    /// List the accounts of this machine
+    /// List local accounts
     List,
 }
 
@@ -82,7 +82,7 @@ pub(super) fn run(context: &Context, command: Command) -> Outcome {
                 false => output::fields([
                     ("account", account),
                     ("name", name),
-                    ("secret key", format!("{}: keep it, nobody can make it again", path.display())),
+                    ("secret key", format!("{}: keep it safe, it cannot be recovered", path.display())),
                 ])?,
             }
         }
@@ -113,7 +113,7 @@ pub(crate) fn load(context: &Context, name: &str) -> Result<SecretKey, Failure> 
     let path = path(context, name);
     read(&path)?.ok_or_else(|| {
         Failure::usage(format!("there is no account `{name}` on this machine: {} is missing", path.display()))
-            .next(format!("make one with `bowline chain keys create {name}`"))
+            .next(format!("create one with `bowline chain keys create {name}`"))
     })
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<SecretKey>, Failure> {
     let refuse = |problem: String| Failure::usage(format!("{}: {problem}", path.display()));
     let text = match fs::metadata(path) {
         Ok(found) if found.len() > FILE_BYTES_MAX => {
-            return Err(refuse("it is no key: 64 hex digits are one".to_owned()));
+            return Err(refuse("invalid key: expected 64 hex digits".to_owned()));
         }
         Ok(_) => bowline_files::read_text(path).map_err(|error| refuse(error.to_string()))?,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -140,7 +140,7 @@ pub(crate) fn parse(text: &str) -> Result<SecretKey, String> {
         _ => text,
     };
     // The text is a secret, so no message repeats it.
-    let key = SecretKey::parse_hex(seed).map_err(|_| "a key has 64 hex digits, or 128".to_owned())?;
+    let key = SecretKey::parse_hex(seed).map_err(|_| "a key must have 64 or 128 hex digits".to_owned())?;
     let public = key.public().to_string();
     let is_whole = text.len() != PAIR_CHARS
         || text.get(SEED_CHARS..).is_some_and(|half| half.eq_ignore_ascii_case(&public));
@@ -159,7 +159,7 @@ pub(crate) fn save(path: &Path, key: &SecretKey) -> Result<(), Failure> {
     if create_file(path, format!("{}\n", hex::encode(key.seed())).as_bytes())? {
         return Ok(());
     }
-    Err(Failure::no(format!("{} is there already, and a key is never replaced", path.display()))
+    Err(Failure::no(format!("{} already exists; a key is never replaced", path.display()))
         .next("choose another name"))
 }
 

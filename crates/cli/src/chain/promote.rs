@@ -41,7 +41,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     until_interrupted(async {
         if options.force && !options.yes {
             agreed(
-                "Give up a sequencer that does not answer, with the blocks that only it has?",
+                "Abandon an unresponsive sequencer and any blocks that only it has?",
                 "nothing has changed",
             )
             .await?;
@@ -52,12 +52,12 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             return Ok(Exit::Done);
         }
         let former = match promotion.has_yielded {
-            true => format!("has yielded, with {} transactions that waited", promotion.transactions),
+            true => format!("has yielded, with {} pending transactions", promotion.transactions),
             false => "did not hand over; when it returns, it follows this node and forwards its transactions"
                 .to_owned(),
         };
         output::fields([
-            ("this node", "makes the blocks".to_owned()),
+            ("this node", "produces blocks".to_owned()),
             ("from block", (promotion.height + 1).to_string()),
             ("epoch", promotion.epoch.to_string()),
             ("former sequencer", former),

@@ -16,22 +16,22 @@ use crate::terminal::{output, progress};
 /// `bowline chain replay`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It begins with the newest snapshot below --from, so a late block costs less. With a copy of the data folder beside the node
-(`bowline backup restore`, or `tar`) the same is done with old data: start a node on the copy.")]
+Replay starts from the newest snapshot before --from, so later blocks take less work. To replay old data, start a node
+on a copy of the data folder (from `bowline backup restore` or `tar`).")]
 pub(crate) struct Options {
-    /// The first block that counts
+    /// The first block to compare
     #[arg(long, value_name = "HEIGHT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     from: Height,
-    /// The last one [default: the node's last]
+    /// The last block to compare [default: the node's latest]
     #[arg(long, value_name = "HEIGHT")]
     to: Option<Height>,
-    /// The node's address for others of its chain: its setting chain.api_address
+    /// The node's address for chain peers (its chain.api_address setting)
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", value_parser = parse_url)]
     node: Url,
-    /// A key that may make blocks; may be repeated, and without it every key may
+    /// A key allowed to produce blocks; may be repeated [default: any key]
     #[arg(long = "sequencer", value_name = "HEX")]
     sequencers: Vec<Account>,
-    /// Threads that execute
+    /// Number of execution threads
     #[arg(long, value_name = "COUNT", default_value_t = 4)]
     workers: usize,
 }
@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     let Options { from, to, node, sequencers, workers } = options;
     let folder = tempfile::tempdir().map_err(|error| {
-        Failure::usage(format!("there is no room for a state: {error}")).next("set TMPDIR")
+        Failure::usage(format!("cannot create temporary storage for the state: {error}")).next("set TMPDIR")
     })?;
     let is_pinned = !sequencers.is_empty();
     let dir = folder.path().to_owned();
@@ -74,13 +74,13 @@ fn report(context: &Context, done: &Rechecked, is_pinned: bool) -> Result<(), Fa
     }
     output::fields([
         ("blocks", format!("{}: equal", output::range(done.from, last.height))),
-        ("begun with", format!("the state of block {}", done.base)),
+        ("started from", format!("the state of block {}", done.base)),
         ("transactions", done.transactions.to_string()),
         ("state root", last.state_root.to_string()),
         ("made by", done.sequencers.iter().map(Account::to_string).collect::<Vec<_>>().join(", ")),
     ])?;
     if !is_pinned {
-        output::talk("note: name the keys that may make blocks with --sequencer");
+        output::talk("note: specify the keys allowed to produce blocks with --sequencer");
     }
     Ok(())
 }
@@ -90,7 +90,7 @@ fn refused(error: RecheckError) -> Failure {
     match error {
         RecheckError::Diverged(_) | RecheckError::Faulty(_) => Failure::no(text),
         RecheckError::Node(_) => Failure::new(Exit::Unreachable, text)
-            .next("--node is the address of chain.api_address, and not the node's main one"),
+            .next("--node must be the node's chain.api_address, not its main address"),
         RecheckError::Range(_) => Failure::usage(text),
         RecheckError::Execution(_)
         | RecheckError::State(_)

@@ -111,7 +111,7 @@ impl Rpc {
             let text = self.client.text(&self.post(&calls)?).await?;
             let answers: Vec<Answer> = parse_foreign(text.as_bytes()).map_err(unexpected)?;
             if answers.len() != params.len() {
-                let problem = format!("{} calls have {} answers", params.len(), answers.len());
+                let problem = format!("{} calls returned {} responses", params.len(), answers.len());
                 return Err(CallError::Api(ApiError::Unexpected { problem }));
             }
             outcomes.extend(answers.into_iter().map(Answer::outcome));
@@ -189,7 +189,10 @@ pub(crate) fn refused(number: i32, message: &str) -> Failure {
     let message = shown(message, MESSAGE_CHARS_MAX);
     let failure = Failure {
         code: Some(name.to_owned()),
-        ..Failure::new(code.map_or(Exit::No, exit), format!("the chain refuses ({number} {name}): {message}"))
+        ..Failure::new(
+            code.map_or(Exit::No, exit),
+            format!("the chain returned an error ({number} {name}): {message}"),
+        )
     };
     match code.and_then(|code| remedy(code, &message)) {
         Some(step) => failure.next(step),
@@ -230,29 +233,27 @@ fn exit(code: ChainCode) -> Exit {
 fn remedy(code: ChainCode, message: &str) -> Option<String> {
     let step = match code {
         ChainCode::MethodNotFound if message.contains("no faucet") => {
-            "an account with tokens gives some with `bowline chain transfer`"
+            "send tokens from a funded account with `bowline chain transfer`"
         }
         ChainCode::MethodNotFound if message.contains("follows") => {
-            "a follower takes no transactions: send them to the sequencer"
+            "a follower does not accept transactions: send them to the sequencer"
         }
         ChainCode::Unauthorized | ChainCode::Forbidden => {
             return Some(format!("set {}", program::running().api_key));
         }
         ChainCode::RateLimited | ChainCode::MempoolFull | ChainCode::Unavailable => {
-            "try again in a few seconds; `bowline chain status` says what is in the way"
+            "try again in a few seconds; `bowline chain status` shows the cause"
         }
         ChainCode::Credits => {
-            "see `bowline chain account`; a chain for development gives tokens with `bowline chain faucet`"
+            "see `bowline chain account`; on a development chain, get tokens with `bowline chain faucet`"
         }
         ChainCode::ContractNotFound => "`bowline chain contracts` lists the contracts",
-        ChainCode::Gas => "give another limit with --gas",
+        ChainCode::Gas => "set a different limit with --gas",
         ChainCode::Nonce => "send it again: the next nonce is looked up each time",
-        ChainCode::Determinism => "`accucli audit-wasm --wasm FILE` names the instruction and its place",
+        ChainCode::Determinism => "`accucli audit-wasm --wasm FILE` reports the instruction and its location",
         ChainCode::Version => "`bowline chain contracts ADDRESS` lists the versions",
         ChainCode::Authority if message.contains("the scope of") => "see `bowline chain bind --help`",
-        ChainCode::UpgradeNotAllowed | ChainCode::Authority => {
-            "only the account that deployed a contract may"
-        }
+        ChainCode::UpgradeNotAllowed | ChainCode::Authority => "use the account that deployed the contract",
         ChainCode::NotFound if message.contains("not final") => {
             "`bowline doctor --check chain_finality` lists the followers"
         }
@@ -274,7 +275,7 @@ mod tests {
         assert_eq!((failure.exit, failure.code.as_deref()), (Exit::No, Some("contract_not_found")));
         assert_eq!(
             failure.cause,
-            "the chain refuses (-33005 contract_not_found): acc://x is \\u{1b}[2Jno contract"
+            "the chain returned an error (-33005 contract_not_found): acc://x is \\u{1b}[2Jno contract"
         );
         assert!(failure.next.unwrap().contains("bowline chain contracts"));
         let next = |message| refused(-32601, message).next.unwrap();

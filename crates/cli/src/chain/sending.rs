@@ -33,19 +33,19 @@ const RESEND_TIME_MAX: Duration = Duration::from_secs(20);
 /// The longest backoff after a concurrent command has taken the nonce.
 const NONCE_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// Who signs a transaction, and what it may cost.
+/// A transaction's signer and cost limits.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SendArgs {
-    /// The account that signs and pays, by its name on this machine
+    /// The name of the local account that signs and pays
     #[arg(long = "from", value_name = "NAME", default_value = DEFAULT_NAME, value_parser = parse_agent_name)]
     pub(crate) from: String,
-    /// Gas that it may use at most [default: enough for its size and 5,000,000 more]
+    /// The gas limit [default: enough for the transaction's size, plus 5,000,000]
     #[arg(long, value_name = "GAS")]
     pub(crate) gas: Option<u64>,
     /// The price of one unit of gas, in the smallest unit of the fee token [default: the chain's lowest]
     #[arg(long, value_name = "AMOUNT")]
     pub(crate) gas_price: Option<u64>,
-    /// End as soon as it waits for a block
+    /// Return as soon as the transaction is pending
     #[arg(long)]
     pub(crate) no_wait: bool,
 }
@@ -233,7 +233,7 @@ pub(crate) fn sent(context: &Context, id: TxId) -> Outcome {
     match context.is_json() {
         true => output::line(&json!({ "txHash": id }).to_string())?,
         false => {
-            output::fields([("transaction", id.to_string()), ("state", "waits for a block".to_owned())])?
+            output::fields([("transaction", id.to_string()), ("state", "waiting for a block".to_owned())])?
         }
     }
     Ok(Exit::Done)

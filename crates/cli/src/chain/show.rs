@@ -29,7 +29,7 @@ pub(crate) struct BlocksOptions {
     /// Blocks to show, 1 to 100
     #[arg(long, value_name = "COUNT", default_value_t = BLOCKS_DEFAULT, value_parser = clap::value_parser!(u64).range(1..=BLOCKS_MAX))]
     limit: u64,
-    /// Start after the end of the list before: only blocks below this height
+    /// The cursor from the previous page: only blocks below this height
     #[arg(long, value_name = "HEIGHT")]
     cursor: Option<Height>,
 }
@@ -37,7 +37,7 @@ pub(crate) struct BlocksOptions {
 /// `bowline chain block`.
 #[derive(Debug, Args)]
 pub(crate) struct BlockOptions {
-    /// The block [default: the last one]
+    /// The block [default: the latest]
     height: Option<Height>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct TransactionOptions {
 /// `bowline chain account`.
 #[derive(Debug, Args)]
 pub(crate) struct AccountOptions {
-    /// 64 hex digits, or a name on this machine
+    /// 64 hex digits, or a local account name
     #[arg(default_value = DEFAULT_NAME, value_parser = AccountRef::parse)]
     account: AccountRef,
 }
@@ -73,9 +73,9 @@ pub(crate) struct ProofOptions {
     /// The contract [default: an account's record]
     #[arg(required_unless_present = "account")]
     contract: Option<Address>,
-    /// A key of its storage [default: the contract's own record]
+    /// A storage key [default: the contract's own record]
     key: Option<String>,
-    /// The key is hex digits of any bytes
+    /// Treat the key as hex-encoded bytes
     #[arg(long, requires = "key")]
     hex: bool,
     /// Prove an account's balance and nonce instead
@@ -207,10 +207,10 @@ pub(super) async fn status(context: &Context) -> Outcome {
     }
     let status: Overview = answers::parse(&text)?;
     let work = match (status.mode.as_str(), status.running, status.is_leading) {
-        ("sequencer", true, _) => "makes the blocks",
+        ("sequencer", true, _) => "produces blocks",
         ("follower", true, _) => "follows",
-        (_, false, false) => "stands by",
-        _ => "stands still",
+        (_, false, false) => "on standby",
+        _ => "halted",
     };
     output::fields([
         ("chain", status.chain_id),
@@ -330,7 +330,7 @@ pub(super) async fn block(context: &Context, options: BlockOptions) -> Outcome {
     }
     if !found["next"].is_null() {
         output::talk(
-            "there are more transactions: --output json with `accumen.getBlock` and its `offset` has them",
+            "there are more transactions: use --output json, and page with the `offset` parameter of `accumen.getBlock`",
         );
     }
     Ok(Exit::Done)
@@ -346,7 +346,7 @@ pub(super) async fn transaction(context: &Context, options: TransactionOptions) 
             format!("block {height}, position {index}, not final")
         }
         (Some(height), Some(index)) => format!("block {height}, position {index}"),
-        _ => "waits for a block".to_owned(),
+        _ => "waiting for a block".to_owned(),
     };
     output::fields([
         ("transaction", transaction.hash.clone()),
@@ -410,7 +410,7 @@ pub(super) async fn contracts(context: &Context, options: ContractsOptions) -> O
         contracts.map(|one| ["addr", "activeVersion", "paused", "owner"].map(|name| text(&one[name]))),
     )?;
     if !found["next"].is_null() {
-        output::talk("there are more: `accumen.listContracts` goes on with its `after`");
+        output::talk("there are more: page with the `after` parameter of `accumen.listContracts`");
     }
     Ok(Exit::Done)
 }

@@ -18,21 +18,21 @@ use crate::terminal::output;
 /// `bowline accumulate-simulator`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The file of identities is a list; each gets the key book `book` with the page `book/1`, and the token account `tokens`:
+The identities file is a list; each gets the key book `book` with the page `book/1`, and the token account `tokens`:
   [{\"url\":\"acc://accumen.acme\",\"public_key\":\"HEX\",\"acme\":1000,\"credits\":10000}]
-More come with POST /simulate/identity. POST /simulate/fault makes the next requests fail:
+Add more with POST /simulate/identity. POST /simulate/fault makes the next requests fail:
   {\"kind\":\"away\",\"count\":3,\"method\":\"submit\"}       away, slow, wrong, reject or lost")]
 pub(crate) struct Options {
     /// The address to listen on
     #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, 26_660)))]
     listen: SocketAddr,
-    /// Milliseconds between blocks; with 0 each submission makes its block at once
+    /// Milliseconds between blocks; 0 produces a block immediately for each submission
     #[arg(long, value_name = "MS", default_value_t = 1_000)]
     block_ms: u64,
     /// The price of ACME, in units of 0.0001 US dollars
     #[arg(long, value_name = "PRICE", default_value_t = 5_000)]
     oracle: u64,
-    /// Identities that exist from the start, as a JSON list
+    /// The initial identities, as a JSON list
     #[arg(long, value_name = "FILE")]
     identities: Option<PathBuf>,
 }
@@ -56,7 +56,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let endpoint = simulator.endpoint();
     match context.is_json() {
         true => output::line(&json!({ "endpoint": endpoint }).to_string())?,
-        false => output::line(&format!("the simulator answers on {endpoint}; Ctrl-C ends it"))?,
+        false => output::line(&format!("the simulator is listening on {endpoint}; press Ctrl-C to stop it"))?,
     }
     output::flush()?;
     stop.await;

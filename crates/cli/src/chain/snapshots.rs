@@ -31,13 +31,13 @@ const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 /// `bowline chain snapshots`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List the snapshots in the data folder; the node may run
+    /// List the snapshots in the data folder; the node may be running
     List,
     /// Have the node write a snapshot of its last block
     Create,
-    /// Write a snapshot to a file; the node may run
+    /// Export a snapshot to a file; the node may be running
     Export(ExportOptions),
-    /// Begin with the state of a file; the node must not run
+    /// Import the state from a file; the node must be stopped
     Import(ImportOptions),
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct ImportOptions {
     /// The key that must have signed the block's header
     #[arg(long, value_name = "HEX")]
     pub(crate) sequencer: Option<Account>,
-    /// Replace the state that is there; the node executes the further blocks of its line again
+    /// Replace the existing state; the node re-executes the later blocks on its line
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -98,7 +98,7 @@ pub(super) async fn run(context: &Context, command: Command) -> Outcome {
             if options.sequencer.is_none() {
                 let sequencer = manifest.header.header.sequencer;
                 output::talk(&format!(
-                    "note: {sequencer} signed its header; name the key that you know with --sequencer"
+                    "note: {sequencer} signed its header; specify a trusted key with --sequencer"
                 ));
             }
         }
@@ -171,7 +171,7 @@ pub(crate) fn export(data: &Path, options: &ExportOptions, quiet: bool) -> Resul
         let last = snapshots.list().map_err(refused)?.pop();
         last.ok_or_else(|| {
             Failure::no(format!("{} has no snapshot yet", data.display()))
-                .next("chain.snapshots.every says after how many blocks the node writes one")
+                .next("chain.snapshots.every sets the number of blocks between snapshots")
         })
     };
     let height = options.height.map_or_else(newest, Ok)?;
@@ -204,8 +204,8 @@ pub(crate) fn import(data: &Path, options: &ImportOptions, quiet: bool) -> Resul
     let chain = data.join(FOLDER);
     let state_file = chain.join(STATE_FILE);
     if state_file.exists() && !options.force {
-        return Err(Failure::no(format!("{} has a state already", data.display()))
-            .next("--force replaces it; what is on the node's line stays, and is executed again"));
+        return Err(Failure::no(format!("{} already contains chain state", data.display()))
+            .next("--force replaces it; blocks on the node's line are kept and re-executed"));
     }
     let snapshots = Snapshots::new(&chain);
     let manifest = receive(&snapshots, options, quiet)?;
@@ -222,15 +222,15 @@ pub(crate) fn import(data: &Path, options: &ImportOptions, quiet: bool) -> Resul
 fn receive(snapshots: &Snapshots, options: &ImportOptions, quiet: bool) -> Result<Manifest, Failure> {
     let path = options.file.display();
     let failed = |error: std::io::Error| match error.kind() {
-        ErrorKind::UnexpectedEof => Failure::no(format!("{path} is cut off")),
+        ErrorKind::UnexpectedEof => Failure::no(format!("{path} is truncated")),
         _ => Failure::usage(format!("cannot read {path}: {error}")),
     };
     let mut file = BufReader::new(File::open(&options.file).map_err(failed)?);
     let mut head = String::new();
     file.by_ref().take(MANIFEST_BYTES_MAX).read_line(&mut head).map_err(failed)?;
     let manifest: Manifest = serde_json::from_str(&head).map_err(|error| {
-        Failure::usage(format!("{path} is no snapshot: {error}"))
-            .next("make one with `bowline chain snapshots export FILE`")
+        Failure::usage(format!("{path} is not a valid snapshot: {error}"))
+            .next("create one with `bowline chain snapshots export FILE`")
     })?;
     let (height, sequencer) = (manifest.height, manifest.header.header.sequencer);
     if !manifest.header.verify() {
@@ -238,7 +238,7 @@ fn receive(snapshots: &Snapshots, options: &ImportOptions, quiet: bool) -> Resul
     }
     if options.sequencer.is_some_and(|known| known != sequencer) {
         return Err(Failure::no(format!(
-            "{sequencer} signed the header of block {height}, and not the given key"
+            "{sequencer} signed the header of block {height}, but a different key was specified"
         )));
     }
     let chunks = manifest.chunks.clone();
@@ -267,8 +267,10 @@ fn remove(path: &Path) -> Result<(), Failure> {
 pub(crate) fn refused(error: SnapshotError) -> Failure {
     let failure = Failure::no(error.to_string());
     match error {
-        SnapshotError::Missing(_) => failure.next("`bowline chain snapshots list` has those that are there"),
-        SnapshotError::Damaged { .. } => failure.next("take another snapshot, or make this one again"),
+        SnapshotError::Missing(_) => {
+            failure.next("`bowline chain snapshots list` shows the available snapshots")
+        }
+        SnapshotError::Damaged { .. } => failure.next("use another snapshot, or recreate this one"),
         SnapshotError::State(StateError::Locked) => failure.next("stop the node first"),
         _ => failure,
     }

@@ -10,9 +10,9 @@ use crate::terminal::exit::{Exit, Failure};
 
 /// Connects to the endpoints of a comma-separated list.
 pub(crate) fn connect(list: Option<&str>) -> Result<Rpc, Failure> {
-    let next = "give the address of a JSON-RPC endpoint with --rpc-url, or set L2_RPC_URL";
+    let next = "specify a JSON-RPC endpoint with --rpc-url, or set L2_RPC_URL";
     let list = list.filter(|list| !list.trim().is_empty());
-    let list = list.ok_or_else(|| Failure::usage("no chain is named").next(next))?;
+    let list = list.ok_or_else(|| Failure::usage("no chain specified").next(next))?;
     Rpc::connect(&Secret::new(list))
         .map_err(|problem| Failure::usage(format!("--rpc-url: {problem}")).next(next))
 }
@@ -21,9 +21,9 @@ pub(crate) fn connect(list: Option<&str>) -> Result<Rpc, Failure> {
 pub(crate) fn failed(error: &RpcError) -> Failure {
     let next = match error {
         RpcError::Away { .. } => "check --rpc-url (L2_RPC_URL) and the node behind it, then try again",
-        RpcError::OtherChain { .. } => "give an endpoint of that chain with --rpc-url (L2_RPC_URL)",
+        RpcError::OtherChain { .. } => "specify an endpoint for that chain with --rpc-url (L2_RPC_URL)",
         RpcError::Refused { .. } | RpcError::TooWide { .. } => {
-            "try again, or another endpoint: it refused an ordinary call"
+            "try again or use another endpoint: this one rejected a standard call"
         }
     };
     Failure::new(Exit::Unreachable, error.to_string()).next(next)

@@ -32,7 +32,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     }
     if chains.is_empty() {
         output::talk(
-            "no chain is indexed; set indexer.chains, or BASE_SEPOLIA_RPC_URL and the like, and restart the node",
+            "no chain is indexed; set indexer.chains or a variable such as BASE_SEPOLIA_RPC_URL, and restart the node",
         );
         return Ok(exit);
     }
@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     output::table(["chain", "state", "block", "head", "behind", "done", "blocks", "error"], rows)?;
     for chain in &chains {
         for problem in chain["unserved"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-            output::talk(&format!("left out of chain {}: {problem}", number(&chain["chain_id"])));
+            output::talk(&format!("not indexed on chain {}: {problem}", number(&chain["chain_id"])));
         }
     }
     Ok(exit)

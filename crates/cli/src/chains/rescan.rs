@@ -18,23 +18,23 @@ const POLL: Duration = Duration::from_secs(1);
 /// `bowline chains`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Compare blocks with the chain again, and add logs that an endpoint had left out; nothing is delivered twice
+    /// Rescan blocks and add logs that an endpoint omitted; nothing is delivered twice
     Rescan(RescanOptions),
 }
 
 /// `bowline chains rescan`.
 #[derive(Debug, Args)]
 pub(crate) struct RescanOptions {
-    /// The chain's id; may be left out if one chain is indexed
+    /// The chain id; optional if only one chain is indexed
     #[arg(long, value_name = "ID")]
     chain: Option<u64>,
     /// The first block
     #[arg(long, value_name = "BLOCK")]
     from: u64,
-    /// The last block; the last one that is on the line if absent
+    /// The last block [default: the latest one on the line]
     #[arg(long, value_name = "BLOCK")]
     to: Option<u64>,
-    /// Ask for it, and do not wait until it is done
+    /// Request the rescan without waiting for it to finish
     #[arg(long)]
     no_wait: bool,
 }
@@ -60,17 +60,17 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     let number = |name: &str| rescan[name].as_u64().unwrap_or(0);
     output::line(&match rescan["is_done"] == true {
         true => format!(
-            "blocks {from} to {to} of chain {chain_id} are compared: {} on the line now, {} taken back",
+            "rescanned blocks {from} to {to} of chain {chain_id}: {} on the line now, {} retracted",
             output::counted(number("added"), "log was missing and is", "logs were missing and are"),
             output::counted(number("retracted"), "is", "are")
         ),
-        false => format!("blocks {from} to {to} of chain {chain_id} will be compared"),
+        false => format!("blocks {from} to {to} of chain {chain_id} will be rescanned"),
     })?;
     Ok(Exit::Done)
 }
 
 async fn only_chain(context: &Context) -> Result<u64, Failure> {
-    let which = "name the chain with --chain (bowline indexer status lists them)";
+    let which = "specify the chain with --chain (bowline indexer status lists them)";
     context.refuse_curl().map_err(|failure| failure.next(which))?;
     let text = context.client()?.text(&Call::get(&["api", "v1", "indexer", "status"])).await?;
     let answer: Value = answers::parse(&text)?;
@@ -78,7 +78,7 @@ async fn only_chain(context: &Context) -> Result<u64, Failure> {
         Some([chain]) => chain["chain_id"].as_u64(),
         _ => None,
     }
-    .ok_or_else(|| Failure::usage("not exactly one chain is indexed").next(which))
+    .ok_or_else(|| Failure::usage("either no chain or more than one is indexed").next(which))
 }
 
 /// Waits until the rescan is done, and tells once what it waits for.
@@ -90,8 +90,8 @@ async fn done(context: &Context, asked: &Value) -> Result<Value, Failure> {
         let mut all = rescans["data"].as_array().into_iter().flatten();
         let mine = all.find(|rescan| rescan["rescan_id"] == asked["rescan_id"]).cloned();
         let rescan = mine.ok_or_else(|| {
-            Failure::new(Exit::No, "another rescan of the chain took the place of this one")
-                .next("wait for that one, then ask again")
+            Failure::new(Exit::No, "another rescan of the chain superseded this one")
+                .next("wait for it to finish, then try again")
         })?;
         if rescan["is_done"] == true {
             return Ok(rescan);

@@ -137,7 +137,7 @@ impl Follower<'_> {
 
 /// Runs the command for an event, and waits for its end.
 async fn run_for(command: &[String], event: &Event, raw: &str) -> Result<ExitStatus, Failure> {
-    let [program, arguments @ ..] = command else { return Err(Failure::usage("no command is given")) };
+    let [program, arguments @ ..] = command else { return Err(Failure::usage("no command specified")) };
     let failed = |problem: std::io::Error| Failure::usage(format!("cannot run {program}: {problem}"));
     let mut child = tokio::process::Command::new(program)
         .args(arguments)

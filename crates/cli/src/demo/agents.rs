@@ -84,7 +84,7 @@ async fn show(context: &Context, options: &Options, node: &OwnNode) -> Result<()
 
     let (head, told) = timeout(WAIT_MAX, Box::pin(organization.told()))
         .await
-        .map_err(|_| Failure::new(Exit::Unreachable, "the messages do not get on the line"))??;
+        .map_err(|_| Failure::new(Exit::Unreachable, "the messages were not written to the line"))??;
     let proving =
         evidence::gather(context, &organization.client, head.stream(), node.data(), head.head_sequence);
     let evidence = Box::pin(proving).await?;
@@ -98,7 +98,7 @@ fn demand(message: &Value, purpose: &str) -> Result<(), Failure> {
     match message["performative"] == purpose {
         true => Ok(()),
         false => Err(Failure::no(format!(
-            "{} answers {}, which is a defect: {}",
+            "{} returned {}, which is a bug: {}",
             text(&message["sender"]),
             text(&message["performative"]),
             message["content"]
@@ -138,7 +138,7 @@ impl Organization {
         let mut found = self.ask(Call::get(&["api", "v1", "conversations", conversation])).await?;
         match found["hops"].take() {
             Value::Array(steps) => Ok(steps),
-            other => Err(Failure::no(format!("the node tells no steps of a conversation: {other}"))),
+            other => Err(Failure::no(format!("the node returned no conversation steps: {other}"))),
         }
     }
 
@@ -166,7 +166,7 @@ impl Organization {
         let mut page: Value = self.client.json(&call).await?;
         match page["events"].take() {
             Value::Array(events) => Ok(events),
-            other => Err(Failure::no(format!("the node tells no events: {other}"))),
+            other => Err(Failure::no(format!("the node returned no events: {other}"))),
         }
     }
 }

@@ -55,13 +55,13 @@ impl DevChain {
             Deployment { chain_id: DEV_CHAIN, owner: account, committer: account, fee_cap: FEE_CAP };
         let deployed = deploy(&rpc, &wallet, deployment, WAIT_MAX).await.map_err(|error| {
             Failure::new(Exit::Unreachable, format!("the demo's contract: {error}")).next(format!(
-                "the demo wants a development node with the chain id {DEV_CHAIN}, such as anvil"
+                "the demo requires a development node with the chain id {DEV_CHAIN}, such as anvil"
             ))
         })?;
         let http = reqwest::Client::builder().no_proxy().timeout(WAIT_MAX).build();
         let http = http.map_err(|error| Failure::usage(format!("cannot start the client: {error}")))?;
         output::talk(&format!(
-            "{node} (chain {DEV_CHAIN}) and put contract {} on it, with the published key of its first account.",
+            "{node} (chain {DEV_CHAIN}) and deployed contract {} with the published key of its first account.",
             deployed.contract
         ));
         Ok(Self { node, rpc, http, deployed })
@@ -94,7 +94,7 @@ impl DevChain {
         let transaction = transaction.map_err(|_| {
             let secs = WAIT_MAX.as_secs();
             Failure::new(Exit::Unreachable, format!("the commitments are not final after {secs} s"))
-                .next("run the demo again; if it is the same, look at the development node's log")
+                .next("run the demo again; if the problem persists, check the development node's log")
         })??;
         let source = Source {
             chain_id: Some(DEV_CHAIN),
@@ -103,9 +103,7 @@ impl DevChain {
         };
         let comparison = verify::anchor::against(&self.rpc, source, export).await?;
         if !comparison.holds() {
-            return Err(Failure::no(
-                "the contract does not have the export's commitments, which is a defect",
-            ));
+            return Err(Failure::no("the contract does not have the export's commitments, which is a bug"));
         }
         Ok(Anchored { comparison, transaction })
     }
@@ -173,13 +171,16 @@ impl Anchored {
         [
             (
                 "contract",
-                format!("{} on chain {DEV_CHAIN}, made with {} gas", deployed.contract, deployed.gas_used),
+                format!(
+                    "{} on chain {DEV_CHAIN}, deployed with {} gas",
+                    deployed.contract, deployed.gas_used
+                ),
             ),
             ("anchor", format!("transaction {transaction} in block {block}, {on_top} on top of it")),
             (
                 "chain",
                 format!(
-                    "the export holds against the contract at block {block_number}: {} of {} final",
+                    "the export matches the contract at block {block_number}: {} of {} final",
                     rows.len(),
                     output::counted(rows.len() as u64, "commitment", "commitments")
                 ),

@@ -160,10 +160,10 @@ async fn show(
     let key = AgentPublicKey::parse_hex(key).map_err(|error| Failure::no(error.to_string()))?;
     let trusted = Trusted { sequencer_key: Some(key), roots: Vec::new() };
     let proven = verify(data.get(), &trusted)
-        .map_err(|flaw| Failure::no(format!("the proof does not hold, which is a defect: {flaw}")))?;
+        .map_err(|flaw| Failure::no(format!("the proof is invalid, which is a bug: {flaw}")))?;
     let caught = match verify(&data.get().replace("A printer", "A car"), &trusted) {
         Err(flaw) => flaw.to_string(),
-        Ok(_) => return Err(Failure::no("a changed copy of the proof holds, which is a defect")),
+        Ok(_) => return Err(Failure::no("a tampered proof passed verification, which is a bug")),
     };
     let write = |name: &str, text: &str| -> Result<PathBuf, Failure> {
         let path = node.data().join(name);
@@ -208,7 +208,7 @@ async fn purchased(office: &Office, node: &OwnNode, clock: &Ahead) -> Result<Str
         }
         Ok::<_, Failure>(())
     });
-    late.await.map_err(|_| Failure::new(Exit::Unreachable, "the approval does not become late"))??;
+    late.await.map_err(|_| Failure::new(Exit::Unreachable, "the approval did not become overdue"))??;
 
     let bob = office.person("bob").await?;
     let back = Timestamp::from_micros(clock.now().micros() + DAY_MICROS);
@@ -218,7 +218,7 @@ async fn purchased(office: &Office, node: &OwnNode, clock: &Ahead) -> Result<Str
     let approved = office.person("dan").await?.decides(&id, 10).await?;
     match approved["status"] == "APPROVED" {
         true => Ok(id),
-        false => Err(Failure::no(format!("three people approved, and it is {}", approved["status"]))),
+        false => Err(Failure::no(format!("three people approved, but the status is {}", approved["status"]))),
     }
 }
 
@@ -257,8 +257,8 @@ impl Shown {
         output::fields([
             ("approval", format!("{}: {}", instance.title, instance.status())),
             ("proof", format!("{}: checked offline", file.display())),
-            ("page", format!("{}: to read and to print", html.display())),
-            ("tampered copy", format!("it is about a car; caught: {caught}")),
+            ("page", format!("{}: printable version", html.display())),
+            ("tampered copy", format!("changed to a car; caught: {caught}")),
         ])?;
         let (bowline, data) = (called(), node.data().display());
         let key = key.as_str().unwrap_or_default();

@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
     let mut stop = Box::pin(stop_signal()?);
     let casper = CasperNode::start().await?;
     output::talk(&format!(
-        "A node of the network {NETWORK} plays its recording on http://{}.",
+        "A node is replaying a recording of the network {NETWORK} on http://{}.",
         casper.address
     ));
     let addresses = addresses(options.serve)?;
@@ -85,7 +85,7 @@ async fn show(
     let client = node.client()?;
     let events = frames(&casper.recording);
     let bar = progress::count(context.quiet(), Some(events.len() as u64));
-    bar.set_message("the node's events come in");
+    bar.set_message("receiving the node's events");
     let stream = within("not all events are on the line", async {
         loop {
             let status: Value = client.json(&Call::get(&["api", "v1", "casper", "status"])).await?;
@@ -102,9 +102,9 @@ async fn show(
     let [rest, sse, rpc] = addresses;
     let block = within("the newest block is not served", newest_block(rest, &casper.recording)).await?;
     let from_line = ask_rpc(rpc, &block["hash"]).await?;
-    let heard = within("the event stream is silent", heard(sse, events.len())).await?;
+    let heard = within("the event stream has sent nothing", heard(sse, events.len())).await?;
     if heard != events {
-        return Err(Failure::no("the events that came out are not those that went in, which is a defect"));
+        return Err(Failure::no("the events served differ from those ingested, which is a bug"));
     }
     let evidence = evidence::gather(context, &client, stream, node.data(), events.len() as u64).await?;
     let seen = Played { stream, block, from_line, events: heard.len(), evidence };
@@ -115,7 +115,7 @@ fn stream_of(status: &Value) -> Result<StreamId, Failure> {
     let id = |name: &str| status[name].as_str().unwrap_or_default();
     match (id("tenant_id").parse(), id("store_id").parse()) {
         (Ok(tenant_id), Ok(store_id)) => Ok(StreamId { tenant_id, store_id }),
-        _ => Err(Failure::no(format!("the status names no stream: {status}"))),
+        _ => Err(Failure::no(format!("the status contains no stream: {status}"))),
     }
 }
 
@@ -188,7 +188,7 @@ impl Played {
         let Self { stream, block, from_line, events, evidence } = self;
         let (height, hash) = (&block["header"]["height"], block["hash"].as_str().unwrap_or_default());
         if !from_line {
-            return Err(Failure::no("JSON-RPC answers with another block than REST, which is a defect"));
+            return Err(Failure::no("JSON-RPC and REST returned different blocks, which is a bug"));
         }
         if context.is_json() {
             let seen = json!({
@@ -201,9 +201,9 @@ impl Played {
         }
         output::fields([
             ("network", NETWORK.to_owned()),
-            ("events", format!("{events}, each out as it came in, byte for byte")),
+            ("events", format!("{events}, each served as received, byte for byte")),
             ("REST", format!("the newest block is {height}, {hash}")),
-            ("JSON-RPC", "the same block, with no node to ask".to_owned()),
+            ("JSON-RPC", "the same block, without querying a Casper node".to_owned()),
             (
                 "proof",
                 format!("event {} is under the root {}", evidence.proved_sequence, evidence.merkle_root),

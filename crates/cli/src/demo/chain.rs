@@ -87,7 +87,7 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
     shown.print(context, &nodes, options.serve)?;
     if options.serve {
         output::talk(&format!(
-            "\nThe nodes keep running; the sequencer is on {}. Ctrl-C ends them.",
+            "\nThe nodes keep running; the sequencer is on {}. Ctrl-C stops them.",
             nodes.sequencer.url()
         ));
         stop.await;
@@ -98,7 +98,7 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
 async fn within<T>(problem: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     timeout(WAIT_MAX, work).await.map_err(|_| {
         Failure::new(Exit::Unreachable, format!("{problem} after {} s", WAIT_MAX.as_secs()))
-            .next("the files `node.log` in the demo's folder say more")
+            .next("see the `node.log` files in the demo's folder")
     })?
 }
 
@@ -122,7 +122,7 @@ async fn show(context: &Context, folder: &Path) -> Result<(Nodes, Shown), Failur
     let sequencer = settings("sequencer", first, json!({})).start().await?;
     output::talk(&format!("A sequencer runs on {}.", sequencer.url()));
     let rpc = sequencer.rpc()?;
-    within("the chain does not begin", header(&rpc, None)).await?;
+    within("the chain has not started", header(&rpc, None)).await?;
     let status: Value = rpc.call("status", json!({})).await?;
     let key = status["account"].as_str().unwrap_or_default();
     let key: Account =
@@ -156,8 +156,8 @@ async fn show(context: &Context, folder: &Path) -> Result<(Nodes, Shown), Failur
         value: 0,
     };
     let last = sender.receipt(sender.send(again, Price::default()).await?).await?;
-    let stopped = within("the tampered follower does not stop", stopped(&tampered)).await?;
-    within("a follower does not catch up", header(&follower.rpc()?, Some(last.height))).await?;
+    let stopped = within("the tampered follower has not stopped", stopped(&tampered)).await?;
+    within("a follower has not caught up", header(&follower.rpc()?, Some(last.height))).await?;
 
     let proof = prove(&follower, folder, &contract, key).await?;
     let nodes = Nodes { sequencer, _followers: [follower, tampered] };
@@ -187,7 +187,7 @@ async fn call(context: &Context, rpc: &Rpc, sender: &Sender, contract: &Address)
         submitted?;
     }
     let bar = progress::count(context.quiet(), Some(CALLS));
-    bar.set_message("calls are in blocks");
+    bar.set_message("calls included in blocks");
     within("not all calls are in blocks", async {
         loop {
             let AccountFacts { nonce, .. } = account(rpc, &sender.account()).await?;
@@ -218,9 +218,9 @@ async fn equal_roots(rpc: &Rpc, followers: &[&NodeProcess]) -> Result<Head, Fail
     let head: Head = rpc.call("getBlockHeader", json!({})).await?;
     for follower in followers {
         let own = follower.rpc()?;
-        let theirs = within("a follower does not catch up", header(&own, Some(head.height))).await?;
+        let theirs = within("a follower has not caught up", header(&own, Some(head.height))).await?;
         if theirs.state_root != head.state_root {
-            return Err(Failure::no("the nodes have different roots, which is a defect"));
+            return Err(Failure::no("the nodes have different roots, which is a bug"));
         }
     }
     Ok(head)
@@ -260,20 +260,20 @@ async fn prove(
 ) -> Result<Proof, Failure> {
     let wish = json!({ "contract": contract, "key": COUNT_KEY });
     let text: Value = follower.rpc()?.call("getProof", wish).await?;
-    let not_one = |error: serde_json::Error| Failure::no(format!("the proof is none: {error}"));
+    let not_one = |error: serde_json::Error| Failure::no(format!("malformed proof: {error}"));
     let Proven { header, mut proof } = serde_json::from_value(text.clone()).map_err(not_one)?;
     let root = header.header.state_root;
     if !header.verify() || header.header.sequencer != sequencer {
-        return Err(Failure::no("the proof's header is not the sequencer's, which is a defect"));
+        return Err(Failure::no("the proof's header is not the sequencer's, which is a bug"));
     }
     proof
         .verify(&root)
-        .map_err(|error| Failure::no(format!("the proof does not hold, which is a defect: {error}")))?;
+        .map_err(|error| Failure::no(format!("the proof is invalid, which is a bug: {error}")))?;
     let count = String::from_utf8_lossy(proof.value.as_deref().unwrap_or_default()).into_owned();
     proof.value = Some(TAMPERED.to_vec());
     let caught = match proof.verify(&root) {
         Err(error) => error.to_string(),
-        Ok(()) => return Err(Failure::no("a changed proof holds, which is a defect")),
+        Ok(()) => return Err(Failure::no("a tampered proof passed verification, which is a bug")),
     };
     let file = folder.join("proof.json");
     std::fs::write(&file, text.to_string())

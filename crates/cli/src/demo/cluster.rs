@@ -121,7 +121,7 @@ impl Demo<'_> {
         let killed = Instant::now();
         self.send(0).await?;
         self.until_status(0, |status| status["members"][0]["agents"] == 0).await?;
-        self.say("kill -9", &format!("node-1 died; the others accepted {MESSAGES_PER_STAGE} messages, and had its agent after {:.1} s", killed.elapsed().as_secs_f64()))?;
+        self.say("kill -9", &format!("node-1 died; the others accepted {MESSAGES_PER_STAGE} messages, and took over its agent after {:.1} s", killed.elapsed().as_secs_f64()))?;
         self.nodes.insert(0, self.settings[0].start().await?);
         self.until_whole().await?;
         self.say("restart", "node-1 caught up")
@@ -174,7 +174,9 @@ impl Demo<'_> {
         }
         self.say(
             "count",
-            &format!("{acknowledged} acknowledged, {counted} counted by the agents: none lost, none doubled"),
+            &format!(
+                "{acknowledged} acknowledged, {counted} counted by the agents: none lost, none duplicated"
+            ),
         )
     }
 

@@ -61,7 +61,7 @@ impl DevNode {
 /// How it was got, for the output: `Started anvil on http://…`.
 impl fmt::Display for DevNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let whose = if self.is_own() { "Started anvil on" } else { "Uses the development node on" };
+        let whose = if self.is_own() { "Started anvil on" } else { "Connected to the development node on" };
         write!(f, "{whose} {}", self.url)
     }
 }
@@ -71,9 +71,9 @@ fn on_this_machine(url: &str) -> Result<String, Failure> {
     match is_loopback(&parsed) {
         true => Ok(url.to_owned()),
         false => Err(Failure::usage(
-            "the demo signs with a published key, so it takes only a chain on this machine",
+            "the demo signs with a published key, so it accepts only a chain on this machine",
         )
-        .next("give a development node's address, such as http://127.0.0.1:8545, or leave --rpc-url out")),
+        .next("specify a development node's address, such as http://127.0.0.1:8545, or omit --rpc-url")),
     }
 }
 
@@ -83,13 +83,15 @@ fn program(named: Option<&Path>) -> Result<PathBuf, Failure> {
         return match named.is_file() {
             // As a whole: a bare name would be looked for on the path.
             true => Ok(std::path::absolute(named).unwrap_or_else(|_| named.to_owned())),
-            false => Err(Failure::usage(format!("--anvil names {}, which is no file", named.display()))
-                .next("install it with `npm install -g @foundry-rs/anvil`, and leave --anvil out")),
+            false => {
+                Err(Failure::usage(format!("--anvil points to {}, which is not a file", named.display()))
+                    .next("install it with `npm install -g @foundry-rs/anvil`, and omit --anvil"))
+            }
         };
     }
     let next = format!(
-        "install it with `npm install -g @foundry-rs/anvil`, name its program with --anvil or in {ANVIL_VARIABLE}, or give the \
-         address of a running development node with --rpc-url"
+        "install it with `npm install -g @foundry-rs/anvil`, specify its path with --anvil or in {ANVIL_VARIABLE}, or \
+         specify a running development node with --rpc-url"
     );
     let absent = |what: String| Err(Failure::usage(what).next(next.clone()));
     if let Some(named) = std::env::var_os(ANVIL_VARIABLE).filter(|named| !named.is_empty()) {
@@ -97,22 +99,19 @@ fn program(named: Option<&Path>) -> Result<PathBuf, Failure> {
         return if named.is_file() {
             Ok(std::path::absolute(&named).unwrap_or(named))
         } else {
-            absent(format!("{ANVIL_VARIABLE} names {}, which is no file", named.display()))
+            absent(format!("{ANVIL_VARIABLE} points to {}, which is not a file", named.display()))
         };
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|folder| folder.join("anvil")).find(|file| file.is_file());
-    found.map_or_else(
-        || absent("there is no anvil on the path, the development node of the demo's chain".to_owned()),
-        Ok,
-    )
+    found.map_or_else(|| absent("anvil, the demo's development node, was not found on PATH".to_owned()), Ok)
 }
 
 /// Starts the program on a free port; returns its address.
 async fn start_anvil(program: &Path) -> Result<(String, Child), Failure> {
     let failed = |problem: String| {
-        Failure::usage(format!("{} does not start: {problem}", program.display()))
-            .next(format!("run it by hand to see why, or name another one in {ANVIL_VARIABLE}"))
+        Failure::usage(format!("{} failed to start: {problem}", program.display()))
+            .next(format!("run it manually to see why, or set another executable in {ANVIL_VARIABLE}"))
     };
     let mut command = Command::new("sh");
     command.args(["-c", GUARD]).arg(program).args(["--host", "127.0.0.1", "--port", "0"]);
@@ -131,8 +130,9 @@ async fn start_anvil(program: &Path) -> Result<(String, Child), Failure> {
         None
     };
     let url = tokio::time::timeout(WAIT_MAX, listening).await;
-    let url = url.map_err(|_| failed(format!("it does not listen within {} s", WAIT_MAX.as_secs())))?;
-    let url = url.ok_or_else(|| failed("it ended without listening".to_owned()))?;
+    let url =
+        url.map_err(|_| failed(format!("it did not start listening within {} s", WAIT_MAX.as_secs())))?;
+    let url = url.ok_or_else(|| failed("it exited without listening".to_owned()))?;
     // Read on, so that it never blocks on what it writes.
     tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
     Ok((url, child))
@@ -149,7 +149,7 @@ mod tests {
         }
         for url in ["http://10.0.0.1:8545", "https://rpc.example", "http://127.0.0.1@rpc.example"] {
             let cause = on_this_machine(url).unwrap_err().cause;
-            assert!(cause.contains("takes only a chain on this machine"), "{url}: {cause}");
+            assert!(cause.contains("accepts only a chain on this machine"), "{url}: {cause}");
         }
     }
 }

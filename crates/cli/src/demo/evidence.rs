@@ -58,7 +58,7 @@ pub(super) async fn gather(
     prove(client, stream, &commitment, proved_sequence).await?;
     let export = export(context, client, stream, data, head.head_sequence).await?;
     let verified = verify(context, &export, head.head_sequence)?.map_err(|error| {
-        Failure::new(Exit::No, format!("the export does not verify, which is a defect: {error}"))
+        Failure::new(Exit::No, format!("the export failed verification, which is a bug: {error}"))
     })?;
     let tampered_sequence = head.head_sequence.div_ceil(2);
     let caught = tamper(context, &export, tampered_sequence, head.head_sequence)?;
@@ -95,7 +95,7 @@ async fn prove(
     let call = Call::get(&["api", "v1", "ves", "events"]).stream(stream);
     let call = call.query("from", Some(sequence_number)).query("limit", Some(1));
     let page: Events = client.json(&call).await?;
-    let event = page.events.first().ok_or_else(|| wrong("the event is not there".to_owned()))?;
+    let event = page.events.first().ok_or_else(|| wrong("the event was not found".to_owned()))?;
     let envelope = Envelope::parse(event.get()).map_err(|malformed| wrong(malformed.to_string()))?;
     let leaf = leaf_hash(stream, sequence_number, &event_signing_hash(&envelope), &envelope.agent_signature);
     let path = answer.proof_path.iter().map(|text| Hash::parse_hex(text)).collect::<Result<_, _>>();

@@ -61,8 +61,8 @@ impl NodeSettings {
         let mut child = command.spawn().map_err(failed)?;
         let url = tokio::time::timeout(START_MAX, address(&mut child, &log)).await;
         let url = url.unwrap_or(None).ok_or_else(|| {
-            Failure::new(Exit::Unreachable, "a node of the demo does not start")
-                .next(format!("{} says why", log.display()))
+            Failure::new(Exit::Unreachable, "a demo node failed to start")
+                .next(format!("see {} for the cause", log.display()))
         })?;
         Ok(NodeProcess { child, folder: folder.clone(), url })
     }
@@ -112,6 +112,6 @@ impl NodeProcess {
 
     /// Kills it, and waits until it has ended.
     pub(super) async fn kill(mut self) -> Result<(), Failure> {
-        self.child.kill().await.map_err(|error| Failure::usage(format!("a node does not end: {error}")))
+        self.child.kill().await.map_err(|error| Failure::usage(format!("a node failed to stop: {error}")))
     }
 }

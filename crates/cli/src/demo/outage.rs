@@ -61,14 +61,14 @@ impl Outage {
         let replayed = Call::post(&["api", "v1", "endpoints", &id, "replay"], &again)?;
         let replayed: Value = client.json(&own(replayed)).await?;
         if replayed["data"]["count"] != 1 {
-            return Err(Failure::no(format!("the replay has not one message: {replayed}")));
+            return Err(Failure::no(format!("the replay did not contain exactly one message: {replayed}")));
         }
         let attempts = attempts(client, &listed, FAILURES + 2);
         let attempts = within("the replay has not arrived", attempts).await?;
         let arrived = receiver.received();
         let is_one = arrived.len() == 2 && arrived[0].id == arrived[1].id;
         if !is_one || arrived.iter().any(|webhook| webhook.signature.is_err()) {
-            return Err(Failure::no("the endpoint did not get one message twice, which is a defect"));
+            return Err(Failure::no("the endpoint did not receive the same message twice, which is a bug"));
         }
         Ok(Self { endpoint, attempts })
     }
@@ -77,11 +77,11 @@ impl Outage {
         let last = self.attempts.len();
         let rows = (1..).zip(&self.attempts).map(|(number, attempt)| {
             let what = if number <= FAILURES {
-                "the receiver is out of order"
+                "the receiver is down"
             } else if number == last {
                 "replayed, under the same id"
             } else {
-                "it is back"
+                "it has recovered"
             };
             [text(&attempt["delivery_id"]), text(&attempt["http_status"]), what.to_owned()]
         });

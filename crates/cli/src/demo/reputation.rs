@@ -65,7 +65,7 @@ impl DevRpc {
     pub(super) async fn call(&self, method: &str, params: Value) -> Result<Value, Failure> {
         let away = |error: reqwest::Error| {
             Failure::new(Exit::Unreachable, format!("the development node: {}", error.without_url()))
-                .next("start one with `anvil` and give its address with --rpc-url")
+                .next("start one with `anvil` and pass its address with --rpc-url")
         };
         let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
         let LiteralValue(answer) =
@@ -99,7 +99,7 @@ impl DevRpc {
                 return Ok(Mined { transaction: hash.to_owned(), block, contract });
             }
             if since.elapsed() > MINING_TIME_MAX {
-                return Err(Failure::no("the development node mines nothing"));
+                return Err(Failure::no("the development node is not mining blocks"));
             }
             tokio::time::sleep(POLL).await;
         }

@@ -134,7 +134,7 @@ impl Told<'_> {
             false => (format!("  {bowline} serve --data {data} &\n"), format!("{bowline} --data {data}")),
         };
         let gone = if self.chain.is_own && !options.serve {
-            "\nThe chain was the demo's own and is gone; what it said is on the line."
+            "\nThe demo's temporary chain has stopped; its events remain on the line."
         } else {
             ""
         };

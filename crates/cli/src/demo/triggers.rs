@@ -46,7 +46,7 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
     };
     let (chain, dev_node) = unless_stopped(&mut stop, prepared).await?;
     output::talk(&format!(
-        "{dev_node} (chain {DEV_CHAIN}) and put a reputation registry on it: {}.",
+        "{dev_node} (chain {DEV_CHAIN}) and deployed a reputation registry: {}.",
         chain.registry
     ));
     let receivers = [Receiver::start().await?, Receiver::start().await?];
@@ -77,7 +77,7 @@ impl Chain {
                 Exit::Unreachable,
                 format!("the chain has the id {id}, not {DEV_CHAIN}"),
             )
-            .next("the demo wants a development node, such as anvil, with its own chain id"));
+            .next("the demo requires a development node, such as anvil, with its default chain id"));
         }
         let first_block = rpc.height().await? + 1;
         let registry = rpc.deploy_registry().await?;
@@ -131,24 +131,24 @@ async fn show(
     let (client, organization) = (node.client()?, TenantId::random());
     let bar = progress::count(context.quiet(), None);
     let as_organization = |call: Call| call.header("x-organization-id", organization);
-    bar.set_message("the trigger is made");
+    bar.set_message("creating the trigger");
     let made: Value = client.json(&as_organization(trigger(receiver)?)).await?;
     let trigger = made["data"].clone();
     let trigger_id = trigger["id"].as_str().unwrap_or_default().to_owned();
 
-    bar.set_message("the indexer catches up");
+    bar.set_message("waiting for the indexer");
     within("the indexer is not live", until_live(&client)).await?;
-    within("the trigger is not known", until_counted(&client, "loaded", 1)).await?;
-    bar.set_message("two agents are rated");
+    within("the trigger has not been loaded", until_counted(&client, "loaded", 1)).await?;
+    bar.set_message("rating two agents");
     let mut given = Vec::new();
     for (index, (agent, score)) in (1_u32..).zip(RATINGS) {
         let mined = chain.rpc.give(chain.registry, agent, index.into(), score).await?;
         given.push((score, mined, Instant::now()));
         // Each alone: the way of an event is shown, not of the first one of a new stream.
         let matched = until_counted(&client, "events_matched", index);
-        within("an event is not matched", matched).await?;
+        within("an event has not been matched", matched).await?;
     }
-    bar.set_message("the webhook is on its way");
+    bar.set_message("waiting for the webhook");
     let first = within("no webhook has arrived", async { Ok(receiver.first().await) }).await?;
     let mut ratings = Vec::new();
     for (score, mined, at) in given {
@@ -158,8 +158,8 @@ async fn show(
         let explanation: Value = client.json(&as_organization(call)).await?;
         ratings.push(Rated { score, mined, at, event, explanation: explanation["data"].clone() });
     }
-    bar.set_message("everything is delivered");
-    let deliveries = within("a delivery has not ended", async {
+    bar.set_message("finishing deliveries");
+    let deliveries = within("a delivery has not finished", async {
         until_drained(&client).await?;
         ended(&client, &as_organization, &trigger_id).await
     })
@@ -196,7 +196,7 @@ pub(super) async fn within<T>(
 ) -> Result<T, Failure> {
     timeout(WAIT_MAX, work).await.map_err(|_| {
         Failure::new(Exit::Unreachable, format!("{problem} after {} s", WAIT_MAX.as_secs())).next(
-            "run the demo again with RUST_LOG=info; if it is the same, look at the development node's log",
+            "run the demo again with RUST_LOG=info; if the problem persists, check the development node's log",
         )
     })?
 }
@@ -280,24 +280,24 @@ fn check(
     received: &[Received],
     deliveries: &[Value],
 ) -> Result<(), Failure> {
-    let wrong = |problem: String| Err(Failure::no(format!("{problem}, which is a defect")));
+    let wrong = |problem: String| Err(Failure::no(format!("{problem}, which is a bug")));
     if let Err(problem) = &first.signature {
-        return wrong(format!("the webhook's signature does not hold: {problem}"));
+        return wrong(format!("the webhook's signature is invalid: {problem}"));
     }
     let fires: Vec<&Rated> = ratings.iter().filter(|rated| rated.explanation["would_fire"] == true).collect();
     let ([matched], [delivery], [_]) = (fires.as_slice(), deliveries, received) else {
         return wrong(format!(
-            "instead of one each there are: matching events {}, deliveries {}, webhooks {}",
+            "expected one of each, but found: matching events {}, deliveries {}, webhooks {}",
             fires.len(),
             deliveries.len(),
             received.len()
         ));
     };
     if matched.score >= THRESHOLD || first.body["score"] != matched.score {
-        return wrong(format!("the webhook is of score {}", first.body["score"]));
+        return wrong(format!("the webhook has score {}", first.body["score"]));
     }
     if delivery["event_id"] != matched.event["id"] || delivery["id"] != first.id.as_str() {
-        return wrong("the delivery is of another event than the webhook".to_owned());
+        return wrong("the delivery and the webhook refer to different events".to_owned());
     }
     Ok(())
 }

@@ -19,19 +19,19 @@ use crate::terminal::output;
 /// `bowline keys`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show the agent keys that the server knows
+    /// List registered agent keys
     List(ListOptions),
     /// Show one agent key
     Show(change::KeyArgs),
-    /// Register an agent's public key at the server
+    /// Register an agent's public key with the server
     Register(RegisterOptions),
     /// Register an agent's next key, and retire or revoke the older ones
     Rotate(change::RotateOptions),
-    /// Change the first and the last moment of an agent key
+    /// Change an agent key's validity period
     Validity(change::ValidityOptions),
-    /// Revoke an agent key for ever: events that it signed are no longer accepted
+    /// Permanently revoke an agent key; events signed with it are no longer accepted
     Revoke(change::RevokeOptions),
-    /// Make an agent's key on this machine, in DATA/agents/NAME.json
+    /// Generate a local agent key in DATA/agents/NAME.json
     Generate(GenerateOptions),
     /// Show the sequencer's public keys, for `bowline verify`
     Sequencer,
@@ -40,16 +40,16 @@ pub(crate) enum Command {
 /// `bowline keys list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, alias = "tenant-id", value_name = "UUID")]
     tenant: Option<TenantId>,
-    /// Only of this agent
+    /// Only this agent's keys
     #[arg(long, alias = "agent-id", value_name = "UUID")]
     agent: Option<AgentId>,
     /// Only keys that are `active`, `expired` or `revoked`
     #[arg(long, value_name = "STATUS", value_parser = ["active", "expired", "revoked"])]
     status: Option<String>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -57,26 +57,26 @@ pub(crate) struct ListOptions {
 /// `bowline keys register`.
 #[derive(Debug, Args)]
 pub(crate) struct RegisterOptions {
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, alias = "tenant-id", value_name = "UUID")]
     tenant: Option<TenantId>,
-    /// Register the key of this agent of this machine, with a proof of possession
+    /// Register this local agent's key, with a proof of possession
     #[arg(long, value_name = "NAME", value_parser = parse_agent_name)]
     #[arg(conflicts_with_all = ["agent", "key_id", "public_key", "proof"])]
     name: Option<String>,
-    /// The agent that has the key
+    /// The agent that owns the key
     #[arg(long, alias = "agent-id", value_name = "UUID", required_unless_present = "name")]
     agent: Option<AgentId>,
-    /// The key's number among the agent's keys; 1 if left out
+    /// The key id, unique per agent [default: 1]
     #[arg(long, value_name = "N")]
     key_id: Option<u32>,
     /// The Ed25519 public key, 32 bytes of hex
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex, required_unless_present = "name")]
     public_key: Option<AgentPublicKey>,
-    /// The key's signature that it is for this registration, 64 bytes of hex; docs/wire.md says over what
+    /// The proof of possession for this registration: a 64-byte signature in hex; see docs/wire.md
     #[arg(long, value_name = "HEX", value_parser = Signature::parse_hex)]
     proof: Option<Signature>,
-    /// The time that the proof names, as it was signed
+    /// The proof's timestamp, exactly as signed
     #[arg(long, value_name = "TIME", requires = "proof")]
     proof_time: Option<String>,
 }
@@ -108,7 +108,7 @@ fn whose(
     public_key: Option<AgentPublicKey>,
 ) -> Result<(AgentId, AgentPublicKey), Failure> {
     agent.zip(public_key).ok_or_else(|| {
-        Failure::usage("neither --name nor --agent and --public-key are given").next("give one of both")
+        Failure::usage("either --name, or --agent and --public-key, is required").next("pass one of the two")
     })
 }
 
@@ -145,7 +145,7 @@ async fn register(context: &Context, options: RegisterOptions) -> Outcome {
             let path = Agent::path(context.data(), name);
             let (agent, made) = Agent::load_or_create(&path)?;
             if made {
-                output::talk(&format!("made agent {} with a key in {}", agent.agent_id, path.display()));
+                output::talk(&format!("created agent {} with a key in {}", agent.agent_id, path.display()));
             }
             (
                 agent.agent_id,
@@ -173,7 +173,7 @@ fn generate(context: &Context, name: &str) -> Outcome {
     let path = Agent::path(context.data(), name);
     let (agent, made) = Agent::load_or_create(&path)?;
     if !made {
-        output::talk(&format!("{} was there already and is unchanged", path.display()));
+        output::talk(&format!("{} already exists and is unchanged", path.display()));
     }
     let (id, key_id, public_key) = (agent.agent_id, agent.key_id, agent.key.public());
     if context.is_json() {

@@ -16,7 +16,7 @@ use crate::terminal::output;
 /// `bowline api-keys`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make an API key for an agent; it is shown only once
+    /// Create an API key for an agent; it is shown only once
     Create(CreateOptions),
     /// Show a tenant's API keys, without their secrets
     List(ListOptions),
@@ -29,25 +29,25 @@ pub(crate) enum Command {
 /// `bowline api-keys create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateOptions {
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, alias = "tenant-id", value_name = "UUID")]
     tenant: Option<TenantId>,
     /// The agent that the key is bound to: its id, or its name on this machine
     #[arg(long, alias = "agent-id", value_name = "AGENT", value_parser = AgentRef::parse)]
     agent: AgentRef,
-    /// A store that the key may touch, once for each; all of the tenant's if left out
+    /// A store that the key can access; may be repeated [default: all of the tenant's stores]
     #[arg(long = "store", alias = "store-id", value_name = "UUID")]
     stores: Vec<StoreId>,
-    /// Only for reading
+    /// Make the key read-only
     #[arg(long, conflicts_with = "admin")]
     read_only: bool,
-    /// Also for administrating the tenant
+    /// Also allow tenant administration
     #[arg(long)]
     admin: bool,
-    /// Requests and events a minute; the tenant's limit if left out
+    /// Requests and events per minute [default: the tenant's limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate_limit: Option<u32>,
-    /// The key's last moment, RFC 3339; it never expires if left out
+    /// The expiry time (RFC 3339) [default: never]
     #[arg(long, value_name = "TIME")]
     expires_at: Option<Timestamp>,
 }
@@ -55,13 +55,13 @@ pub(crate) struct CreateOptions {
 /// `bowline api-keys list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, alias = "tenant-id", value_name = "UUID")]
     tenant: Option<TenantId>,
-    /// Only of this agent
+    /// Only this agent's keys
     #[arg(long, alias = "agent-id", value_name = "UUID")]
     agent: Option<AgentId>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -72,7 +72,7 @@ pub(crate) struct KeyOptions {
     /// The first 16 or more hex digits of the key's hash, as `list --output wide` shows them
     #[arg(value_name = "PREFIX")]
     prefix: String,
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, alias = "tenant-id", value_name = "UUID")]
     tenant: Option<TenantId>,
 }
@@ -136,7 +136,7 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
         ("expires at", made.expires_at.unwrap_or_else(|| "-".to_owned())),
         ("rate limit", per_minute(made.rate_limit)),
     ])?;
-    output::talk("keep the key: it can't be shown again");
+    output::talk("save the key: it can't be shown again");
     Ok(Exit::Done)
 }
 
@@ -155,7 +155,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     }
     let ApiKeys { data: keys, next } = answers::parse(&text)?;
     if keys.is_empty() && next.is_none() {
-        output::talk("this tenant has no API key; `bowline api-keys create` makes one");
+        output::talk("this tenant has no API key; create one with `bowline api-keys create`");
         return Ok(Exit::Done);
     }
     let rows = keys.into_iter().map(|key| {
@@ -179,7 +179,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
 
 /// A key's own limit in requests and events.
 fn per_minute(limit: Option<u32>) -> String {
-    limit.map_or_else(|| "-".to_owned(), |limit| format!("{limit} a minute"))
+    limit.map_or_else(|| "-".to_owned(), |limit| format!("{limit} per minute"))
 }
 
 async fn show(context: &Context, options: KeyOptions) -> Outcome {

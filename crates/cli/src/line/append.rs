@@ -53,30 +53,30 @@ Examples:
   echo '{\"a\":1}' | bowline append
   bowline append orders.ndjson --event-type order.created --entity-type order --entity-id-field id")]
 pub(crate) struct Options {
-    /// One JSON value a line; standard input if left out or `-`
+    /// A file with one JSON value per line; standard input if omitted or `-`
     file: Option<PathBuf>,
     #[command(flatten)]
     stream: StreamArgs,
-    /// Sign as this agent; its key is in DATA/agents/NAME.json and made on first use
+    /// Sign as this agent; its key, DATA/agents/NAME.json, is created on first use
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = parse_agent_name)]
     agent: String,
-    /// Sign with the key of this file instead
+    /// Sign with the key in this file instead
     #[arg(long, value_name = "FILE", conflicts_with = "agent")]
     key_file: Option<PathBuf>,
-    /// Events in one request at most
+    /// Maximum number of events per request
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=BATCH_EVENTS_MAX))]
     batch: u64,
-    /// The event type of lines that are payloads [default: line.appended]
+    /// The event type for payload-only lines [default: line.appended]
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
-    /// The entity type of lines that are payloads
+    /// The entity type for payload-only lines
     #[arg(long, value_name = "TYPE", default_value = "line")]
     entity_type: String,
-    /// Take the entity id of lines that are payloads from this field; the line number if left out
+    /// The field with the entity id in payload-only lines [default: use the line number]
     #[arg(long, value_name = "FIELD")]
     entity_id_field: Option<String>,
-    /// Append the whole file so many times; after the first time with new event and command ids
+    /// Append the file this many times; repeats get new event and command ids
     #[arg(long, value_name = "TIMES", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     repeat: u64,
@@ -89,7 +89,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let key_path = options.key_file.clone().unwrap_or_else(|| Agent::path(context.data(), &options.agent));
     let (agent, made) = Agent::load_or_create(&key_path)?;
     if made {
-        output::talk(&format!("made agent {} with a key in {}", agent.agent_id, key_path.display()));
+        output::talk(&format!("created agent {} with a key in {}", agent.agent_id, key_path.display()));
     }
     let stream = stream(context, options.stream)?;
     output::talk(&format!("appending to tenant {} store {}", stream.tenant_id, stream.store_id));
@@ -142,7 +142,7 @@ fn source(options: &Options) -> Result<Source, Failure> {
     let Some(path) = options.file.as_deref().filter(|path| *path != Path::new("-")) else {
         if options.repeat > 1 {
             return Err(Failure::usage("--repeat needs a file that can be read again")
-                .next("give the file's name instead of standard input"));
+                .next("pass a file name instead of standard input"));
         }
         if io::stdin().is_terminal() {
             output::talk("reading lines of JSON from the terminal; end with Ctrl-D");
@@ -153,7 +153,7 @@ fn source(options: &Options) -> Result<Source, Failure> {
         .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
     if found.is_dir() {
         return Err(
-            Failure::usage(format!("{} is a folder", path.display())).next("name a file of JSON lines")
+            Failure::usage(format!("{} is a folder", path.display())).next("specify a file of JSON lines")
         );
     }
     if found.is_file() && begins_as_export(path) {
@@ -188,7 +188,7 @@ async fn register(client: &Client, call: &Call, bar: &ProgressBar) -> Result<(),
             Err(error) if error.status() == Some(403) => {
                 bar.suspend(|| {
                     output::talk(
-                        "note: this API key may not register agent keys; going on as if the key were registered",
+                        "note: this API key may not register agent keys; assuming that the agent key is already registered",
                     );
                 });
                 return Ok(());
@@ -222,7 +222,7 @@ fn finish(context: &Context, stream: StreamId, tally: &Tally, outcome: Result<()
     let others = if tally.accepted + tally.replayed > 0 { "; the others are on the line" } else { "" };
     let next = match tally.origin {
         Origin::Lines => "correct the rejected lines and append them again",
-        Origin::Export { .. } => "remove the cause and import the file again",
+        Origin::Export { .. } => "fix the cause and import the file again",
     };
     output::talk(&format!("next: {next}{others}"));
     Ok(Exit::No)
@@ -251,10 +251,10 @@ fn warn_of_numbers(tally: &Tally) {
     }
     if here != first {
         output::talk(&format!(
-            "warning: the events begin with number {here} here, and with {first} in the file; their ids are the same"
+            "warning: the events start at number {here} on this server but at {first} in the file; their ids are the same"
         ));
     } else if tally.rejected > 0 {
-        output::talk("warning: events after a rejected one have other numbers than in the file");
+        output::talk("warning: events after a rejected one are numbered differently than in the file");
     }
 }
 
@@ -342,6 +342,6 @@ mod tests {
         };
         let told = |status| pause_told(&refused(status), Duration::from_secs(12));
         assert_eq!(told(429), "the server's rate limit is reached; waiting 12.0 s");
-        assert_eq!(told(503), "the server answered 503 X: busy; trying again in 12.0 s");
+        assert_eq!(told(503), "the server returned 503 X: busy; trying again in 12.0 s");
     }
 }

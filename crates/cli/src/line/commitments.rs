@@ -24,17 +24,17 @@ use crate::terminal::output;
 /// `bowline commitments`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show a stream's commitments without an anchor, or all of them
+    /// List a stream's unanchored commitments, or all of them
     List(ListOptions),
     /// Show one commitment
     Show(ShowOptions),
     /// Commit the events that no commitment covers yet
     Create(CreateOptions),
-    /// Recompute commitments from the stored events, and name those that are wrong
+    /// Recompute commitments from the stored events and report incorrect ones
     Check(corrections::CheckOptions),
-    /// Correct a wrong commitment
+    /// Supersede an incorrect commitment with a correction
     Correct(corrections::CorrectOptions),
-    /// Get the proof that an event is under a commitment's root
+    /// Get an event's inclusion proof
     Proof(ProofOptions),
 }
 
@@ -43,16 +43,16 @@ pub(crate) enum Command {
 pub(crate) struct ListOptions {
     #[command(flatten)]
     stream: StreamArgs,
-    /// Anchored ones too
+    /// Include anchored commitments
     #[arg(long)]
     all: bool,
     /// Only commitments that begin at this sequence number or later
     #[arg(long, value_name = "SEQ")]
     from: Option<u64>,
-    /// Commitments at most
+    /// Maximum number of commitments
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -72,7 +72,7 @@ pub(crate) struct CreateOptions {
     /// First sequence number; must be the one after the last commitment
     #[arg(long, value_name = "SEQ")]
     start: Option<u64>,
-    /// Last sequence number; the head if left out
+    /// Last sequence number [default: the head]
     #[arg(long, value_name = "SEQ")]
     end: Option<u64>,
 }
@@ -86,7 +86,7 @@ pub(crate) struct ProofOptions {
     sequence_number: u64,
     #[command(flatten)]
     stream: StreamArgs,
-    /// Under this commitment, if several cover the event
+    /// The commitment to use, if several cover the event
     #[arg(long, value_name = "UUID")]
     batch: Option<BatchId>,
     /// Write the proof's JSON to this file
@@ -123,8 +123,8 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     let Commitments { commitments: found, next } = answers::parse(&text)?;
     if found.is_empty() {
         output::talk(match options.all {
-            true => "there are no commitments; `bowline commitments create` makes one",
-            false => "no commitment waits for an anchor; `--all` lists every commitment",
+            true => "there are no commitments; create one with `bowline commitments create`",
+            false => "no commitment is waiting for an anchor; `--all` lists every commitment",
         });
         return Ok(Exit::Done);
     }

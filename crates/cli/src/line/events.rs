@@ -30,7 +30,7 @@ pub(crate) enum Command {
     Get(GetOptions),
     /// Show events of a stream, oldest first
     List(ListOptions),
-    /// Find events by fields of their payloads; as lines, as CSV, or counted by hour or day
+    /// Search events by payload fields; print lines, CSV, or hourly or daily counts
     Query(query::Options),
 }
 
@@ -57,19 +57,19 @@ pub(crate) struct ListOptions {
     /// Last sequence number
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
-    /// Events at most; the server has a limit of its own
+    /// Maximum number of events; the server's limit also applies
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     limit: u64,
-    /// Only of this entity type
+    /// Only events with this entity type
     #[arg(long, value_name = "TYPE")]
     entity_type: Option<String>,
-    /// Only of this entity
+    /// Only events for this entity
     #[arg(long, value_name = "ID")]
     entity_id: Option<String>,
-    /// Only of this event type
+    /// Only events of this type
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
-    /// With receipts; shown with --output json
+    /// Include receipts; shown with --output json
     #[arg(long)]
     receipts: bool,
 }
@@ -120,7 +120,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     }
     let page: Page = answers::parse(&text)?;
     if page.events.is_empty() {
-        output::talk(&format!("no such events; the head is {}", page.head_sequence));
+        output::talk(&format!("no matching events; the head is {}", page.head_sequence));
     } else {
         output::line(&header())?;
         for event in &page.events {
@@ -128,7 +128,10 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         }
     }
     if let Some(next) = page.next {
-        output::talk(&format!("there is more up to {}; go on with --from {next}", page.head_sequence));
+        output::talk(&format!(
+            "there are more events up to {}; continue with --from {next}",
+            page.head_sequence
+        ));
     }
     Ok(Exit::Done)
 }

@@ -22,7 +22,7 @@ pub(crate) struct Options {
     event: Explained,
     #[command(flatten)]
     stream: StreamArgs,
-    /// Every figure of every chapter
+    /// Show all details of every chapter
     #[arg(long)]
     figures: bool,
 }
@@ -61,7 +61,7 @@ impl EventRef {
         let digits = text.bytes().filter(u8::is_ascii_hexdigit).count();
         let is_id = (8..=32).contains(&digits) && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit());
         number.or_else(|| is_id.then(|| Self::Id(text.to_owned()))).ok_or_else(|| {
-            "expected an event's number or its id, as `bowline tail` shows them; of an id the first 8 digits are enough"
+            "expected an event's number or its id, as shown by `bowline tail`; the first 8 digits of an id are enough"
                 .to_owned()
         })
     }
@@ -183,7 +183,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         });
         output::table(["chapter", "figure", "value"], figures)?;
     } else {
-        output::talk("every figure: --figures, or --output json");
+        output::talk("for all details, use --figures or --output json");
     }
     Ok(exit)
 }

@@ -31,10 +31,10 @@ const HEADER_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
-    /// First sequence number; 1 if left out
+    /// First sequence number [default: 1]
     #[arg(long, value_name = "SEQ")]
     from: Option<u64>,
-    /// Last sequence number; the head if left out
+    /// Last sequence number [default: the head]
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
     /// Write to this file, `-` is stdout [default: STORE-FROM-TO.bowline.ndjson]
@@ -140,7 +140,7 @@ impl Download {
         sink.flush().map_err(write_failed)?;
         self.bar.finish_and_clear();
         self.header.clone().ok_or_else(|| {
-            ApiError::Unexpected { problem: "the export is cut off in its first line".to_owned() }.into()
+            ApiError::Unexpected { problem: "the export is truncated in its first line".to_owned() }.into()
         })
     }
 
@@ -194,7 +194,7 @@ fn verified(file: &mut File, header: &Header, quiet: bool) -> Result<ExportRepor
 /// Copies a verified download to stdout.
 fn pass_on(file: &mut File, report: Option<Result<ExportReport, Failure>>) -> Outcome {
     if let Some(Err(failure)) = report {
-        return Err(failure.next("nothing was written; --no-verify writes it as it came"));
+        return Err(failure.next("nothing was written; --no-verify writes it as received"));
     }
     file.rewind().map_err(write_failed)?;
     io::copy(file, &mut io::stdout().lock()).map_err(write_failed)?;
@@ -248,7 +248,7 @@ fn write_failed(error: io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::reader_left(),
         _ => Failure::usage(format!("cannot write the export: {error}"))
-            .next("make room, or choose another --out"),
+            .next("free up disk space, or choose another --out"),
     }
 }
 

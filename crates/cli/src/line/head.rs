@@ -34,7 +34,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         false => vec![answers::parse::<Head>(&text)?],
     };
     if heads.is_empty() {
-        output::talk("there are no streams yet; `bowline append` makes one");
+        output::talk("there are no streams yet; `bowline append` creates one");
         return Ok(Exit::Done);
     }
     output::table(["store", "tenant", "head", "committed", "updated at"], heads.iter().map(row))?;

@@ -45,10 +45,10 @@ pub(crate) struct EventArgs {
     /// Wait for further events; this is the default
     #[arg(long, short)]
     follow: bool,
-    /// End at the head
+    /// Stop at the head
     #[arg(long, conflicts_with = "follow")]
     no_follow: bool,
-    /// Only of this event type; with --no-follow from the first event on, unless --from or --last is given
+    /// Only events of this type; with --no-follow, starts at the first event unless --from or --last is given
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
 }
@@ -81,7 +81,9 @@ pub(crate) async fn run(context: &Context, Options { stream, events: options }: 
         if tail.printed > 0 {
             return Ok(Exit::Done);
         }
-        output::talk(&format!("no such event from number {first} on; `bowline head` lists the streams"));
+        output::talk(&format!(
+            "no matching events at or after number {first}; `bowline head` lists the streams"
+        ));
         Ok(Exit::No)
     };
     tokio::select! {
@@ -179,8 +181,9 @@ impl Tail<'_> {
                 End::Failed(failure) => return Err(failure),
                 // A server that never answered is an error; one that answered before is tried again.
                 End::Broke(cause) if !connected => {
-                    return Err(Failure::new(Exit::Unreachable, cause)
-                        .next("start a node with `bowline serve`, or set --url to where one runs"));
+                    return Err(Failure::new(Exit::Unreachable, cause).next(
+                        "start a node with `bowline serve`, or set --url to a running node's address",
+                    ));
                 }
                 End::Broke(cause) => cause,
             };
@@ -188,7 +191,7 @@ impl Tail<'_> {
                 pause = PAUSE_FIRST;
             }
             let seconds = pause.as_secs_f64();
-            output::talk(&format!("{cause}; going on with event {} in {seconds:.1} s", self.next));
+            output::talk(&format!("{cause}; resuming at event {} in {seconds:.1} s", self.next));
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -197,7 +200,7 @@ impl Tail<'_> {
     /// Prints the events of one connection, until it ends.
     async fn read_stream(&mut self, connected: &mut bool) -> End {
         match self.try_read_stream(connected).await {
-            Ok(()) => End::Broke("the server ended the connection".to_owned()),
+            Ok(()) => End::Broke("the server closed the connection".to_owned()),
             Err(end) => end,
         }
     }
@@ -256,9 +259,9 @@ impl Tail<'_> {
 fn farewell(data: &str) -> String {
     match serde_json::from_str(data) {
         Ok(Farewell { code, message }) => {
-            shown(&format!("the server ended the connection: {code} {message}"), 200)
+            shown(&format!("the server closed the connection: {code} {message}"), 200)
         }
-        Err(_) => shown(&format!("the server ended the connection: {data}"), 200),
+        Err(_) => shown(&format!("the server closed the connection: {data}"), 200),
     }
 }
 
@@ -297,7 +300,7 @@ mod tests {
     fn the_servers_last_words_are_passed_on() {
         assert_eq!(
             farewell(r#"{"code":"SERVICE_UNAVAILABLE","message":"draining"}"#),
-            "the server ended the connection: SERVICE_UNAVAILABLE draining"
+            "the server closed the connection: SERVICE_UNAVAILABLE draining"
         );
         assert!(farewell("\u{1b}[2J").ends_with("\\u{1b}[2J"));
     }

@@ -28,7 +28,7 @@ use crate::terminal::output;
 /// The tool's name.
 pub(crate) const TOOL: &str = "stateset-sequencer-admin";
 
-/// `bowline admin`: all further arguments are the tool's own.
+/// `bowline admin`: all remaining arguments are passed to the tool.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub(crate) struct Options {
@@ -50,18 +50,18 @@ pub(crate) struct Cli {
 /// The database, and the format of the output.
 #[derive(Debug, Args)]
 struct DatabaseArgs {
-    /// The PostgreSQL database; without it the one in the data folder
+    /// The PostgreSQL database [default: the store in the data folder]
     #[arg(long, global = true, env = "DATABASE_URL", value_name = "URL", hide_env_values = true)]
     database_url: Option<String>,
     /// The data folder [default: data]
     #[arg(long, global = true, env = "BOWLINE_DATA", value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Answer in JSON
+    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
 }
 
-/// A stream, by required options.
+/// Required options that select a stream.
 #[derive(Debug, Clone, Copy, Args)]
 struct StreamArgs {
     /// The stream's tenant
@@ -99,7 +99,7 @@ enum Command {
     /// Recompute every commitment's root and state root, and report missing or wrong ones
     BackfillVesStateRoots(audit::RootsOptions),
     #[cfg(feature = "anchor")]
-    /// Commit a range of a stream, and anchor it on the chain of the settings
+    /// Commit a range of a stream and anchor it on the configured chain
     VesCommitAndAnchor(commit::Options),
     /// List the commands
     Commands,
@@ -228,7 +228,7 @@ fn verify_proof(database: &DatabaseArgs, options: ProofOptions) -> Outcome {
             output::line(&json!({ "valid": valid, "leaf_hash": leaf, "merkle_root": root }).to_string())?
         }
         (false, true) => {
-            output::line("the proof is valid for that leaf; whose leaf it is was not looked at")?
+            output::line("the proof is valid for that leaf; the leaf was not checked against an event")?
         }
         (false, false) => output::line("the proof is not valid: it does not lead to that root")?,
     }
@@ -243,7 +243,7 @@ fn commands(database: &DatabaseArgs) -> Outcome {
         tree.get_subcommands().map(|command| [command.get_name().to_owned(), about(command)]).collect();
     // Clap adds its own when it parses.
     if !all.iter().any(|[name, _]| name == "help") {
-        all.push(["help".to_owned(), "Show how a command is used".to_owned()]);
+        all.push(["help".to_owned(), "Show a command's usage".to_owned()]);
     }
     match database.json {
         true => {

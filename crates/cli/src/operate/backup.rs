@@ -30,13 +30,13 @@ const PROGRESS_PERIOD: Duration = Duration::from_secs(10);
 /// `bowline backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Back the store up while its nodes run
+    /// Back up the store while its nodes are running
     Create(create::Options),
     /// List the backups
     List(keep::ListOptions),
-    /// Read a whole backup, open it and check the store in it
+    /// Read an entire backup, open it and verify its store
     Verify(verify::Options),
-    /// Replace the store by a backup
+    /// Restore the store from a backup
     Restore(restore::Options),
     /// Remove all but the newest backups
     Prune(keep::PruneOptions),
@@ -45,7 +45,7 @@ pub(crate) enum Command {
 /// The destination of backups.
 #[derive(Debug, Args)]
 pub(crate) struct DestinationArgs {
-    /// A folder, or s3://BUCKET/PREFIX [default: backup.destination of the settings]
+    /// A folder, or s3://BUCKET/PREFIX [default: the backup.destination setting]
     #[arg(long, value_name = "PLACE")]
     destination: Option<String>,
     /// The address of an S3-compatible server; credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
@@ -65,8 +65,9 @@ impl DestinationArgs {
         let location = self.destination.clone().or_else(|| config.backup.destination.clone());
         let options = DestinationOptions {
             location: location.ok_or_else(|| {
-                Failure::usage("no destination is named")
-                    .next("name a folder or s3://BUCKET/PREFIX with --destination, or set backup.destination")
+                Failure::usage("no destination specified").next(
+                    "specify a folder or s3://BUCKET/PREFIX with --destination, or set backup.destination",
+                )
             })?,
             endpoint: self.endpoint.clone().or_else(|| config.backup.endpoint.clone()),
             region: self.region.clone().or_else(|| config.backup.region.clone()),
@@ -100,13 +101,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 pub(crate) fn refused(error: BackupError) -> Failure {
     let (exit, next) = match &error {
         BackupError::Destination { .. } => {
-            (Exit::Usage, "name a folder or s3://BUCKET/PREFIX with --destination")
+            (Exit::Usage, "specify a folder or s3://BUCKET/PREFIX with --destination")
         }
         BackupError::Bucket(_) => (
             Exit::Unreachable,
             "check --endpoint, --region, the bucket, and AWS_ACCESS_KEY_ID and its secret",
         ),
-        BackupError::Io { .. } => (Exit::Usage, "check the path, its owner, and the room on its disk"),
+        BackupError::Io { .. } => (Exit::Usage, "check the path, its owner, and the free disk space"),
         BackupError::Missing(_) => (Exit::No, "list the backups with `bowline backup list`"),
         BackupError::Damaged { .. } | BackupError::Faulty(_) => (
             Exit::No,
@@ -123,28 +124,29 @@ pub(crate) fn refused(error: BackupError) -> Failure {
         BackupError::Store(StoreError::NewerSchema { .. }) => (Exit::Usage, UPGRADE),
         BackupError::DamagedStore(_) => (
             Exit::No,
-            "stop the node, keep a copy of the file, and bring the newest backup back: `bowline backup restore --replace`",
+            "stop the node, keep a copy of the file, and restore the newest backup: `bowline backup restore --replace`",
         ),
         BackupError::NotBuilt { .. } => {
             (Exit::Usage, "back it up with a bowline that was built with its default features")
         }
         BackupError::Part { .. } => {
-            (Exit::Usage, "see that this user may read the data folder, and make room")
+            (Exit::Usage, "check that this user can read the data folder, and free up disk space")
         }
         BackupError::NotHandedOver { .. } => (
             Exit::Unreachable,
-            "run as the node's user, and see its log; a cluster member needs a majority, and a node of an older version a restart",
+            "run as the node's user, and check its log; a cluster member needs a majority, and a node on an older \
+             version needs a restart",
         ),
         BackupError::Engine { .. } => {
-            (Exit::Usage, "name a PostgreSQL database with --database-url, or a data folder with --data")
+            (Exit::Usage, "specify a PostgreSQL database with --database-url, or a data folder with --data")
         }
-        BackupError::Occupied(_) => (Exit::Usage, "with --replace the store that is there is kept aside"),
+        BackupError::Occupied(_) => (Exit::Usage, "pass --replace to move the existing store aside"),
         BackupError::InUse(_) | BackupError::Data(_) => (Exit::Usage, "stop the nodes first"),
         BackupError::Store(error) if error.retryable() => {
             (Exit::Unreachable, "check the database and try again")
         }
         BackupError::Store(_) => {
-            (Exit::Usage, "check --data or --database-url; `bowline verify store` looks at it")
+            (Exit::Usage, "check --data or --database-url; `bowline verify store` checks the store")
         }
         BackupError::Ended(_) | BackupError::Interrupted => (Exit::Interrupted, "start it again"),
     };

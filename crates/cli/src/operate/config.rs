@@ -12,11 +12,11 @@ use crate::terminal::output;
 /// Work with the settings.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Check the settings; one line a problem
+    /// Validate the settings and print one line per problem
     Check(SettingsArgs),
-    /// Print the settings in force, defaults included and secrets masked, as JSON
+    /// Print the effective settings as JSON, with defaults included and secrets masked
     Dump(SettingsArgs),
-    /// List the environment variables that are read, with the settings that they set
+    /// List the supported environment variables and their settings
     Env,
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
             for (name, nearest) in unread.iter().filter(|_| !context.is_json()) {
                 let nearest = nearest.as_ref().map(|nearest| format!("; did you mean {nearest}?"));
                 let nearest = nearest.unwrap_or_default();
-                output::talk(&format!("warning: {name} is set, and nothing reads it{nearest}"));
+                output::talk(&format!("warning: {name} is set but not used{nearest}"));
             }
             if context.is_json() {
                 let unread: Vec<&String> = unread.iter().map(|(name, _)| name).collect();
@@ -37,13 +37,13 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
                 });
                 output::line(&found.to_string())?;
             } else if problems.is_empty() {
-                output::line("the settings can be used")?;
+                output::line("the settings are valid")?;
             }
             if problems.is_empty() {
                 return Ok(Exit::Done);
             }
             // One a line, below the first.
-            Err(Failure::usage(problems.join("\n       ")).next("fix the settings named here"))
+            Err(Failure::usage(problems.join("\n       ")).next("correct the listed settings"))
         }
         Command::Dump(settings) => {
             let config = settings.load(context)?;
@@ -61,8 +61,9 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         }
         Command::Env => {
             let served = environment().into_iter().map(|(name, setting)| [name, setting.to_owned()]);
-            let unserved =
-                UNSERVED.iter().map(|name| [(*name).to_owned(), "(not served by this version)".to_owned()]);
+            let unserved = UNSERVED
+                .iter()
+                .map(|name| [(*name).to_owned(), "(not supported by this version)".to_owned()]);
             output::table(["variable", "setting"], served.chain(unserved))?;
             Ok(Exit::Done)
         }

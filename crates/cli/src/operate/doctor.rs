@@ -37,17 +37,17 @@ pub(crate) struct Options {
     /// Only this check; may be repeated
     #[arg(long, value_name = "NAME", value_parser = check_name)]
     check: Vec<String>,
-    /// List the checks and what they look at
+    /// List the checks with their descriptions
     #[arg(long)]
     list: bool,
-    /// The node's PostgreSQL, read only; for an embedded store the data folder is used
+    /// The node's PostgreSQL database, opened read-only; an embedded store is read from the data folder
     #[arg(long, env = "DATABASE_URL", value_name = "URL", hide_env_values = true)]
     pub(crate) database_url: Option<String>,
-    /// The Redis that workers get jobs through
+    /// The Redis server that distributes jobs to workers
     #[arg(long, env = "REDIS_URL", value_name = "URL", hide_env_values = true)]
     pub(crate) redis_url: Option<String>,
-    /// Where a subsystem tells its status, if it is a process of its own: indexer=URL; may be repeated. The indexer's may be
-    /// in INDEXER_STATUS_URL
+    /// The status URL of a subsystem that runs as a separate process: indexer=URL; may be repeated. The indexer's can also be set in
+    /// INDEXER_STATUS_URL
     #[arg(long, value_name = "NAME=URL", value_parser = parse_listener)]
     pub(crate) listener: Vec<(String, Url)>,
     /// The same as --listener indexer=URL, which has precedence
@@ -59,7 +59,7 @@ pub(crate) struct Options {
     /// Check every event's number, commitment, record and database page instead of a sample
     #[arg(long)]
     pub(crate) deep: bool,
-    /// Judge latency and errors over so many seconds from now instead of since the node's start
+    /// Measure latency and errors over this many seconds instead of since the node started
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub(crate) window: Option<u64>,
 }
@@ -121,7 +121,7 @@ fn parse_listener(text: &str) -> Result<(String, Url), String> {
     let known: Vec<&str> = bowline_node::parts().iter().flat_map(|part| part.listeners()).copied().collect();
     match text.split_once('=') {
         Some((name, url)) if known.contains(&name) => Ok((name.to_owned(), parse_url(url)?)),
-        _ => Err(format!("expected NAME=URL; the names of this build are: {}", known.join(", "))),
+        _ => Err(format!("expected NAME=URL; this build supports these names: {}", known.join(", "))),
     }
 }
 
@@ -167,7 +167,7 @@ fn list(context: &Context) -> Outcome {
         }
         false => {
             let rows = catalogue().into_iter().map(|check| [check.name.to_owned(), check.about.to_owned()]);
-            output::table(["check", "looks at"], rows)?;
+            output::table(["check", "description"], rows)?;
         }
     }
     Ok(Exit::Done)
@@ -217,7 +217,7 @@ fn print(checked: &[Checked], all_figures: bool) -> Result<(), Failure> {
 const LINE_CHARS_MAX: usize = 600;
 
 fn figure(evidence: &Evidence) -> String {
-    let against = evidence.threshold.as_ref().map(|t| format!("  (trouble from: {t})")).unwrap_or_default();
+    let against = evidence.threshold.as_ref().map(|t| format!("  (threshold: {t})")).unwrap_or_default();
     let line = format!("{}: {}{against}", evidence.name, evidence.value);
     format!("{:10}{}", "", output::shown(&line, LINE_CHARS_MAX))
 }

@@ -101,7 +101,7 @@ async fn applied(config: &Config) -> Result<(EngineKind, BTreeSet<i64>), Failure
     };
     let unread = |error: bowline_store::StoreError| {
         Failure::new(Exit::Unreachable, error.to_string())
-            .next("check DATABASE_URL, and that the database runs")
+            .next("check DATABASE_URL, and that the database is running")
     };
     let applied = inspector.map_err(unread)?.applied_migrations().await;
     Ok((engine, applied.map_err(unread)?))

@@ -16,32 +16,32 @@ pub(crate) fn start_failed(error: Error) -> Failure {
         // Whatever keeps a node from starting is 2, which supervisors know.
         Error::Open(error) => return Failure { exit: Exit::Usage, ..store_refused(&error) },
         Error::Data(error) => return data_refused(&error),
-        Error::Config(_) => "`bowline config check` names every problem",
+        Error::Config(_) => "`bowline config check` lists every problem",
         Error::Store(StoreError::Unfit(_)) => DAMAGED,
         Error::Store(_) => "see `bowline doctor`, and `bowline migrate`",
         Error::Http(_) => {
             "choose another address with --port or --host (the variables PORT, HOST and SERVER_HOST set it, too), or stop the \
              process that listens there"
         }
-        Error::Telemetry(_) | Error::Order { .. } | Error::Task(_) => "see the lines of the log above",
+        Error::Telemetry(_) | Error::Order { .. } | Error::Task(_) => "see the log output above",
     };
     Failure::usage(error.to_string()).next(next)
 }
 
 /// The fix for an unusable file of the embedded store.
 const DAMAGED: &str =
-    "bring a backup back with `bowline backup restore`, or name another data folder with --data";
+    "restore a backup with `bowline backup restore`, or specify another data folder with --data";
 
 /// Why a store did not open.
 pub(super) fn store_refused(error: &StoreOpenError) -> Failure {
     let exit = if error.cause.retryable() { Exit::Unreachable } else { Exit::Usage };
     let next = match &error.cause {
         StoreError::NewerSchema { .. } => "install the newer version",
-        StoreError::NeedsMigration { .. } => "run `bowline migrate`, which backs nothing up by itself",
-        StoreError::Full(_) => "make room on the disk",
-        _ if !error.is_embedded() => "check store.url (DATABASE_URL), and that the database runs",
+        StoreError::NeedsMigration { .. } => "run `bowline migrate`; it does not create a backup",
+        StoreError::Full(_) => "free up disk space",
+        _ if !error.is_embedded() => "check store.url (DATABASE_URL), and that the database is running",
         StoreError::Unfit(_) | StoreError::Internal(_) => DAMAGED,
-        _ => "see that this user may read and write the data folder and its files",
+        _ => "check that this user can read and write the data folder and its files",
     };
     Failure::new(exit, error.to_string()).next(next)
 }
@@ -56,9 +56,9 @@ pub(crate) fn data_refused(error: &DataError) -> Failure {
         DataError::Io { cause, .. } if cause.kind() == ErrorKind::PermissionDenied => {
             "run as the user that owns the data folder, or choose another one with --data"
         }
-        DataError::Io { cause, .. } if cause.kind() == ErrorKind::StorageFull => "make room on the disk",
-        DataError::Io { .. } => "see that the data folder can be written, or choose another one with --data",
-        DataError::Key { .. } => "bring the file back from a backup; a new key would be another identity",
+        DataError::Io { cause, .. } if cause.kind() == ErrorKind::StorageFull => "free up disk space",
+        DataError::Io { .. } => "check that the data folder is writable, or choose another one with --data",
+        DataError::Key { .. } => "restore the file from a backup; a new key would be a different identity",
     };
     Failure::usage(error.to_string()).next(next)
 }

@@ -21,16 +21,16 @@ use crate::terminal::output;
 pub(crate) struct Options {
     #[command(flatten)]
     pub(crate) settings: SettingsArgs,
-    /// The address to listen on, or a name of it
+    /// The IP address or host name to listen on
     #[arg(long, value_name = "ADDRESS", value_parser = bowline_node::listen_address)]
     host: Option<IpAddr>,
     /// The port to listen on; 0 for any free one
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// The roles of this process: all, gateway, indexer, triggers, worker, sidecar, chain or agents; several with commas or by repeating it
+    /// The roles of this process: all, gateway, indexer, triggers, worker, sidecar, chain or agents; comma-separated or repeated
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
-    /// Found a cluster with this node; needs cluster.ca_cert
+    /// Bootstrap a cluster from this node; needs cluster.ca_cert
     #[cfg(feature = "agents")]
     #[arg(long, conflicts_with = "join")]
     bootstrap: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Options {
 /// The settings file.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SettingsArgs {
-    /// A settings file, YAML or TOML by its ending
+    /// A settings file: YAML or TOML, depending on its extension
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -194,7 +194,7 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     if style == LogStyle::Text {
         let page = match roles.has(Role::GATEWAY) {
             true => format!("API page: {scheme}://{address}/docs"),
-            false => format!("roles: {roles}; whether it is well: {scheme}://{address}/status"),
+            false => format!("roles: {roles}; health: {scheme}://{address}/status"),
         };
         output::talk(&format!("bowline listens on {scheme}://{address} ({engine}); {page}"));
     }

@@ -21,15 +21,15 @@ use frame::frame;
 /// `bowline top`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Ctrl-C ends it. Streams, queue and breakers need the key of an administrator of every tenant.
+Press Ctrl-C to exit. Streams, queue and breakers need an all-tenant administrator's key.
 
-Example: one reading for a script:
+Example: one sample for a script:
   bowline top --once --output json")]
 pub(crate) struct Options {
-    /// Seconds between two readings
+    /// Seconds between samples
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     interval: u64,
-    /// Print one frame, after one interval, and end
+    /// Print one sample after one interval, then exit
     #[arg(long)]
     once: bool,
 }

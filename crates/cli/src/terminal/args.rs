@@ -23,15 +23,15 @@ pub(crate) struct GlobalArgs {
     #[arg(value_parser = parse_url)]
     pub(crate) url: Url,
 
-    /// The API key; for a server on this machine, DATA/admin.key is used if there is none
+    /// The API key; for a local server, defaults to DATA/admin.key
     #[arg(long, global = true, env = "BOWLINE_API_KEY", value_name = "KEY", hide_env_values = true)]
     pub(crate) api_key: Option<String>,
 
-    /// The data folder: a node's database and keys, and this machine's remembered ids [default: data]
+    /// The data folder, with a node's database and keys and the CLI's saved ids [default: data]
     #[arg(long, global = true, env = "BOWLINE_DATA", value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
 
-    /// How to print data: tables of 80 characters a line, tables with every column, or JSON
+    /// The output format: tables 80 characters wide, tables with every column, or JSON
     #[arg(
         long,
         global = true,
@@ -42,16 +42,16 @@ pub(crate) struct GlobalArgs {
     )]
     pub(crate) output: Format,
 
-    /// Print the call as a curl command on stderr instead of making it
+    /// Print the request as a curl command on stderr instead of sending it
     #[arg(long, global = true)]
     pub(crate) curl: bool,
 
-    /// No progress bars
+    /// Hide progress bars
     #[arg(long, short, global = true)]
     pub(crate) quiet: bool,
 }
 
-/// The stream; omitted ids are those of the stream that `append` remembered in DATA/cli.json.
+/// The stream; omitted ids default to those that `append` saved in DATA/cli.json.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct StreamArgs {
     /// The stream's tenant

@@ -33,15 +33,15 @@ impl YesArgs {
         if self.yes || context.only_prints() {
             return Ok(());
         }
-        agreed(&format!("delete {what} for good?"), "nothing was deleted").await
+        agreed(&format!("permanently delete {what}?"), "nothing was deleted").await
     }
 }
 
 /// Asks a question that yes answers; without a terminal only `--yes` confirms. `undone` says what did not happen.
 pub(crate) async fn agreed(question: &str, undone: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::usage(format!("{undone}: there is no terminal to ask on"))
-            .next("give --yes to confirm it"));
+        return Err(Failure::usage(format!("{undone}: there is no terminal to prompt for confirmation"))
+            .next("pass --yes to confirm"));
     }
     output::talk(&format!("{question} [y/N]"));
     let answer = tokio::task::spawn_blocking(|| {

@@ -115,7 +115,7 @@ impl Context {
         if self.global.curl {
             output::talk(&client.curl(call));
             if call.shows_masks() {
-                output::talk("the secrets are masked as ********: write them back before you run the line");
+                output::talk("secrets are masked as ********: fill them in before you run the command");
             }
         }
         self.global.curl
@@ -124,8 +124,8 @@ impl Context {
     /// Refuses `--curl` for a command that makes no call or several.
     pub(crate) fn refuse_curl(&self) -> Result<(), Failure> {
         match self.global.curl {
-            true => Err(Failure::usage("--curl is for commands that make exactly one call")
-                .next("leave --curl out, or use it with head, events, tail, commitments or keys")),
+            true => Err(Failure::usage("--curl only supports commands that make exactly one request")
+                .next("omit --curl, or use it with head, events, tail, commitments or keys")),
             false => Ok(()),
         }
     }
@@ -136,8 +136,8 @@ impl Context {
             return Ok(StreamId::new(tenant, store));
         }
         let remembered = Remembered::load(self.data())?.ok_or_else(|| {
-            Failure::usage("no stream is named and none is remembered")
-                .next("name it with --tenant and --store, or make one with `bowline append`")
+            Failure::usage("no stream is specified or saved")
+                .next("specify one with --tenant and --store, or create one with `bowline append`")
         })?;
         Ok(remembered.stream(args))
     }
@@ -150,7 +150,7 @@ impl Context {
         };
         let tenant = remembered.map(|remembered| remembered.tenant_id);
         tenant.ok_or_else(|| {
-            Failure::usage("no tenant is named and none is remembered").next("name it with --tenant")
+            Failure::usage("no tenant is specified or saved").next("specify one with --tenant")
         })
     }
 

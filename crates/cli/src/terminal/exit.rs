@@ -29,11 +29,11 @@ pub(crate) enum Exit {
 /// The codes in `bowline --help`: the one place that documents them.
 pub(crate) const EXIT_CODES_HELP: &str = "\
 Exit codes:
-  0    done
-  1    the answer is no: a verification failed, an event was rejected, nothing was found
-  2    wrong usage, or an input file that can't be used
-  3    the server can't be reached, or it answered 429 or 5xx
-  4    not allowed: no API key, a wrong one, or one without the permission
+  0    success
+  1    negative result: verification failed, an event was rejected, or nothing was found
+  2    invalid usage or an unusable input file
+  3    the server is unreachable, or it returned 429 or 5xx
+  4    not authorized: the API key is missing, invalid or lacks the permission
   130  interrupted";
 
 /// The result of every command.

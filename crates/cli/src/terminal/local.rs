@@ -163,7 +163,7 @@ impl AgentRef {
             Self::Local(name) => {
                 Agent::load(&Agent::path(data, name))?.map(|agent| agent.agent_id).ok_or_else(|| {
                     Failure::usage(format!("there is no agent `{name}` in {}", data.join("agents").display()))
-                        .next("name it by its id; `bowline keys list` has the ids")
+                        .next("specify it by id; `bowline keys list` shows the ids")
                 })
             }
         }
@@ -184,7 +184,7 @@ fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure> {
     };
     serde_json::from_str(&text).map(Some).map_err(|error| {
         Failure::usage(format!("{} is damaged: {error}", path.display()))
-            .next("repair it, or move it to another folder so that a new one is made")
+            .next("repair it, or move it to another folder so that a new one is created")
     })
 }
 
@@ -201,7 +201,9 @@ fn load_or_create<T: DeserializeOwned + Serialize>(
     }
     // Another process was faster; its file counts.
     let found = load(path)?;
-    found.map(|found| (found, false)).ok_or_else(|| Failure::usage(format!("{} vanished", path.display())))
+    found
+        .map(|found| (found, false))
+        .ok_or_else(|| Failure::usage(format!("{} no longer exists", path.display())))
 }
 
 fn create<T: Serialize>(path: &Path, content: &T) -> Result<bool, Failure> {
@@ -268,7 +270,7 @@ fn warn_if_readable_by_others(_path: &Path) {}
 fn refused(what: &str, path: &Path, error: &std::io::Error) -> Failure {
     let option = program::running().data.map(|data| format!(" with {data}")).unwrap_or_default();
     Failure::usage(format!("cannot {what} {}: {error}", path.display()))
-        .next(format!("choose a folder that you may write to{option}"))
+        .next(format!("choose a writable folder{option}"))
 }
 
 #[cfg(test)]

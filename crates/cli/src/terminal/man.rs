@@ -18,7 +18,7 @@ use crate::terminal::output;
 Example: install the pages for yourself, and read one:
   bowline man ~/.local/share/man/man1 && man bowline-append")]
 pub(crate) struct Options {
-    /// The folder of the pages; made if it is not there
+    /// The output folder; created if it does not exist
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
@@ -27,7 +27,7 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     let refuse = |error: std::io::Error| {
         Failure::usage(format!("cannot write to {}: {error}", options.folder.display()))
-            .next("name a folder that you may write to")
+            .next("specify a writable folder")
     };
     fs::create_dir_all(&options.folder).map_err(refuse)?;
     let mut tree = crate::tree();

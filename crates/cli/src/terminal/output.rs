@@ -76,7 +76,7 @@ pub(crate) fn flush() -> Result<(), Failure> {
 /// Names the option that shows the next page of a list, if there is one.
 pub(crate) fn next_page(cursor: Option<impl Display>) {
     if let Some(cursor) = cursor {
-        talk(&format!("there are more; go on with --cursor {cursor}"));
+        talk(&format!("there are more; continue with --cursor {cursor}"));
     }
 }
 

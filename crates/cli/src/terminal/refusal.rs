@@ -67,12 +67,12 @@ fn hint(error: &ApiError, program: &Program) -> Hint {
     let Program { url, api_key, .. } = program;
     match error {
         ApiError::Unreachable { .. } | ApiError::Broken { .. } => {
-            Hint::More(format!(", or set {url} to where one runs"))
+            Hint::More(format!(", or set {url} to a running node's address"))
         }
         ApiError::Unexpected { .. } => {
-            Hint::Instead(format!("see that {url} is a Bowline server of this version"))
+            Hint::Instead(format!("check that {url} is a Bowline server of this version"))
         }
-        ApiError::Unsendable { .. } => Hint::Instead(format!("see {api_key}")),
+        ApiError::Unsendable { .. } => Hint::Instead(format!("check {api_key}")),
         ApiError::Plain { .. } => Hint::More(format!(" in {url}")),
         ApiError::Unwritable { .. } | ApiError::NoClient { .. } => Hint::None,
         ApiError::Refused { status, code, .. } => match remedy_of_code(code) {
@@ -87,8 +87,8 @@ fn hint(error: &ApiError, program: &Program) -> Hint {
 fn hint_by_code(code: &str) -> Hint {
     let words = match code {
         "EVENT_NOT_FOUND" => ", and check --tenant and --store",
-        "SEQUENCE_GAP" => ", or leave the bounds of the range out",
-        "BATCH_TOO_LARGE" | "PAYLOAD_TOO_LARGE" => ": a smaller --batch, or smaller payloads",
+        "SEQUENCE_GAP" => ", or omit the range bounds",
+        "BATCH_TOO_LARGE" | "PAYLOAD_TOO_LARGE" => ": use a smaller --batch or smaller payloads",
         "COMMITMENT_INTACT" => "; --force corrects it anyway",
         "TRIGGER_NOT_FOUND" | "TRIGGER_PART_NOT_FOUND" | "DELIVERY_NOT_FOUND" | "ENDPOINT_NOT_FOUND" => {
             ", and check --organization"
@@ -97,7 +97,7 @@ fn hint_by_code(code: &str) -> Hint {
         "RATE_LIMIT_EXCEEDED" | "RATE_LIMITED" => "; a larger --batch does not help",
         "INVALID_SIGNATURE" => {
             return Hint::Instead(
-                "with the secret key on this machine, name it with --name; else give its proof with --proof"
+                "pass --name if the secret key is on this machine; otherwise pass a proof of possession with --proof"
                     .to_owned(),
             );
         }
@@ -147,14 +147,14 @@ mod tests {
                 413,
                 "PAYLOAD_TOO_LARGE",
                 Exit::Usage,
-                "send less at once: a smaller --batch, or smaller payloads",
+                "send less data per request: use a smaller --batch or smaller payloads",
             ),
             (404, "BATCH_NOT_FOUND", Exit::No, "list the commitments with `bowline commitments list --all`"),
             (
                 400,
                 "INVALID_SIGNATURE",
                 Exit::Usage,
-                "with the secret key on this machine, name it with --name; else give its proof with --proof",
+                "pass --name if the secret key is on this machine; otherwise pass a proof of possession with --proof",
             ),
             (
                 401,
@@ -167,7 +167,7 @@ mod tests {
                 422,
                 "NEW_CODE",
                 Exit::Usage,
-                "change the field that the message names; `bowline help COMMAND` lists the options",
+                "correct the field named in the error message; `bowline help COMMAND` lists the options",
             ),
             (
                 404,
@@ -175,7 +175,12 @@ mod tests {
                 Exit::No,
                 "check the ids, and that --url or BOWLINE_URL is a Bowline server of this version",
             ),
-            (503, "", Exit::Unreachable, "try again in a few seconds; GET /ready says what the server lacks"),
+            (
+                503,
+                "",
+                Exit::Unreachable,
+                "try again in a few seconds; GET /ready reports what is unavailable",
+            ),
         ] {
             assert_eq!(found(status, code), (exit, next.to_owned()), "{status} {code}");
         }
@@ -189,7 +194,8 @@ mod tests {
             (failure.exit, failure.cause.as_str()),
             (Exit::Unreachable, "cannot reach http://x: refused")
         );
-        let next = "start a node with `bowline serve`, or set --url or BOWLINE_URL to where one runs";
+        let next =
+            "start a node with `bowline serve`, or set --url or BOWLINE_URL to a running node's address";
         assert_eq!(failure.next.unwrap(), next);
     }
 
@@ -205,8 +211,12 @@ mod tests {
         let away = ApiError::Unreachable { url: "http://x".to_owned(), problem: "refused".to_owned() };
         let unexpected = ApiError::Unexpected { problem: "x".to_owned() };
         for (error, program, next) in [
-            (away, program, "start a node with `bowline serve`, or set --place or X_PLACE to where one runs"),
-            (unexpected, program, "see that --place or X_PLACE is a Bowline server of this version"),
+            (
+                away,
+                program,
+                "start a node with `bowline serve`, or set --place or X_PLACE to a running node's address",
+            ),
+            (unexpected, program, "check that --place or X_PLACE is a Bowline server of this version"),
             (
                 refused(401, "MISSING_AUTH"),
                 program,
@@ -216,9 +226,9 @@ mod tests {
             (
                 refused(422, "NEW_CODE"),
                 program,
-                "change the field that the message names; `x help COMMAND` lists the options",
+                "correct the field named in the error message; `x help COMMAND` lists the options",
             ),
-            (refused(413, "PAYLOAD_TOO_LARGE"), program, "send less at once"),
+            (refused(413, "PAYLOAD_TOO_LARGE"), program, "send less data per request"),
         ] {
             assert_eq!(told(&error, &program).next.as_deref(), Some(next), "{error}");
         }
@@ -233,6 +243,6 @@ mod tests {
         }
         let failure = Failure::from(error);
         assert_eq!(failure.next.unwrap(), "buy\\u{1b} gas");
-        assert_eq!(failure.cause, "the server answered 502 ANCHOR_FAILED: \\u{1b}[2J");
+        assert_eq!(failure.cause, "the server returned 502 ANCHOR_FAILED: \\u{1b}[2J");
     }
 }

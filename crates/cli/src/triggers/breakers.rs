@@ -17,10 +17,10 @@ const PATH: [&str; 4] = ["api", "v1", "deliveries", "circuit-breakers"];
 pub(crate) struct Options {
     #[command(flatten)]
     organization: OrganizationArgs,
-    /// Close the breaker before that endpoint, as the list names it
+    /// Close this endpoint's circuit breaker; use the name shown in the list
     #[arg(long, value_name = "ENDPOINT", conflicts_with = "reset_all")]
     reset: Option<String>,
-    /// Close all of them
+    /// Close all endpoint circuit breakers
     #[arg(long)]
     reset_all: bool,
 }
@@ -40,14 +40,13 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let answer: Value = answers::parse(&text)?;
     if is_reset {
         let count = answer["data"]["count"].as_u64().unwrap_or(0);
-        let closed =
-            output::counted(count, "circuit breaker of an endpoint is", "circuit breakers of endpoints are");
+        let closed = output::counted(count, "endpoint circuit breaker is", "endpoint circuit breakers are");
         output::line(&format!("{closed} closed now"))?;
         return Ok(Exit::Done);
     }
     let found: Vec<&Value> = answer["data"].as_array().into_iter().flatten().collect();
     if found.is_empty() {
-        output::talk("no circuit breaker of an endpoint is open");
+        output::talk("no endpoint circuit breaker is open");
         return Ok(Exit::Done);
     }
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);

@@ -23,32 +23,32 @@ const PROBLEM_CHARS_MAX: usize = 60;
 /// `bowline deliveries`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show deliveries, the newest first
+    /// List deliveries, newest first
     List(ListOptions),
     /// Show one delivery with every attempt
     Show(ShowOptions),
-    /// Repeat dead deliveries, under the same id
+    /// Retry dead deliveries with the same id
     #[command(name = "retry", alias = "redeliver")]
     Redeliver(ManyOptions),
-    /// Delete ended deliveries with their logs
+    /// Delete finished deliveries and their logs
     #[command(name = "delete", alias = "purge")]
     Purge(PurgeOptions),
-    /// Show the circuit breakers before endpoints that are open, or close them
+    /// List or close open endpoint circuit breakers
     Breakers(breakers::Options),
 }
 
-/// Which deliveries.
+/// Delivery filters.
 #[derive(Debug, Args)]
 pub(crate) struct Filter {
     #[command(flatten)]
     organization: OrganizationArgs,
-    /// Only in that state: waiting, running, succeeded, dead, cancelled or parked
+    /// Only in this state: waiting, running, succeeded, dead, cancelled or parked
     #[arg(long, value_name = "WORD")]
     state: Option<String>,
-    /// Only of that trigger
+    /// Only deliveries for this trigger
     #[arg(long, value_name = "UUID")]
     trigger: Option<Uuid>,
-    /// Only for that event
+    /// Only deliveries for this event
     #[arg(long, value_name = "UUID")]
     event: Option<EventId>,
 }
@@ -58,10 +58,10 @@ pub(crate) struct Filter {
 pub(crate) struct ListOptions {
     #[command(flatten)]
     filter: Filter,
-    /// Deliveries at most, 1 to 100
+    /// Maximum number of deliveries, 1 to 100
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -125,7 +125,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     let page: Value = answers::parse(&text)?;
     let jobs: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
     if jobs.is_empty() {
-        output::talk("there are no such deliveries");
+        output::talk("no matching deliveries");
         return Ok(Exit::Done);
     }
     let rows = jobs.iter().map(|job| {
@@ -227,14 +227,10 @@ async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {
     let count = again.len();
     match context.is_json() {
         true => output::line(&json!({ "redelivered": again, "count": count }).to_string())?,
-        false => output::line(&output::counted(
-            count as u64,
-            "delivery waits once more",
-            "deliveries wait once more",
-        ))?,
+        false => output::line(&output::counted(count as u64, "delivery requeued", "deliveries requeued"))?,
     }
     if count > 0 && !context.is_json() {
-        output::talk("next: `bowline queue drain` waits until they have ended");
+        output::talk("next: `bowline queue drain` waits until they have finished");
     }
     Ok(Exit::Done)
 }
@@ -255,7 +251,7 @@ async fn purge(context: &Context, options: PurgeOptions) -> Outcome {
     }
     match context.is_json() {
         true => output::line(&json!({ "purged": count }).to_string())?,
-        false => output::line(&output::counted(count, "delivery is forgotten", "deliveries are forgotten"))?,
+        false => output::line(&output::counted(count, "delivery deleted", "deliveries deleted"))?,
     }
     Ok(Exit::Done)
 }

@@ -29,31 +29,31 @@ const NAME_CHARS_MAX: usize = 32;
 /// `bowline endpoints`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show endpoints and their health, the oldest first
+    /// List endpoints and their health, oldest first
     List(ListOptions),
     /// Show one endpoint with its settings
     Show(One),
-    /// Make an endpoint; its signing secret is shown this once
+    /// Create an endpoint; its signing secret is shown only once
     Create(CreateOptions),
-    /// Change the fields of an endpoint that a JSON file names
+    /// Update an endpoint with the fields in a JSON file
     Update(UpdateOptions),
-    /// Delete an endpoint; deliveries that wait for it are cancelled
+    /// Delete an endpoint and cancel its pending deliveries
     Delete(DeleteOptions),
-    /// Enable an endpoint, and send what waits for it
+    /// Enable an endpoint and send its pending deliveries
     Enable(One),
-    /// Disable an endpoint; what waits for it is parked
+    /// Disable an endpoint and park its pending deliveries
     Disable(One),
-    /// Give an endpoint a new signing secret; the old ones sign for a while, too
+    /// Rotate an endpoint's signing secret; old secrets also sign during a grace period
     RotateSecret(RotateOptions),
-    /// Send an endpoint a sample event, now; exit 1 if it fails
+    /// Send a sample event to an endpoint now; exit 1 if it fails
     Test(One),
-    /// Print a link for the receiver's owner, who sees and repeats the endpoint's messages by it
+    /// Print a link that lets the receiver's owner view and replay the endpoint's messages
     Link(LinkOptions),
-    /// Show an endpoint's messages, sent and waiting, the newest first
+    /// List an endpoint's sent and pending messages, newest first
     Messages(messages::ListOptions),
-    /// Show every attempt at an endpoint's messages
+    /// List an endpoint's delivery attempts
     Attempts(messages::ListOptions),
-    /// Send an endpoint's messages of a time range once more
+    /// Replay an endpoint's messages in a time range
     Replay(messages::ReplayOptions),
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct One {
 pub(crate) struct ListOptions {
     #[command(flatten)]
     organization: OrganizationArgs,
-    /// Endpoints at most, 1 to 100
+    /// Maximum number of endpoints, 1 to 100
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
     /// The cursor that the previous page printed, or a number of items to skip
@@ -82,17 +82,17 @@ pub(crate) struct ListOptions {
 /// `bowline endpoints create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The file has the same and more, as JSON:
+A JSON file can set these fields and more:
   {\"name\": \"orders of Acme\", \"event_types\": [\"order.*\"],
    \"config\": {\"url\": \"https://hooks.example/orders\", \"retry_secs\": [5, 60, 3600], \"rate_limit_per_minute\": 120}}")]
 pub(crate) struct CreateOptions {
-    /// Its name
+    /// The endpoint's name
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     name: Option<String>,
-    /// The address that gets the events
+    /// The URL that receives the events
     #[arg(long, value_name = "ADDRESS", required_unless_present = "file", conflicts_with = "file")]
     to: Option<String>,
-    /// A type of events that it gets, such as order.paid or 'order.*'; may be repeated
+    /// An event type to subscribe to, such as order.paid or 'order.*'; may be repeated
     #[arg(long = "event", value_name = "TYPE", conflicts_with = "file")]
     events: Vec<String>,
     /// A JSON file with the whole endpoint; - for standard input
@@ -136,7 +136,7 @@ pub(crate) struct RotateOptions {
 pub(crate) struct LinkOptions {
     #[command(flatten)]
     one: One,
-    /// Hours for which it holds, 1 to 720
+    /// Hours until the link expires, 1 to 720
     #[arg(long, value_name = "HOURS", default_value_t = 24)]
     hours: u32,
 }
@@ -193,7 +193,7 @@ impl One {
                 .next("`bowline endpoints list` shows them")),
             several => {
                 let cause = format!("several endpoints have the name {name}: {}", several.join(", "));
-                Err(Failure::usage(cause).next("give the id of one"))
+                Err(Failure::usage(cause).next("specify the endpoint by id"))
             }
         }
     }
@@ -209,7 +209,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     let page: Value = answers::parse(&text)?;
     let found: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
     if found.is_empty() {
-        output::talk("there are no endpoints; `bowline endpoints create NAME --to ADDRESS` makes one");
+        output::talk("there are no endpoints; create one with `bowline endpoints create NAME --to ADDRESS`");
         return Ok(Exit::Done);
     }
     let rows = found.iter().map(|endpoint| {
@@ -253,7 +253,7 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
     let made: Value = answers::parse(&text)?;
     let id = text_of(&made["data"]["id"]);
     output::talk(&format!(
-        "next: `bowline endpoints test {id}` sends it a sample; `bowline endpoints messages {id}` shows what it got"
+        "next: `bowline endpoints test {id}` sends a sample event; `bowline endpoints messages {id}` lists its messages"
     ));
     Ok(Exit::Done)
 }
@@ -333,7 +333,10 @@ async fn link(context: &Context, LinkOptions { one, hours }: LinkOptions) -> Out
     let answer: Value = answers::parse(&text)?;
     let path = answer["data"]["path"].as_str().unwrap_or_default();
     output::line(&format!("{}{path}", context.server()))?;
-    output::talk(&format!("it ends at {}; who has it needs no key", text_of(&answer["data"]["ends_at"])));
+    output::talk(&format!(
+        "the link expires at {}; anyone who has it can use it without an API key",
+        text_of(&answer["data"]["ends_at"])
+    ));
     Ok(Exit::Done)
 }
 
@@ -384,11 +387,14 @@ fn switch_of(endpoint: &Value) -> String {
 /// Why and when the node disabled an endpoint.
 fn outage_of(outage: &Value) -> String {
     let cause = match (outage["reason"].as_str(), outage["failing_since"].as_str()) {
-        (Some("gone"), _) => "its receiver answered 410, which means gone for good".to_owned(),
+        (Some("gone"), _) => "its receiver returned 410 Gone".to_owned(),
         (_, Some(since)) => format!("every attempt had failed since {since}"),
         _ => text_of(&outage["reason"]),
     };
-    format!("at {}: {cause}; `bowline endpoints enable` sends what waits", text_of(&outage["disabled_at"]))
+    format!(
+        "at {}: {cause}; `bowline endpoints enable` sends the pending deliveries",
+        text_of(&outage["disabled_at"])
+    )
 }
 
 /// The event types of an endpoint in a cell.

@@ -32,7 +32,7 @@ pub(crate) enum Command {
 /// `bowline queue drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainOptions {
-    /// Seconds to wait at most
+    /// The timeout, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     timeout: u64,
 }
@@ -72,12 +72,12 @@ async fn stats(context: &Context) -> Outcome {
     let redis = match (&stats.redis, stats.redis["problem"].as_str()) {
         (Value::Null, _) => "not configured".to_owned(),
         (_, Some(problem)) => problem.to_owned(),
-        (shown, None) => format!("{} wait, {} dead", shown["waiting"], shown["dead"]),
+        (shown, None) => format!("{} waiting, {} dead", shown["waiting"], shown["dead"]),
     };
     output::fields([
         ("waiting", stats.waiting.to_string()),
         ("due", format!("{}{oldest}", stats.due)),
-        ("under way", stats.running.to_string()),
+        ("in flight", stats.running.to_string()),
         ("dead", stats.dead.to_string()),
         ("in Redis", redis),
         ("breakers not closed", stats.breakers_open.to_string()),
@@ -92,10 +92,10 @@ async fn stats(context: &Context) -> Outcome {
             };
             [before, text(&breaker["state"]), text(&breaker["failure_count"]), text(&breaker["opened_at"])]
         });
-        output::table(["breaker before", "state", "failures", "open since"], rows)?;
+        output::table(["breaker for", "state", "failures", "open since"], rows)?;
     }
     if stats.dead > 0 {
-        output::talk("next: `bowline deliveries list --state dead` says why deliveries were given up");
+        output::talk("next: `bowline deliveries list --state dead` shows why deliveries failed");
     }
     Ok(Exit::Done)
 }
@@ -110,17 +110,17 @@ async fn drain(context: &Context, options: DrainOptions) -> Outcome {
     }
     match left {
         0 if context.is_json() => Ok(Exit::Done),
-        0 => output::line("nothing waits and nothing is under way").map(|()| Exit::Done),
+        0 => output::line("no deliveries are waiting or in flight").map(|()| Exit::Done),
         left => {
             let failure = Failure::no(format!(
-                "{} under way after {} s",
-                output::counted(left, "delivery still waits or is", "deliveries still wait or are"),
+                "{} in flight after {} s",
+                output::counted(left, "delivery is still waiting or", "deliveries are still waiting or"),
                 options.timeout
             ));
             // A retry may be ten hours away, and no worker can shorten that.
             Err(failure.next(match active {
-                0 => "none is due: each waits for its next try, and the store keeps it while workers are stopped",
-                _ => "`bowline queue status` shows what holds them back; start more workers, or wait longer",
+                0 => "none is due: each is waiting for its next attempt, and stays in the store while workers are stopped",
+                _ => "find the cause with `bowline queue status`; start more workers, or wait longer",
             }))
         }
     }
@@ -146,7 +146,7 @@ async fn wait(context: &Context, client: &Client, patience: Duration) -> Result<
         most = left.max(most);
         bar.set_length(most);
         bar.set_position(most - left);
-        bar.set_message(format!("{} waiting, {} under way", stats.waiting, stats.running));
+        bar.set_message(format!("{} waiting, {} in flight", stats.waiting, stats.running));
         if left == 0 || Instant::now() >= until {
             bar.finish_and_clear();
             return Ok(Left { left, active: stats.due + stats.running });

@@ -28,7 +28,7 @@ pub(crate) const PATH: [&str; 3] = ["api", "v1", "triggers"];
 /// `bowline triggers`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show triggers, the oldest first
+    /// List triggers, oldest first
     List(list::Options),
     /// Show one trigger with its conditions and actions
     Show(One),
@@ -42,7 +42,7 @@ pub(crate) enum Command {
     Enable(One),
     /// Disable a trigger
     Disable(One),
-    /// Say whether a trigger would fire on an event, and why; exit 1 if it would not
+    /// Show whether a trigger would fire on an event, and why; exit 1 if it would not
     DryRun(trials::DryRunOptions),
     /// Show the past events on which a trigger would have fired
     Backtest(trials::BacktestOptions),

@@ -20,30 +20,30 @@ use crate::terminal::output;
 /// `bowline verify anchor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The answer is no (exit code 1) if the file is not valid, or the contract lacks a commitment of it.
-One that is there with fewer blocks on top than --confirmations is a warning.
-Compare contract and chain id with what the operator publishes, over another channel.")]
+Exits with code 1 if the file is invalid or the contract lacks any of its commitments.
+A commitment with fewer confirmations than --confirmations produces a warning.
+Compare the contract and chain id with the operator's, obtained over another channel.")]
 pub(crate) struct Options {
     #[command(flatten)]
     export: export::Options,
-    /// The chain's JSON-RPC endpoint; several with commas between them
+    /// The chain's JSON-RPC endpoints, comma-separated
     #[arg(long, env = "L2_RPC_URL", value_name = "URL", hide_env_values = true)]
     rpc_url: Option<String>,
     /// The contract
     #[arg(long, env = "SET_REGISTRY_ADDRESS", value_name = "ADDRESS")]
     contract: Option<EvmAddress>,
-    /// Refuse a chain with another id
+    /// Fail unless the chain has this id
     #[arg(long, env = "L2_CHAIN_ID", value_name = "ID")]
     chain_id: Option<u64>,
-    /// Blocks on top of a commitment's block that make it final
+    /// Number of blocks after a commitment's block required for finality
     #[arg(long, value_name = "COUNT", default_value_t = Config::default().finality_confirmations)]
     confirmations: u64,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let contract = options.contract.ok_or_else(|| {
-        Failure::usage("no contract is named")
-            .next("give its address with --contract, or set SET_REGISTRY_ADDRESS")
+        Failure::usage("no contract specified")
+            .next("pass its address with --contract, or set SET_REGISTRY_ADDRESS")
     })?;
     let rpc = endpoint::connect(options.rpc_url.as_deref())?;
     let (report, header) = tokio::task::block_in_place(|| export::check(context, &options.export))?;
@@ -70,16 +70,17 @@ fn failed(error: VerifyError, report: &ExportReport) -> Failure {
         VerifyError::NoCommitments => {
             let (tenant, store) = (report.stream.tenant_id, report.stream.store_id);
             Failure::usage(text).next(format!(
-                "commit with `bowline commitments create --tenant {tenant} --store {store}`, wait until it is anchored, and \
-                 export again; an export holds only commitments whose events it holds, so --from and --to may leave them out"
+                "commit with `bowline commitments create --tenant {tenant} --store {store}`, wait until it is anchored, \
+                 and export again; an export includes only commitments whose events it contains, so --from and --to may \
+                 exclude them"
             ))
         }
         VerifyError::WrongChain { found, .. } => Failure::usage(text)
-            .next(format!("give an endpoint of the chain with --rpc-url, or --chain-id {found} if you mean that one")),
+            .next(format!("specify an endpoint for the chain with --rpc-url, or pass --chain-id {found} if that is the intended chain")),
         VerifyError::Moved(_) => Failure::new(Exit::Unreachable, text).next("try again"),
         VerifyError::Registry(RegistryError::Rpc(error)) => endpoint::failed(&error),
         VerifyError::Registry(_) => Failure::usage(text)
-            .next("check --contract (SET_REGISTRY_ADDRESS), and that --rpc-url is of the chain that the contract is on"),
+            .next("check --contract (SET_REGISTRY_ADDRESS), and that --rpc-url points to the contract's chain"),
     }
 }
 
@@ -97,25 +98,24 @@ fn judge(comparison: &Comparison) -> Outcome {
             others => format!(", and {}", output::counted(others, "more is missing", "more are missing")),
         };
         return Err(Failure::no(format!("{} is not on the chain: {problem}{others}", what(first))).next(
-            "ask the operator: `bowline anchors status` shows whether it is still pending; if it is said to be anchored, or the \
-             chain has another history, do not trust the export",
+            "ask the operator: `bowline anchors status` shows whether it is still pending; if it is reported as \
+             anchored, or the chain has a different history, do not trust the export",
         ));
     }
     if let Some(problem) = comparison.head.as_ref().and_then(|head| head.problem.as_ref()) {
         return Err(Failure::no(format!("the contract contradicts itself: {problem}"))
-            .next("ask another endpoint; if it says the same, do not trust the contract"));
+            .next("try another endpoint; if the result is the same, do not trust the contract"));
     }
     if !comparison.code_is_known {
         output::talk(
-            "warning: the contract's code is not that of this release's BowlineAnchor: what it says is only as good as \
-             whoever wrote it",
+            "warning: the contract's code is not that of this release's BowlineAnchor: trust its responses only if you trust its author",
         );
     }
     let replaced = comparison.rows.iter().filter(|row| row.corrected_by.is_some()).count();
     if replaced > 0 {
         output::talk(&format!(
-            "warning: {} replaced by corrections: the chain proves their events only from the \
-             corrections on, and `bowline verify export` tells what was wrong before",
+            "warning: {} replaced by corrections: the chain proves their events only as of the corrections; `bowline \
+             verify export` reports the original errors",
             output::counted(replaced as u64, "commitment is", "commitments are")
         ));
     }
@@ -123,8 +123,7 @@ fn judge(comparison: &Comparison) -> Outcome {
     if unconfirmed > 0 {
         let (are, them) = if unconfirmed == 1 { ("is", "it") } else { ("are", "them") };
         output::talk(&format!(
-            "warning: {unconfirmed} of {} {are} on the chain and not known to have {} on top, so a reorganization could take \
-             {them} away",
+            "warning: {unconfirmed} of {} {are} on the chain but not known to have {} on top, so a reorganization could remove {them}",
             comparison.rows.len(),
             output::counted(comparison.confirmations_needed, "block", "blocks")
         ));
@@ -177,7 +176,7 @@ fn print(comparison: &Comparison, report: &ExportReport) -> Result<(), Failure> 
         ("kind", about(comparison.kind).to_owned()),
         ("code", code_told(comparison).to_owned()),
         (
-            "asked about",
+            "checked at",
             format!(
                 "block {} of {} ({})",
                 comparison.block_number, comparison.block_time, comparison.block_hash
@@ -189,8 +188,8 @@ fn print(comparison: &Comparison, report: &ExportReport) -> Result<(), Failure> 
 
 fn about(kind: Kind) -> &'static str {
     match kind {
-        Kind::Bowline => "BowlineAnchor: one history a stream, which every commitment continues",
-        Kind::Original => "the original's: Merkle roots under ids, without order or block",
+        Kind::Bowline => "BowlineAnchor: one history per stream, which every commitment extends",
+        Kind::Original => "the original's: Merkle roots by id, without ordering or block numbers",
     }
 }
 
@@ -202,13 +201,13 @@ fn code_told(comparison: &Comparison) -> &'static str {
 }
 
 fn head_told(comparison: &Comparison) -> String {
-    let Some(head) = &comparison.head else { return "the contract keeps none".to_owned() };
+    let Some(head) = &comparison.head else { return "not recorded by the contract".to_owned() };
     if head.head.length == 0 {
-        return "it has none: nothing of the stream is there".to_owned();
+        return "none: the contract has no commitments for this stream".to_owned();
     }
     let end = format!("event {}, state root {}", head.head.end, head.head.state_root);
     match head.beyond {
-        Some(0) => format!("{end}: that of the file"),
+        Some(0) => format!("{end}: matches the file"),
         Some(count) => {
             format!("{end}: {} after those of the file", output::counted(count, "commitment", "commitments"))
         }

@@ -28,15 +28,15 @@ const HEADER_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Args)]
 #[group(id = "export")]
 #[command(after_help = "\
-Without --sequencer-key the file vouches for itself: it is shown to be whole and consistent, not who made it.
+Without --sequencer-key, verification shows that the file is complete and consistent, but not who created it.
 A sequencer publishes its keys; see `bowline keys sequencer`, and compare them over another channel.")]
 pub(crate) struct Options {
     /// The export; `-` is standard input
     file: PathBuf,
-    /// Accept only receipts of this sequencer key; may be repeated
+    /// Accept only receipts signed with this sequencer key; may be repeated
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex)]
     sequencer_key: Vec<AgentPublicKey>,
-    /// The known key of an agent; may be repeated
+    /// A trusted agent key; may be repeated
     #[arg(long, value_name = "AGENT:KEYID:HEX", value_parser = parse_agent_key)]
     agent_key: Vec<AgentKey>,
 }
@@ -69,7 +69,8 @@ pub(crate) struct Header {
 }
 
 /// The limit of a report without pinned keys.
-pub(super) const UNPINNED: &str = "note: the sequencer's keys were trusted from the file; give them with --sequencer-key to know who signed";
+pub(super) const UNPINNED: &str =
+    "note: the sequencer's keys were trusted from the file; pass --sequencer-key to verify the signer";
 
 pub(super) fn run(context: &Context, options: &Options) -> Outcome {
     let (report, header) = check(context, options)?;
@@ -88,7 +89,7 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
     };
     let refuse = |error: io::Error| {
         Failure::usage(format!("cannot read {}: {error}", options.file.display()))
-            .next("make a file with `bowline export`")
+            .next("create a file with `bowline export`")
     };
     let (reader, bar): (Box<dyn BufRead>, _) = if is_stdin(&options.file) {
         let bar = progress::bytes(context.quiet(), None);
@@ -192,7 +193,7 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
         output::line(&format!("  {sequencer} version {version}: 0x{}", key.public_key))?;
     }
     for corrected in &report.corrected {
-        let problem = corrected.problem.as_deref().unwrap_or("nothing wrong was found with it");
+        let problem = corrected.problem.as_deref().unwrap_or("no errors were found in it");
         output::line(&format!(
             "  commitment {} over {} to {} is replaced by {}: {problem}",
             corrected.batch_id, corrected.sequence_start, corrected.sequence_end, corrected.corrected_by

@@ -27,7 +27,7 @@ use crate::terminal::output;
 pub(crate) struct Options {
     /// The proof's JSON; `-` is standard input
     file: PathBuf,
-    /// The known Merkle root
+    /// The trusted Merkle root
     #[arg(long, value_name = "HEX", value_parser = Hash::parse_hex)]
     root: Option<Hash>,
     /// The event's JSON: also check that the leaf is this event's
@@ -36,7 +36,7 @@ pub(crate) struct Options {
 }
 
 /// The result for a path without an event.
-const UNPROVEN: &str = "the path leads to the root; nothing is proven of an event: give it with --event";
+const UNPROVEN: &str = "the path leads to the root, but no event was verified: pass one with --event";
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -67,7 +67,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let root = options
         .root
         .or(proof.merkle_root)
-        .ok_or_else(|| Failure::usage("the proof has no merkle_root").next("give the root with --root"))?;
+        .ok_or_else(|| Failure::usage("the proof has no merkle_root").next("pass the root with --root"))?;
     proof.check(&root)?;
     let mut unproven = Vec::new();
     if let Some(path) = &options.event {
@@ -100,7 +100,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
             ("event", if event_checked { "the leaf is this event's" } else { "not given" }.to_owned()),
             (
                 "not proven",
-                if event_checked { unproven.join(", ") } else { "anything of an event".to_owned() },
+                if event_checked { unproven.join(", ") } else { "any event's inclusion".to_owned() },
             ),
         ])?;
         if !event_checked {
@@ -109,7 +109,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         output::line("the proof is valid")?;
     }
     if !root_given {
-        output::talk("note: the root came with the proof; give the one that you know with --root");
+        output::talk("note: the root came with the proof; pass a trusted root with --root");
     }
     Ok(Exit::Done)
 }
@@ -122,9 +122,9 @@ impl ProofFile {
         }
         let path = self.proof_path.clone();
         let proof = InclusionProof { leaf_hash: self.leaf_hash, leaf_index: self.leaf_index, path };
-        proof.verify(root).map_err(|error| Failure::no(format!("the proof does not hold: {error}")))?;
+        proof.verify(root).map_err(|error| Failure::no(format!("the proof is invalid: {error}")))?;
         if self.directions.as_ref().is_some_and(|directions| *directions != proof.directions()) {
-            return Err(Failure::no("the proof's directions are not those of its leaf index"));
+            return Err(Failure::no("the proof's directions do not match its leaf index"));
         }
         self.check_range()?;
         self.check_state_root(root)
@@ -195,7 +195,7 @@ impl ProofFile {
             return differs("their sequence number");
         }
         if self.sequence_start.is_some_and(|start| start.checked_add(self.leaf_index) != Some(number)) {
-            return differs("their place behind sequence_start");
+            return differs("their offset from sequence_start");
         }
         if self.event_id.is_some_and(|id| id != envelope.event_id) {
             return differs("their event id");

@@ -22,7 +22,7 @@ use crate::terminal::output;
 pub(crate) struct Options {
     /// The receipt's JSON, or an event with its receipt; `-` is standard input
     file: PathBuf,
-    /// The known public key of the sequencer; may be repeated
+    /// A trusted public key of the sequencer; may be repeated
     #[arg(long, value_name = "HEX", required = true, value_parser = AgentPublicKey::parse_hex)]
     sequencer_key: Vec<AgentPublicKey>,
     /// The event's JSON: also check that the receipt is this event's
@@ -56,7 +56,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         Ok(key) => key,
         Err(error) => checks.find_map(Result::ok).ok_or_else(|| {
             Failure::no(error.to_string())
-                .next("see the sequencer's keys with `bowline keys sequencer`; the receipt names its version")
+                .next("list the sequencer's keys with `bowline keys sequencer`; the receipt contains the key version")
         })?,
     };
     report(context, &receipt, key, event.as_ref())
@@ -68,7 +68,7 @@ fn check_event(receipt: &Receipt, event: &EventFile) -> Result<(), Failure> {
         && event.sequence_number.is_none_or(|number| number == receipt.sequence_number);
     if !same {
         return Err(Failure::no(format!(
-            "the receipt is of event {} at {}, not of this event",
+            "the receipt is for event {} at {}, not for this event",
             receipt.event_id, receipt.sequence_number
         )));
     }
@@ -114,7 +114,7 @@ fn report(context: &Context, receipt: &Receipt, key: &AgentPublicKey, event: Opt
         ("signed by", format!("0x{key}")),
         (
             "content",
-            if event_checked { "it is this event's" } else { "not checked; give --event" }.to_owned(),
+            if event_checked { "it is this event's" } else { "not checked; pass --event" }.to_owned(),
         ),
         ("not proven", if event_checked { unproven.join(", ") } else { "the event's content".to_owned() }),
     ])?;

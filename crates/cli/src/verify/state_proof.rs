@@ -30,7 +30,7 @@ Example:
 pub(crate) struct Options {
     /// The proof's JSON; `-` is standard input
     file: PathBuf,
-    /// The known state root
+    /// The trusted state root
     #[arg(long, value_name = "HEX", value_parser = Hash::parse_hex)]
     #[arg(conflicts_with_all = ["header", "sequencer", "chain"])]
     root: Option<Hash>,
@@ -40,7 +40,7 @@ pub(crate) struct Options {
     /// The key that must have signed the header
     #[arg(long, value_name = "HEX")]
     sequencer: Option<Account>,
-    /// The chain that must have the block
+    /// The chain that the block must belong to
     #[arg(long, value_name = "ID")]
     chain: Option<ChainId>,
 }
@@ -104,7 +104,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         && said != signed
     {
         return Err(Failure::no(format!(
-            "the proof says block {said}, and its header is that of block {signed}"
+            "the proof is for block {said}, but its header is for block {signed}"
         )));
     }
     let (given, beside_given) = options.header.as_deref().map(read_header).transpose()?.unzip();
@@ -118,11 +118,11 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         (Some(root), _) => root,
         (None, Some(header)) => checked_root(header, options.sequencer, options.chain.as_ref())?,
         (None, None) => {
-            return Err(Failure::usage("the proof names no block, and no root is given")
-                .next("give the root that you know with --root, or a block's header with --header"));
+            return Err(Failure::usage("the proof contains no block, and no root was specified")
+                .next("pass a trusted root with --root, or a block header with --header"));
         }
     };
-    proof.verify(&root).map_err(|error| Failure::no(format!("the proof does not hold: {error}")))?;
+    proof.verify(&root).map_err(|error| Failure::no(format!("the proof is invalid: {error}")))?;
     let header = header.filter(|_| origin != Origin::Given);
     let mut unproven = beside_given.unwrap_or_default();
     beside_proof.remove("proof");
@@ -198,12 +198,12 @@ fn checked_root(
     }
     if chain.is_some_and(|chain| chain != of) {
         return Err(Failure::no(format!(
-            "block {height} is one of the chain {of}, and not of the given one"
+            "block {height} belongs to the chain {of}, not the specified chain"
         )));
     }
     match sequencer {
         Some(known) if known != header.header.sequencer => Err(Failure::no(format!(
-            "{} signed the header of block {height}, and not the given key",
+            "{} signed the header of block {height}, but a different key was specified",
             header.header.sequencer
         ))),
         _ => Ok(header.header.state_root),
@@ -237,7 +237,7 @@ fn report(
     let text = |bytes: &[u8]| crate::chain::answers::readable(&hex::encode(bytes));
     let mut fields = vec![
         ("entry", told_key(&proof.key).unwrap_or_else(|| hex::encode(&proof.key))),
-        ("value", proof.value.as_deref().map_or_else(|| "none: the key is not there".to_owned(), text)),
+        ("value", proof.value.as_deref().map_or_else(|| "none: the key does not exist".to_owned(), text)),
         ("state root", root.to_string()),
     ];
     if let Some(signed) = header {
@@ -254,10 +254,10 @@ fn report(
     output::line("the proof is valid")?;
     match origin {
         Origin::Proof if !is_pinned => output::talk(
-            "note: the header came with the proof, and anyone may sign one; name the key that you know with --sequencer",
+            "note: the header came with the proof, and anyone can sign one; specify a trusted key with --sequencer",
         ),
         Origin::GivenHeader if !is_pinned => {
-            output::talk("note: name the key that must have signed the header with --sequencer");
+            output::talk("note: specify the header's expected signing key with --sequencer");
         }
         _ => {}
     }

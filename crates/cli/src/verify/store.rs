@@ -24,13 +24,13 @@ const FINDINGS_SHOWN_MAX: usize = 50;
 /// `bowline verify store`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without PATH and --database-url it is the store of the settings: --config, DATABASE_URL, --data.
-A node may go on writing meanwhile: what is checked is the store at the moment when the check began.
-Of a chain of contracts the headers and transactions are checked; `bowline chain replay --from HEIGHT` executes them again.")]
+Without PATH or --database-url, checks the configured store: --config, DATABASE_URL, --data.
+A node can keep writing: the store is checked as of the start of the check.
+For a contract chain, headers and transactions are checked; `bowline chain replay --from HEIGHT` re-executes them.")]
 pub(crate) struct Options {
     /// A data folder, or the SQLite file in it
     path: Option<PathBuf>,
-    /// A PostgreSQL database instead
+    /// Check this PostgreSQL database instead
     #[arg(long, value_name = "URL", conflicts_with = "path")]
     database_url: Option<String>,
     #[command(flatten)]
@@ -77,8 +77,8 @@ impl StorePlace {
     pub(crate) async fn snapshot(&self) -> Result<Box<dyn Snapshot>, Failure> {
         match self {
             Self::File(path) if !path.is_file() => {
-                Err(Failure::usage(format!("there is no store: {} is no file", path.display()))
-                    .next("name the data folder with --data, or a database with --database-url"))
+                Err(Failure::usage(format!("there is no store: {} is not a file", path.display()))
+                    .next("specify the data folder with --data, or a database with --database-url"))
             }
             Self::File(path) => {
                 let opened = SqliteSnapshot::open(path, &bowline_node::schema()).await;
@@ -99,11 +99,10 @@ pub(crate) fn unreadable(what: &dyn std::fmt::Display, error: &StoreError) -> Fa
     let next = match error {
         StoreError::NewerSchema { .. } => "run this with the newer bowline that migrated the store",
         StoreError::NeedsMigration { .. } => "`bowline migrate` brings the store's schema up to date",
-        error if error.retryable() => "see that the database runs and that the URL is right, then try again",
-        _ => {
-            "check the path or the URL; a store that is damaged beyond reading is brought back with \
-              `bowline backup restore`"
+        error if error.retryable() => {
+            "check that the database is running and the URL is correct, then try again"
         }
+        _ => "check the path or the URL; if the store is too damaged to read, use `bowline backup restore`",
     };
     Failure::new(exit, format!("{what}: {error}")).next(next)
 }
@@ -172,7 +171,7 @@ pub(crate) fn say(context: &Context, report: &AuditReport, scope: AuditScope) ->
         total => format!("{total} faults"),
     };
     Err(Failure::no(format!("the store has {faults}"))
-        .next("keep the store as it is, and bring back a good one with `bowline backup restore`"))
+        .next("preserve the damaged store, and restore an intact one with `bowline backup restore`"))
 }
 
 /// The report as JSON.
@@ -191,7 +190,7 @@ pub(crate) fn print_report(report: &AuditReport, scope: AuditScope) -> Result<()
     warn(&report.warnings);
     print_findings(&report.findings)?;
     let signatures = match scope.quick {
-        true => "left out (--quick)".to_owned(),
+        true => "skipped (--quick)".to_owned(),
         false => report.signatures.to_string(),
     };
     output::fields([
@@ -216,7 +215,7 @@ pub(crate) fn print_findings(findings: &Findings) -> Result<(), Failure> {
     }
     let shown = findings.kept().len().min(FINDINGS_SHOWN_MAX) as u64;
     if findings.total() > shown {
-        output::line(&format!("… and {} more; --output json has them\n", findings.total() - shown))?;
+        output::line(&format!("… and {} more; --output json lists them\n", findings.total() - shown))?;
     }
     Ok(())
 }

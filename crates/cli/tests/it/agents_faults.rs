@@ -67,7 +67,7 @@ pub(crate) async fn promised_messages_outlive_every_kill(site: Arc<TestSite>) {
     }
     // Two kills may find the same message in hand. It is set aside then, and an operator sends it again.
     for letter in team.api.get("/api/v1/agent-letters").await.json()["data"].as_array().unwrap() {
-        assert_eq!(letter["problem"], "the process ended twice while it was handled");
+        assert_eq!(letter["problem"], "the process terminated twice while handling this message");
         team.change("agent-letters/replay", json!({ "message_ids": [letter["message_id"]] })).await;
     }
     for promise in promises {

@@ -86,7 +86,7 @@ pub(crate) async fn the_agent_servers_unit_and_settings_start_a_node(site: Arc<T
     assert_eq!(node.api().get("/api/v1/agent-node").await.json()["agents"]["total"], 0);
     assert_eq!(listener(&node, "agents metrics").await.get("/health").await.status, 200);
 
-    assert!(machine.prints("config validate caxton.yaml").await.contains("can be used"));
+    assert!(machine.prints("config validate caxton.yaml").await.contains("are valid"));
     let compared = machine.prints("config diff --baseline caxton.yaml").await;
     assert!(compared.contains("the node runs with the settings of"), "{compared}");
     let edited = std::fs::read_to_string(site.path("caxton.yaml"))
@@ -110,7 +110,7 @@ pub(crate) async fn the_agent_servers_commands_stop_start_and_copy_a_node(site: 
     machine.prints("cluster stop --all").await;
     assert!(node.ended().await.success());
     let started = machine.prints("cluster start --verify").await;
-    assert!(started.contains("the node runs") && started.contains("is consistent"), "{started}");
+    assert!(started.contains("the node is running") && started.contains("is consistent"), "{started}");
     // Its memory and its keys survived.
     assert!(machine.prints("agent invoke counter").await.contains(r#""count":2,"total":2"#));
 

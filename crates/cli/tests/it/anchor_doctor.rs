@@ -41,14 +41,14 @@ pub(crate) async fn the_doctor_names_what_is_in_the_way_of_anchors(site: Arc<Tes
     let mut node = spec.start().await;
     let author = Author::known_to(&node.api()).await;
     for (name, value, check, words) in [
-        ("SEQUENCER_PRIVATE_KEY", KEYS[2], "anchor_account", "may not commit"),
+        ("SEQUENCER_PRIVATE_KEY", KEYS[2], "anchor_account", "not authorized to commit"),
         (
             "SET_REGISTRY_ADDRESS",
             "0x00000000000000000000000000000000000000aa",
             "anchor_contract",
             "no contract",
         ),
-        ("L2_CHAIN_ID", "1", "anchor_chain", "another chain"),
+        ("L2_CHAIN_ID", "1", "anchor_chain", "different chain"),
     ] {
         node.kill();
         node = spec.clone().env(name, value).start().await;
@@ -66,9 +66,9 @@ pub(crate) async fn the_doctor_names_what_is_in_the_way_of_anchors(site: Arc<Tes
     chain.call("anvil_setBalance", json!([committer, "0x0"])).await;
     author.grow(&node.api(), 2).await;
     author.commit(&node.api(), None, None).await.json();
-    until_named(&site, &node, "anchor_account", "can't pay").await;
+    until_named(&site, &node, "anchor_account", "cannot pay").await;
     chain.shut();
-    until_named(&site, &node, "anchor_chain", "can't be asked").await;
+    until_named(&site, &node, "anchor_chain", "cannot query the chain").await;
     chain.open();
     chain.call("anvil_setBalance", json!([committer, "0x56bc75e2d63100000"])).await;
     until(async || {

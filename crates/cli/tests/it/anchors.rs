@@ -400,7 +400,7 @@ pub(crate) async fn the_admin_tool_anchors_on_the_database(site: Arc<TestSite>) 
     assert_eq!(refused["anchor_error"]["details"]["code"], "NOT_COMMITTER", "{refused}");
     assert!(stranger.stderr.contains("setCommitter"), "{stranger:?}");
     let half = tool(&chain.settings()[..3], "--max-events 1").await;
-    assert!(half.must(2).stderr.contains("anchoring needs"), "{half:?}");
+    assert!(half.must(2).stderr.contains("anchoring also requires"), "{half:?}");
     let none = tool(&[], "--max-events 1").await.json(1);
     assert_eq!(none["anchor_error"]["code"], "ANCHOR_NOT_CONFIGURED");
 

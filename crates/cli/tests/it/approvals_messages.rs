@@ -64,8 +64,8 @@ pub(crate) async fn a_killed_node_tells_each_person_once(site: Arc<TestSite>) {
     let to = |email: &str| told.values().filter(|message| message["to"] == email).collect::<Vec<_>>();
     let (to_ann, to_bob) = (to("ann@x.example"), to("bob@x.example"));
     assert_eq!((to_ann.len(), to_bob.len()), (1, 1), "{told:?}");
-    assert_eq!(to_bob[0]["subject"], "A printer waits for a decision in the state Pending");
-    assert_eq!(to_ann[0]["subject"], "A printer, which you asked for, was approved by Bob");
+    assert_eq!(to_bob[0]["subject"], "A printer is awaiting a decision in the state Pending");
+    assert_eq!(to_ann[0]["subject"], "A printer, which you requested, was approved by Bob");
     assert_eq!(to_ann[0]["approvals"][0]["id"], id.as_str());
 
     let office = Office::at(&node, office.organization).await;

@@ -85,7 +85,7 @@ pub(crate) async fn a_person_requests_at_a_terminal(site: Arc<TestSite>) {
 
     let bob = Person::with_key(&site, &node, &office.token("bob").await);
     let early = bob.types(&format!("{approvals} withdraw {id}")).await;
-    assert!(early.code != Some(0) && early.stderr.contains("no open decision"), "{early:?}");
+    assert!(early.code != Some(0) && early.stderr.contains("no pending vote"), "{early:?}");
     assert_eq!(bob.asks(&format!("{approvals} approve {id} --to 10")).await["data"]["status"], "APPROVED");
     ann.types(&format!("{own} proof {id} --out approval.json")).await.must(0);
     let steps = ann.asks("verify approval approval.json").await["steps"].clone();

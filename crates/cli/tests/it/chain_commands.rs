@@ -204,7 +204,7 @@ pub(crate) async fn a_state_travels_in_a_file(site: Arc<TestSite>) {
     let mut bytes = std::fs::read(site.path("whole.snapshot")).unwrap();
     site.write("cut.snapshot", &bytes[..bytes.len() - 1]);
     let cut = imports("cut.snapshot", &[]).await;
-    assert!(cut.must(1).stderr.contains("is cut off"), "{cut:?}");
+    assert!(cut.must(1).stderr.contains("is truncated"), "{cut:?}");
     *bytes.last_mut().unwrap() ^= 1;
     site.write("changed.snapshot", &bytes);
     let changed = imports("changed.snapshot", &[]).await;

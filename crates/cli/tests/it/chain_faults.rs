@@ -135,8 +135,8 @@ pub(crate) async fn a_follower_with_a_flipped_bit_stops_and_is_mended(site: Arc<
     let problem = status(&api).await["stall"]["problem"].as_str().unwrap().to_owned();
     let header =
         call(&sequencer.api(), "getBlockHeader", json!({ "height": called["height"] })).await.unwrap();
-    let theirs = format!("and the header has {}", header["resultsRoot"].as_str().unwrap());
-    for part in [called["hash"].as_str().unwrap(), "the root of the receipts is ", &theirs, "state.redb"] {
+    let theirs = format!("but the header has {}", header["resultsRoot"].as_str().unwrap());
+    for part in [called["hash"].as_str().unwrap(), "the receipts root is ", &theirs, "state.redb"] {
         assert!(problem.contains(part), "{part}: {problem}");
     }
     let block = json!({ "height": called["height"] });

@@ -279,5 +279,8 @@ pub(crate) async fn a_message_that_keeps_killing_its_node_becomes_a_dead_letter(
     }
     until(async || team.agent("slow").await["messages_handled"] == 1).await;
     let letters = get(&team, "agent-letters").await;
-    assert_eq!(column(&letters["data"], "problem"), ["the process ended twice while it was handled"]);
+    assert_eq!(
+        column(&letters["data"], "problem"),
+        ["the process terminated twice while handling this message"]
+    );
 }

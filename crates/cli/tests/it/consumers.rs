@@ -166,7 +166,7 @@ pub(crate) async fn a_person_reads_through_a_consumer(site: Arc<TestSite>) {
     assert_eq!(asks("reset paid --to 2").await["lag_events"], 3);
     assert_eq!(numbers(&asks("next paid").await), [4]);
     let held = person.types(&format!("consumers next paid --tenant {tenant}")).await;
-    assert!(held.must(1).stderr.contains("another reader has the events up to 4 until 2"), "{held:?}");
+    assert!(held.must(1).stderr.contains("another reader has leased the events up to 4 until 2"), "{held:?}");
     asks(&format!("create new --store {store} --from now")).await;
     let nothing = person.types(&format!("consumers next new --tenant {tenant}")).await;
     assert!(nothing.must(1).stderr.contains("no event after 4 yet"), "{nothing:?}");

@@ -63,13 +63,13 @@ pub(crate) async fn the_demo_says_what_chain_it_wants(site: Arc<TestSite>) {
         bowline_in(&site.path(""), environment, &words, "").await
     };
     let absent = ended(&[("BOWLINE_ANVIL", "/nowhere/anvil")], &[]).await;
-    assert!(absent.must(2).stderr.contains("/nowhere/anvil, which is no file"), "{absent:?}");
+    assert!(absent.must(2).stderr.contains("/nowhere/anvil, which is not a file"), "{absent:?}");
     assert!(absent.stderr.contains("npm install -g @foundry-rs/anvil"), "{absent:?}");
     let broken = ended(&[("BOWLINE_ANVIL", "/bin/true")], &[]).await;
-    assert!(broken.must(2).stderr.contains("it ended without listening"), "{broken:?}");
+    assert!(broken.must(2).stderr.contains("it exited without listening"), "{broken:?}");
     let forbidden = Tripwire::start();
     let far = ended(&[], &["--rpc-url", &forbidden.mapped_url()]).await;
-    assert!(far.must(2).stderr.contains("takes only a chain on this machine"), "{far:?}");
+    assert!(far.must(2).stderr.contains("accepts only a chain on this machine"), "{far:?}");
     forbidden.assert_no_connection();
     let anvil = Anvil::start(&["--chain-id", "5"]);
     let other = ended(&[], &["--rpc-url", anvil.url()]).await;

@@ -80,13 +80,16 @@ pub(crate) async fn the_triggers_demo_says_what_chain_it_wants(site: Arc<TestSit
     };
     let words: Vec<&str> = ["PATH=/nowhere", BINARY].into_iter().chain(DEMO).collect();
     let nowhere = run_program(Path::new("env"), &site.path(""), &[], &words, "").await;
-    assert!(nowhere.must(2).stderr.contains("no anvil on the path"), "{nowhere:?}");
+    assert!(
+        nowhere.must(2).stderr.contains("anvil, the demo's development node, was not found"),
+        "{nowhere:?}"
+    );
     assert!(nowhere.stderr.contains("npm install -g @foundry-rs/anvil"), "{nowhere:?}");
     let absent = ended(&[], &["--anvil", "nowhere/anvil"]).await;
-    assert!(absent.must(2).stderr.contains("nowhere/anvil, which is no file"), "{absent:?}");
+    assert!(absent.must(2).stderr.contains("nowhere/anvil, which is not a file"), "{absent:?}");
     let forbidden = Tripwire::start();
     let far = ended(&[], &["--rpc-url", &forbidden.mapped_url()]).await;
-    assert!(far.must(2).stderr.contains("takes only a chain on this machine"), "{far:?}");
+    assert!(far.must(2).stderr.contains("accepts only a chain on this machine"), "{far:?}");
     forbidden.assert_no_connection();
     let away = ended(&[], &["--rpc-url", &closed_url()]).await;
     assert!(away.must(3).stderr.contains("the development node"), "{away:?}");
@@ -95,6 +98,6 @@ pub(crate) async fn the_triggers_demo_says_what_chain_it_wants(site: Arc<TestSit
     assert!(refused.must(3).stderr.contains("not 31337"), "{refused:?}");
     ended(&[], &["--anchor"]).await.must(2);
     let alone = bowline(&site.path(""), &["demo", "--anvil", "x"]).await;
-    assert!(alone.must(2).stderr.contains("go with --anchor or --triggers"), "{alone:?}");
+    assert!(alone.must(2).stderr.contains("require --anchor or --triggers"), "{alone:?}");
     assert!(!site.path("data").exists());
 }

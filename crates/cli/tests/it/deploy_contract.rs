@@ -63,9 +63,9 @@ pub(crate) async fn nothing_is_sent_where_something_is_wrong(site: Arc<TestSite>
     };
     // Nobody can be asked, and nobody has said yes.
     let unasked = with(&["--private-key-file", "payer.key"]).await;
-    assert!(unasked.must(2).stderr.contains("there is no terminal to ask on"), "{unasked:?}");
+    assert!(unasked.must(2).stderr.contains("there is no terminal to prompt"), "{unasked:?}");
     assert!(unasked.stderr.contains("--yes"), "{unasked:?}");
-    assert!(with(&["--yes"]).await.must(2).stderr.contains("no private key is given"));
+    assert!(with(&["--yes"]).await.must(2).stderr.contains("no private key specified"));
     site.write("poor.key", "11".repeat(32));
     let poor = with(&["--private-key-file", "poor.key", "--yes"]).await;
     assert!(poor.must(1).stderr.contains("has 0.000000000000000000 ether and needs up to"), "{poor:?}");
@@ -81,16 +81,16 @@ pub(crate) async fn nothing_is_sent_where_something_is_wrong(site: Arc<TestSite>
     drop(anvil);
     let away = ["anchors", "deploy-contract", "--rpc-url", &url, "--private-key-file", "payer.key", "--yes"];
     let away = bowline(&folder, &away).await;
-    assert!(away.must(3).stderr.contains("no endpoint of the chain answers"), "{away:?}");
+    assert!(away.must(3).stderr.contains("no endpoint of the chain responds"), "{away:?}");
 }
 
 pub(crate) async fn a_transaction_that_no_block_takes_is_named(site: Arc<TestSite>) {
     let anvil = Anvil::start(&["--no-mining"]);
     let sent = anvil.deploys(&site, &["--wait", "1"]).await;
-    assert!(sent.must(3).stderr.contains("is in no block after 1 s"), "{sent:?}");
+    assert!(sent.must(3).stderr.contains("not mined within 1 s"), "{sent:?}");
     let hash = sent.stderr.lines().find_map(|line| line.strip_prefix("sent transaction ")).unwrap();
     let hash = hash.split(',').next().unwrap();
-    assert!(sent.stderr.contains(&format!("look {hash} up at the chain")), "{sent:?}");
+    assert!(sent.stderr.contains(&format!("look up {hash} on the chain")), "{sent:?}");
     // It comes all the same, as was said.
     anvil.mine(1).await;
     until(async || !anvil.call("eth_getTransactionReceipt", json!([hash])).await.is_null()).await;

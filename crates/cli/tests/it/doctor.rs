@@ -211,7 +211,7 @@ pub(crate) async fn a_listener_is_asked_where_it_is_named(site: Arc<TestSite>) {
     for [option, value] in [["--listener", &format!("indexer={url}")], ["--indexer-url", &url]] {
         let said = doctor.says(&["--check", "indexer_lag", option, value]).await.json(2);
         let cause = said["checks"][0]["cause"].as_str().unwrap();
-        assert_eq!(cause, "chain 7 stands still: by design", "{said}");
+        assert_eq!(cause, "chain 7 is stalled: by design", "{said}");
     }
     let misspelled = format!("indexr={}", closed_url());
     for unknown in [misspelled.as_str(), "indexer", "indexer=nowhere"] {

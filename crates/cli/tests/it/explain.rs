@@ -40,7 +40,10 @@ pub(crate) async fn an_events_life_is_told_and_checked(site: Arc<TestSite>) {
     let told = explained(&api, &id, "").await.json();
     let ended = [("committed", "done"), ("proven", "done"), ("anchored", "pending")];
     assert_eq!(chapters(&told)[3..], ended);
-    assert!(chapter(&told, "anchored")["told"].as_str().unwrap().contains("not set up to anchor"), "{told}");
+    assert!(
+        chapter(&told, "anchored")["told"].as_str().unwrap().contains("anchoring is not configured"),
+        "{told}"
+    );
     assert_eq!(chapter(&told, "committed")["details"]["batch_id"], batch["batch_id"]);
     assert_eq!(chapter(&told, "committed")["details"]["origin"], "client");
     let receipt: Value = serde_json::from_str(&stored[2].receipt).unwrap();

@@ -41,7 +41,7 @@ async fn assert_read_only(api: &Api, author: &Author, events: usize) {
     assert_eq!(api.get("/health").await.status, 200);
     let refused = api.post(INGEST, author.body(&author.events(1))).await;
     let message = refused.refused(507, "STORAGE_FULL");
-    assert!(message.contains("no room") && message.contains("nothing was done"), "{message}");
+    assert!(message.contains("database is full") && message.contains("nothing was done"), "{message}");
     author.commit(api, None, None).await.refused(507, "STORAGE_FULL");
     assert_eq!(author.read(api, 1_000).await.len(), events);
     assert_eq!(author.head(api).await["head_sequence"], events);

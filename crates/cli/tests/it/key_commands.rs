@@ -56,7 +56,7 @@ pub(crate) async fn a_person_rotates_and_revokes_keys(site: Arc<TestSite>) {
 
     let one_key = format!("--agent {agent} --key-id 3");
     person.types(&format!("keys validity {one_key} --valid-to 2020-01-01T00:00:00Z")).await.must(0);
-    assert!(person.pipes("4\n", "append").await.must(1).stdout.contains("any more"));
+    assert!(person.pipes("4\n", "append").await.must(1).stdout.contains("not valid after"));
     let open = person.asks(&format!("keys validity {one_key} --valid-to none")).await;
     assert_eq!(open["key"]["valid_to"], Value::Null);
     person.pipes("4\n", "append").await.must(0);

@@ -228,10 +228,10 @@ pub(crate) async fn an_event_that_was_made_in_time_may_come_a_little_late(site: 
     assert_eq!(author.ingest(&api, &[before]).await.events_accepted, 1);
     let after = author.ingest(&api, &[made(&minutes_ago(29).to_string())]).await;
     assert!(after.reason().starts_with("agent_key_invalid: key 1 of agent"), "{after:?}");
-    assert!(after.reason().contains("any more") && after.reason().contains("created_at"), "{after:?}");
+    assert!(after.reason().contains("not valid after") && after.reason().contains("created_at"), "{after:?}");
     validity("validTo", json!(minutes_ago(90))).await.json();
     let over = author.ingest(&api, &[made(&minutes_ago(95).to_string())]).await;
-    assert!(over.reason().contains("any more") && !over.reason().contains("created_at"), "{over:?}");
+    assert!(over.reason().contains("not valid after") && !over.reason().contains("created_at"), "{over:?}");
 
     refused(&validity("validFrom", json!(minutes_ago(1))).await, 400, "INVALID_FIELD_VALUE");
     validity("reason", json!("none")).await.refused(400, "INVALID_REQUEST_BODY");

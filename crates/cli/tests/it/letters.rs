@@ -61,7 +61,7 @@ pub(crate) async fn what_was_not_taken_is_mended_and_retried(site: Arc<TestSite>
     author.register(&api).await.json();
     let one = person.asks(&format!("dead-letters retry {first}")).await;
     assert_eq!((&one["taken"], &one["results"][0]["sequence_number"]), (&json!(1), &json!(1)));
-    assert!(person.types("dead-letters retry --all").await.must(0).stderr.contains("2 taken"));
+    assert!(person.types("dead-letters retry --all").await.must(0).stderr.contains("2 accepted"));
     assert_eq!((total(&person, "").await, &author.head(&api).await["head_sequence"]), (0, &json!(3)));
     person.types(&format!("dead-letters show {first}")).await.must(1);
     person.types(&format!("dead-letters retry {first}")).await.must(1);

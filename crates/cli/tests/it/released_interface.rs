@@ -79,7 +79,8 @@ pub(crate) async fn assert_routes(recording: &Recording, node: &Node) {
             if let Some(request) = name.strip_prefix("get ").filter(|name| name.contains('?')) {
                 let response =
                     api.get(&format!("{}=1", request.replace("{id}", recording.text("event_id")))).await;
-                if !request.replace("{id}", "").contains('{') && !response.text.contains("no parameter") {
+                if !request.replace("{id}", "").contains('{') && !response.text.contains("unknown parameter")
+                {
                     continue;
                 }
             }

@@ -246,7 +246,7 @@ pub(crate) async fn hostile_schemas_are_refused_and_reach_nothing(site: Arc<Test
         .map(|at| if at.wrapping_mul(at).wrapping_mul(2_654_435_761) >> 31 == 0 { 'a' } else { 'b' });
     let payload = json!(letters.collect::<String>()).to_string();
     let refused = api.post(INGEST, author.body(&[author.event(&payload)])).await;
-    assert!(refused.text.contains("take too long to hold against the pattern"), "{}", refused.text);
+    assert!(refused.text.contains("take too long to match against the pattern"), "{}", refused.text);
 }
 
 pub(crate) async fn another_node_hears_of_a_schema(site: Arc<TestSite>) {

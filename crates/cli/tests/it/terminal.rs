@@ -49,7 +49,7 @@ pub(crate) async fn events_have_short_names_and_tables_fit_a_terminal(site: Arc<
     });
     person.pipes(&twins.join("\n"), "append").await.must(0);
     let several = person.types("explain aaaaaaaa").await;
-    assert!(several.must(2).stderr.contains("give more of its digits"), "{several:?}");
+    assert!(several.must(2).stderr.contains("provide more digits"), "{several:?}");
 }
 
 pub(crate) async fn the_first_block_of_the_readme_runs_as_pasted(site: Arc<TestSite>) {
@@ -129,7 +129,7 @@ pub(crate) async fn a_failure_names_its_cause(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let url = node.address().replace("http:", "https:");
     let plain = types(&format!("head --api-key x --url {url}")).await;
-    assert!(plain.must(3).stderr.contains("http:// in place of https://"), "{plain:?}");
+    assert!(plain.must(3).stderr.contains("http:// instead of https://"), "{plain:?}");
     // A folder is as unreadable as a file of another user, also for root.
     let unread = types(&format!("head --data closed --url {}", node.address())).await;
     assert!(unread.must(4).stderr.contains("admin.key"), "{unread:?}");

@@ -212,7 +212,7 @@ pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<TestSite>) {
     assert!(breaker.must(0).stdout.contains("3 failures"), "{breaker:?}");
     run(&["triggers", "breaker", &id, "--reset"], String::new()).await.must(0);
     let drained = run(&["queue", "drain", "--timeout", "5"], String::new()).await;
-    assert!(drained.must(0).stdout.contains("nothing waits"), "{drained:?}");
+    assert!(drained.must(0).stdout.contains("no deliveries are waiting"), "{drained:?}");
     run(&["queue", "stats"], String::new()).await.must(0);
     run(&["indexer", "status"], String::new()).await.must(0);
     run(&["deliveries", "list"], String::new()).await.must(0);
@@ -236,7 +236,7 @@ pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<TestSite>) {
     assert!(log["data"].as_array().unwrap().iter().all(|entry| entry["actor"] == "administrator"), "{log}");
     let shown = run(&["audit-log", "--limit", "2", "--output", "wide"], String::new()).await;
     assert!(shown.must(0).stdout.contains("trigger.deleted by administrator"), "{shown:?}");
-    assert!(shown.stderr.contains("go on with --cursor"), "{shown:?}");
+    assert!(shown.stderr.contains("continue with --cursor"), "{shown:?}");
 }
 
 pub(crate) async fn secrets_stay_with_whoever_wrote_them(site: Arc<TestSite>) {
@@ -268,7 +268,7 @@ pub(crate) async fn secrets_stay_with_whoever_wrote_them(site: Arc<TestSite>) {
     let printed = run(&["triggers", "update", &id, "-f", "trigger.json", "--curl"]).await;
     has_none(&printed.must(0).stderr);
     let printed = run(&["triggers", "backtest", "-f", "trigger.json", "--curl"]).await;
-    assert!(printed.must(0).stderr.contains("write them back"), "{printed:?}");
+    assert!(printed.must(0).stderr.contains("fill them in"), "{printed:?}");
     has_none(&printed.stderr);
     // Nor does the API show one.
     let api = node.api().and("x-organization-id", &ours);
@@ -343,7 +343,7 @@ pub(crate) async fn so_many_back_tests_run_and_the_next_one_is_told_when(site: A
     })
     .await;
     let refused = refused.unwrap();
-    assert!(refused.refused(429, "BACKTESTS_BUSY").contains("1 back-tests run"), "{}", refused.text);
+    assert!(refused.refused(429, "BACKTESTS_BUSY").contains("1 back-tests are running"), "{}", refused.text);
     let secs: u64 = refused.header("retry-after").parse().unwrap();
     assert!((1..=10).contains(&secs), "{secs}");
     // Who was refused has left no trace.

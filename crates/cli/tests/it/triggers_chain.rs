@@ -84,10 +84,10 @@ pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<TestSite>) 
     // The node serves requests, and says what stands still.
     until(async || api.get("/ready").await.json()["stopped"].is_array()).await;
     let stopped = api.without_key().get("/ready").await.json()["stopped"].clone();
-    assert_eq!(stopped, json!(["chain 31337: no endpoint of the chain answers"]));
+    assert_eq!(stopped, json!(["chain 31337: no endpoint of the chain responds"]));
     assert_eq!(
         alone.get("/ready").await.body()["stopped"]["chain 31337"],
-        "no endpoint of the chain answers"
+        "no endpoint of the chain responds"
     );
     assert_eq!(alone.get("/health").await.status, 200);
     until(async || one_chain(&api).await["state"] == "away").await;
@@ -105,14 +105,14 @@ pub(crate) async fn a_person_has_blocks_compared_again(site: Arc<TestSite>) {
     until_indexed(&node.api(), &registry).await;
     let person = Person::of(&site, &node);
     let done = person.types(&["chains", "rescan", "--from", "0"]).await;
-    assert!(done.must(0).stdout.contains("of chain 31337 are compared: 0 logs were missing"), "{done:?}");
+    assert!(done.must(0).stdout.contains("of chain 31337: 0 logs were missing"), "{done:?}");
     let told =
         person.types(&["chains", "rescan", "--from", "1", "--to", "2", "--output", "json"]).await.json(0);
     assert_eq!((&told["data"]["is_done"], &told["data"]["next"]), (&json!(true), &json!(3)), "{told}");
     let beyond = person.types(&["chains", "rescan", "--chain", "31337", "--from", "1", "--to", "9999"]).await;
-    assert!(beyond.must(2).stderr.contains("the chain is on the line up to block"), "{beyond:?}");
+    assert!(beyond.must(2).stderr.contains("the chain is only indexed up to block"), "{beyond:?}");
     let other = person.types(&["chains", "rescan", "--chain", "7", "--from", "1"]).await;
-    assert!(other.must(2).stderr.contains("nothing of that chain is on the line"), "{other:?}");
+    assert!(other.must(2).stderr.contains("no blocks of that chain have been indexed"), "{other:?}");
     assert_eq!(node.api().get("/api/v1/events").await.json()["data"].as_array().unwrap().len(), 1);
     new_events_do_not_shift_a_page(&node.api(), &registry).await;
 }
@@ -154,7 +154,7 @@ async fn the_newest_events_come_first(api: &Api) {
     for deep in ["page=501&limit=2", "page=11&limit=100", "page=0"] {
         let refused = api.get(&format!("/api/v1/events?{deep}")).await;
         let message = refused.refused(400, "INVALID_FIELD_VALUE");
-        assert!(message.contains("take 1 to"), "{message}");
+        assert!(message.contains("must be 1 to"), "{message}");
     }
 }
 
@@ -183,7 +183,7 @@ pub(crate) async fn a_chains_events_are_proven_like_any_others(site: Arc<TestSit
     assert_eq!(Stored::of(&told[2]).receipt, stored[2].receipt);
     drop(feed);
     let explained = api.get(&author.path(&format!("events/{}/explain", stored[0].event_id), "")).await.text;
-    assert!(explained.contains("under a receipt that is signed on request"), "{explained}");
+    assert!(explained.contains("with a receipt that is signed on request"), "{explained}");
     author.commit(&api, None, None).await.json();
     let export = api.get(&author.path("export", "")).await.text;
     let pinned = TrustedKeys { sequencer_keys: keys.into_values().collect(), ..TrustedKeys::default() };
@@ -264,7 +264,7 @@ pub(crate) async fn a_person_finds_out_when_a_trigger_would_have_fired(site: Arc
         json!([{ "condition_type": "score_threshold", "field": "score", "operator": "<", "value": 50 }]);
     let trigger = person.makes(&site, low, &receiver.url("/hook")).await;
     let tried = person.types(&["triggers", "backtest", &trigger]).await;
-    for part in ["would have fired  3 times", "events looked at  4", "█", "NewFeedback"] {
+    for part in ["would have fired  3 times", "events examined   4", "█", "NewFeedback"] {
         assert!(tried.must(0).stdout.contains(part), "{part}: {}", tried.stdout);
     }
     assert_eq!(tried.stdout.lines().filter(|line| line.contains("NewFeedback")).count(), 3);
@@ -299,11 +299,11 @@ pub(crate) async fn a_person_finds_out_when_a_trigger_would_have_fired(site: Arc
 
     let first = fired[0]["event_id"].as_str().unwrap();
     let dry = person.types(&["triggers", "dry-run", &trigger, "--event", first]).await;
-    assert!(dry.stdout.contains("35 lt 50: is so"), "{dry:?}");
+    assert!(dry.stdout.contains("35 lt 50: true"), "{dry:?}");
     let page = api.get("/api/v1/events?agentId=2").await.json();
     let high = page["data"][0]["id"].as_str().unwrap();
     let dry = person.types(&["triggers", "dry-run", "-f", "trigger.json", "--event", high]).await;
-    assert!(dry.must(1).stdout.contains("92 lt 50: is not so"), "{dry:?}");
+    assert!(dry.must(1).stdout.contains("92 lt 50: false"), "{dry:?}");
     assert!(receiver.received().is_empty(), "a trial sends nothing");
     let nothing = person.types(&["triggers", "state", &trigger]).await;
     assert!(nothing.must(0).stderr.contains("has no state"), "{nothing:?}");
@@ -340,10 +340,10 @@ pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<TestSit
     until(async || ids("dead").await.len() == 2).await;
     let dead = ids("dead").await;
     let drained = person.types(&["queue", "drain", "--timeout", "5"]).await;
-    assert!(drained.must(0).stdout.contains("nothing waits"), "{drained:?}");
+    assert!(drained.must(0).stdout.contains("no deliveries are waiting"), "{drained:?}");
     receiver.answer(200);
     let again = person.types(&["deliveries", "redeliver", &dead[0]]).await;
-    assert!(again.must(0).stdout.contains("1 delivery waits once more"), "{again:?}");
+    assert!(again.must(0).stdout.contains("1 delivery requeued"), "{again:?}");
     assert!(again.stderr.contains("bowline queue drain"), "{again:?}");
     until(async || ids("succeeded").await == dead[..1]).await;
     let shown = person.types(&["deliveries", "show", &dead[0]]).await;
@@ -352,7 +352,7 @@ pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<TestSit
     // Forgetting takes a yes, and takes the dead unless another state is named.
     person.types(&["deliveries", "purge", "--trigger", &trigger]).await.must(2);
     let purged = person.types(&["deliveries", "purge", "--yes", "--trigger", &trigger]).await;
-    assert!(purged.must(0).stdout.contains("1 delivery is forgotten"), "{purged:?}");
+    assert!(purged.must(0).stdout.contains("1 delivery deleted"), "{purged:?}");
     assert_eq!((ids("dead").await.len(), ids("succeeded").await.len()), (0, 1));
     let gone = person.types(&["deliveries", "redeliver", &dead[1]]).await;
     assert!(gone.must(1).stderr.contains("DELIVERY_NOT_FOUND"), "{gone:?}");
@@ -371,7 +371,7 @@ pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<TestSit
     })
     .await;
     let stuck = person.types(&["queue", "drain", "--timeout", "0"]).await;
-    assert!(stuck.must(1).stderr.contains("1 delivery still waits"), "{stuck:?}");
+    assert!(stuck.must(1).stderr.contains("1 delivery is still waiting"), "{stuck:?}");
     let stats = person.types(&["queue", "stats", "--output", "json"]).await.json(0);
     assert_eq!(stats["data"]["waiting"], 1, "{stats}");
 }

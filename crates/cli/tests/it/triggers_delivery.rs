@@ -181,7 +181,7 @@ pub(crate) async fn an_endpoints_breaker_is_listed_and_closed(site: Arc<TestSite
     let listed = run(&["deliveries", "breakers"]).await;
     assert!(listed.must(0).stdout.contains(&endpoint), "{listed:?}");
     let reset = run(&["deliveries", "breakers", "--reset", &endpoint]).await;
-    assert!(reset.must(0).stdout.contains("1 circuit breaker of an endpoint is closed"), "{reset:?}");
+    assert!(reset.must(0).stdout.contains("1 endpoint circuit breaker is closed"), "{reset:?}");
     run(&["triggers", "breaker", &trigger, "--reset"]).await.must(0);
     until(async || deliveries(&api, &trigger, "succeeded").await.len() == 1).await;
 }
@@ -241,7 +241,7 @@ pub(crate) async fn a_worker_with_another_key_says_so_and_goes_on(site: Arc<Test
     let words: Vec<&str> = words.into_iter().chain(check).collect();
     let doctor = bowline_in(&site.path(""), &[], &words, "").await.json(2);
     let finding = &doctor["checks"][0];
-    assert!(finding["cause"].as_str().unwrap().contains("another key"), "{finding}");
+    assert!(finding["cause"].as_str().unwrap().contains("its key differ"), "{finding}");
     assert!(finding["fix"].as_str().unwrap().contains("BOWLINE_SECRETS_KEY"), "{finding}");
     // With the right one they go on by themselves.
     worker.terminate();

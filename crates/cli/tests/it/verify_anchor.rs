@@ -65,9 +65,9 @@ pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<TestSite>) {
         let chapter = chapter(&api, &id).await;
         chapter["status"] == "pending" && chapter["told"].as_str().unwrap().contains(words)
     };
-    until(async || told("with 0 of 2 blocks on top").await).await;
+    until(async || told("with 0 of 2 confirmations").await).await;
     anvil.mine(1).await;
-    until(async || told("with 1 of 2 blocks on top").await).await;
+    until(async || told("with 1 of 2 confirmations").await).await;
     author.commit(&api, None, Some(8)).await.json();
     anvil.until_final(&api, &author).await;
     export(&site, &api, &author, "", "whole.ndjson").await;
@@ -97,7 +97,7 @@ pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<TestSite>) {
         .await;
     assert_eq!(asked["hash"], found["block_hash"]);
     let told = verifier.says("whole.ndjson", &["--chain-id", CHAIN]).await;
-    for part in ["8 of 12 events", &contract, "one history a stream", "that of the file"] {
+    for part in ["8 of 12 events", &contract, "one history per stream", "matches the file"] {
         assert!(told.must(0).stdout.contains(part), "{part}: {told:?}");
     }
 
@@ -106,7 +106,7 @@ pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<TestSite>) {
     let words = ["verify", "anchor", "whole.ndjson", "--confirmations", "5000"];
     let warned = bowline_in(&site.path(""), &environment, &words, "").await;
     assert!(
-        warned.must(0).stderr.contains("warning: 2 of 2 are on the chain and not known to have 5000"),
+        warned.must(0).stderr.contains("warning: 2 of 2 are on the chain but not known to have 5000"),
         "{warned:?}"
     );
     assert!(warned.stdout.contains("2 unconfirmed"), "{warned:?}");
@@ -126,7 +126,7 @@ pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<TestSite>) {
     what_the_chain_lacks_is_named(&site, &verifier, &author).await;
     drop(anvil);
     let away = verifier.says("whole.ndjson", &[]).await;
-    assert!(away.must(3).stderr.contains("no endpoint of the chain answers"), "{away:?}");
+    assert!(away.must(3).stderr.contains("no endpoint of the chain responds"), "{away:?}");
 }
 
 async fn parts_of_a_stream_have_their_place(
@@ -146,7 +146,7 @@ async fn parts_of_a_stream_have_their_place(
     assert_eq!((&rest["final"], &rest["head"]["commitments_beyond"]), (&json!(1), &Value::Null), "{rest}");
     export(site, api, author, "&from=9&to=12", "none.ndjson").await;
     let none = verifier.says("none.ndjson", &[]).await;
-    assert!(none.must(2).stderr.contains("the export holds no commitment"), "{none:?}");
+    assert!(none.must(2).stderr.contains("the export contains no commitment"), "{none:?}");
     assert!(none.stderr.contains("bowline commitments create --tenant"), "{none:?}");
 
     // Another endpoint stands in for one that is away.
@@ -207,7 +207,7 @@ async fn what_the_chain_lacks_is_named(site: &TestSite, verifier: &Verifier<'_>,
     let id = author.read(&api, 20).await[11].event_id.to_string();
     let waiting = chapter(&api, &id).await;
     assert_eq!(waiting["status"], "pending", "{waiting}");
-    assert!(waiting["told"].as_str().unwrap().contains("not set up to anchor"), "{waiting}");
+    assert!(waiting["told"].as_str().unwrap().contains("anchoring is not configured"), "{waiting}");
 }
 
 pub(crate) async fn another_history_of_a_stream_is_a_no(site: Arc<TestSite>) {
@@ -232,7 +232,7 @@ pub(crate) async fn another_history_of_a_stream_is_a_no(site: Arc<TestSite>) {
     bowline(&site.path(""), &["verify", "export", "fork.ndjson"]).await.must(0);
     let told = verifier.says("fork.ndjson", &[]).await;
     let words =
-        "the chain has another history of the stream: something else is committed there up to event 6";
+        "the chain has a conflicting history for the stream: different data is committed up to event 6";
     assert!(told.must(1).stderr.contains(words), "{told:?}");
     assert!(told.stderr.contains("do not trust the export"), "{told:?}");
     // A node that would anchor the other story is told so, and its events with it.
@@ -243,7 +243,7 @@ pub(crate) async fn another_history_of_a_stream_is_a_no(site: Arc<TestSite>) {
     until(async || chapter(&forged, &id).await["status"] == "wrong").await;
     let wrong = chapter(&forged, &id).await;
     assert_eq!(wrong["details"]["code"], "FORKED", "{wrong}");
-    assert!(wrong["told"].as_str().unwrap().contains("the chain has another history"), "{wrong}");
+    assert!(wrong["told"].as_str().unwrap().contains("the chain has a conflicting history"), "{wrong}");
     drop(other);
     let other = site.node("other").start().await;
     let forged = other.api();
@@ -253,7 +253,7 @@ pub(crate) async fn another_history_of_a_stream_is_a_no(site: Arc<TestSite>) {
     unheard.commit(&forged, None, None).await.json();
     export(&site, &forged, &unheard, "", "unheard.ndjson").await;
     let told = verifier.says("unheard.ndjson", &[]).await;
-    assert!(told.must(1).stderr.contains("the contract knows nothing of this stream"), "{told:?}");
+    assert!(told.must(1).stderr.contains("the contract has no record of this stream"), "{told:?}");
 }
 
 pub(crate) async fn corrections_are_held_against_the_chain(site: Arc<TestSite>) {
@@ -321,5 +321,5 @@ pub(crate) async fn a_contract_of_the_originals_kind_is_asked_too(site: Arc<Test
     author.commit(&node.api(), None, None).await.json();
     export(&site, &node.api(), &author, "", "more.ndjson").await;
     let told = verifier.says("more.ndjson", &["--confirmations", "2"]).await;
-    assert!(told.must(1).stderr.contains("does not know this Merkle root under this id"), "{told:?}");
+    assert!(told.must(1).stderr.contains("does not have this Merkle root under this ID"), "{told:?}");
 }

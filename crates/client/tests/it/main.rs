@@ -33,7 +33,7 @@ async fn an_error_body_becomes_an_error_with_code_request_and_remedy() {
     assert_eq!((*status, code.as_str(), message.as_str()), (404, "EVENT_NOT_FOUND", "no such event"));
     assert_eq!(request_id.as_deref(), Some("r-7"));
     assert!(!error.retryable() && error.remedy().contains("bowline events list"), "{}", error.remedy());
-    assert_eq!(error.to_string(), "the server answered 404 EVENT_NOT_FOUND: no such event (request r-7)");
+    assert_eq!(error.to_string(), "the server returned 404 EVENT_NOT_FOUND: no such event (request r-7)");
 }
 
 #[tokio::test]
@@ -80,12 +80,12 @@ async fn an_answer_that_is_no_json_is_named_as_such() {
     let client = client(&server);
     let error = client.json::<Head>(&head()).await.unwrap_err();
     assert!(matches!(error, ApiError::Unexpected { .. }) && !error.retryable(), "{error:?}");
-    assert_eq!(error.to_string(), "the server's answer can't be used: expected value at line 1 column 1");
+    assert_eq!(error.to_string(), "invalid response from the server: expected value at line 1 column 1");
     assert!(error.remedy().contains("is a Bowline server"), "{}", error.remedy());
     let error = client.json::<Head>(&head()).await.unwrap_err();
     assert_eq!(
         (error.status(), error.to_string().as_str()),
-        (Some(502), "the server answered 502: upstream is gone")
+        (Some(502), "the server returned 502: upstream is gone")
     );
 }
 

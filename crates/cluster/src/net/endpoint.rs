@@ -32,7 +32,7 @@ impl Endpoint for Node {
         if let (Some(ours), Some(theirs)) = (&cluster_id, &hello.cluster_id)
             && ours != theirs
         {
-            return Err(RefusalReason::OtherCluster.because(format!("{name} belongs to another cluster ({theirs}) than {own} ({ours}); a node can only join with an empty data folder")));
+            return Err(RefusalReason::OtherCluster.because(format!("{name} belongs to another cluster ({theirs}), not that of {own} ({ours}); a node can only join with an empty data folder")));
         }
         self.require_unique(name, hello.start_id)?;
         if hello.lane != Lane::Admission {

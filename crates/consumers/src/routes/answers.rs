@@ -25,30 +25,30 @@ pub(super) struct Consumer {
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// The type of its events, if it is for one type; `event_types` has several.
+    /// The event type filter, if there is exactly one type; see `event_types` for several.
     event_type: Option<String>,
-    /// The types of its events; empty for every type.
+    /// The event type filter; empty for all types.
     event_types: Vec<String>,
-    /// It gets only events about this type of entity.
+    /// The entity type filter.
     entity_type: Option<String>,
-    /// It gets only events about this entity.
+    /// The entity filter.
     entity_id: Option<String>,
-    /// The number up to which every event is acknowledged, or was passed over by the filters.
+    /// The sequence number up to which every event has been acknowledged or filtered out.
     acknowledged: u64,
-    /// The number of the stream's last event.
+    /// The stream's latest sequence number.
     head_sequence: u64,
-    /// Events behind the cursor, whether the filters pass them or not.
+    /// The number of events after the cursor, whether or not they match the filters.
     lag_events: u64,
-    /// Seconds since the first of them got its number; 0 if there is none.
+    /// Seconds since the first event after the cursor was sequenced; 0 if there is none.
     lag_secs: u64,
-    /// How often the next event was delivered without an acknowledgement.
+    /// The number of unacknowledged deliveries of the next event.
     deliveries: u32,
-    /// The batch that a reader has.
+    /// The currently leased batch.
     batch: Option<BatchUnderWay>,
-    /// The time at which the consumer was made.
+    /// When the consumer was created.
     #[schema(value_type = String, format = "date-time")]
     created_at: Timestamp,
-    /// The time at which its cursor moved last.
+    /// When its cursor last moved.
     #[schema(value_type = String, format = "date-time")]
     moved_at: Timestamp,
 }
@@ -56,9 +56,9 @@ pub(super) struct Consumer {
 /// A batch that is not acknowledged yet.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct BatchUnderWay {
-    /// The number of its last event.
+    /// The last sequence number in the batch.
     last_sequence: u64,
-    /// The time from which on another reader may take it over.
+    /// When the lease expires and another reader may take over the batch.
     #[schema(value_type = String, format = "date-time")]
     lease_until: Timestamp,
 }
@@ -68,38 +68,38 @@ pub(super) struct BatchUnderWay {
 pub(super) struct ConsumerBatch {
     /// The token for acknowledgements; null if there are no events.
     pub(super) token: Option<Uuid>,
-    /// The events, ascending by number; empty if none came in time, or another reader has the consumer's batch.
+    /// The events, in sequence order; empty if none arrived in time or another reader holds the lease.
     #[schema(value_type = Vec<schemas::SequencedEvent>)]
     pub(super) events: Vec<Box<RawValue>>,
-    /// The number of the last of them: who acknowledges it acknowledges all.
+    /// The last sequence number in the batch; acknowledging it acknowledges the whole batch.
     pub(super) last_sequence: Option<u64>,
-    /// The time from which on another reader may take the batch over.
+    /// When the lease expires and another reader may take over the batch.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub(super) lease_until: Option<Timestamp>,
-    /// How often the first event was delivered without an acknowledgement, this time included: 2 or more tell of a reader
-    /// that ended.
+    /// The number of unacknowledged deliveries of the first event, including this one; 2 or more indicates that an earlier reader
+    /// stopped.
     pub(super) deliveries: u32,
-    /// The number of the stream's last event.
+    /// The stream's latest sequence number.
     pub(super) head_sequence: u64,
 }
 
-/// Where a consumer begins.
+/// A consumer's starting position.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub(super) enum StartRequest {
-    /// A place by its name.
+    /// A named position.
     Place(StartPlace),
-    /// The number of the first event, at most one more than the stream's last.
+    /// The first sequence number, at most the stream's head plus one.
     Number(u64),
 }
 
-/// A place in a stream.
+/// A position in a stream.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum StartPlace {
     /// Before the first event.
     Beginning,
-    /// Behind the last event.
+    /// After the last event.
     Now,
 }
 
@@ -108,7 +108,7 @@ impl StartRequest {
         match self {
             Self::Place(StartPlace::Beginning) => Ok(Start::Beginning),
             Self::Place(StartPlace::Now) => Ok(Start::Now),
-            Self::Number(0) => Err(ApiError::field("start", "events are numbered from 1 on")),
+            Self::Number(0) => Err(ApiError::field("start", "sequence numbers start at 1")),
             Self::Number(number) => Ok(Start::Number(number)),
         }
     }

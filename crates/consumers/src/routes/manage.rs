@@ -35,19 +35,19 @@ const ENTITY_ID_BYTES_MAX: usize = 512;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
-    /// The tenant that has them; the credential's own if absent. A credential for every tenant must name one.
+    /// The consumers' tenant. Defaults to the credential's; required if the credential covers all tenants.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// Only those of this store.
+    /// Filter by store.
     #[param(value_type = Option<String>, format = "uuid")]
     store_id: Option<StoreId>,
 }
 
-/// A consumer to make.
+/// A consumer to create.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewConsumerRequest {
-    /// Its name: 1 to 64 letters, digits, `.`, `-` and `_`, unique among the tenant's.
+    /// The name: 1 to 64 letters, digits, `.`, `-` and `_`, unique within the tenant.
     name: String,
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
@@ -55,11 +55,11 @@ pub(super) struct NewConsumerRequest {
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// `beginning`, `now`, or the number of the first event; the beginning if absent.
+    /// `beginning` (the default), `now`, or the first sequence number.
     start: Option<StartRequest>,
     /// Only events of this type.
     event_type: Option<String>,
-    /// Only events of these types, 16 at most; of every type if absent or empty.
+    /// Filter by up to 16 event types; all types if omitted or empty.
     event_types: Option<Vec<String>>,
     /// Only events about this type of entity.
     entity_type: Option<String>,
@@ -67,11 +67,11 @@ pub(super) struct NewConsumerRequest {
     entity_id: Option<String>,
 }
 
-/// A new place for a cursor.
+/// A new cursor position.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ResetRequest {
-    /// `beginning`, `now`, or the number of the first event that is delivered next.
+    /// `beginning`, `now`, or the next sequence number to deliver.
     start: StartRequest,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct DeletedConsumer {
     deleted: String,
 }
 
-/// The consumers that the principal may read, ascending by name.
+/// List the consumers that the credential can read, ordered by name.
 #[utoipa::path(get, path = "/api/v1/consumers", operation_id = "list_consumers", tag = "consumers", params(ListQuery),
     responses((status = 200, description = "The consumers with their lag", body = List<Consumer>)))]
 pub(super) async fn list(
@@ -103,12 +103,12 @@ pub(super) async fn list(
     Ok(Json(List { data: records.into_iter().map(|record| Consumer::of(record, now)).collect() }))
 }
 
-/// Make a consumer. One that is there with the same stream and filters is returned with its cursor, so that every reader may
-/// begin with this call.
+/// Create a consumer. If it already exists with the same stream and filters, it is returned with its cursor, so every reader can call
+/// this at startup.
 #[utoipa::path(post, path = "/api/v1/consumers", operation_id = "create_consumer", tag = "consumers",
     request_body = NewConsumerRequest, responses(
-    (status = 200, description = "The consumer, new or there already", body = Data<Consumer>),
-    (status = 409, description = "`ALREADY_EXISTS`: with another stream or other filters; `TOO_MANY_CONSUMERS`")))]
+    (status = 200, description = "The new or existing consumer", body = Data<Consumer>),
+    (status = 409, description = "`ALREADY_EXISTS` with a different stream or filters, or `TOO_MANY_CONSUMERS`")))]
 pub(super) async fn create(
     State(state): State<ConsumerRoutes>,
     principal: Principal,
@@ -125,7 +125,7 @@ pub(super) async fn create(
             entity_type: filter("entity_type", entity_type, ENTITY_TYPE_BYTES_MAX)?,
             entity_id: entity_id.map(|id| filter("entity_id", id, ENTITY_ID_BYTES_MAX)).transpose()?,
         }),
-        (None, Some(_)) => return Err(ApiError::field("entity_type", "an entity_id needs one")),
+        (None, Some(_)) => return Err(ApiError::field("entity_type", "is required with entity_id")),
         (None, None) => None,
     };
     let event_types = event_types(request.event_type, request.event_types.unwrap_or_default())?;
@@ -141,7 +141,7 @@ pub(super) async fn create(
     Ok(data(Consumer::of(record, state.line.clock.now())))
 }
 
-/// One consumer with its lag.
+/// Retrieve a consumer and its lag.
 #[utoipa::path(get, path = "/api/v1/consumers/{name}", operation_id = "get_consumer", tag = "consumers",
     params(("name" = String, Path, description = "The consumer"), OwnerQuery), responses(
     (status = 200, description = "The consumer", body = Data<Consumer>),
@@ -159,7 +159,7 @@ pub(super) async fn get(
 /// Delete a consumer with its cursor.
 #[utoipa::path(delete, path = "/api/v1/consumers/{name}", operation_id = "delete_consumer", tag = "consumers",
     params(("name" = String, Path, description = "The consumer"), OwnerQuery), responses(
-    (status = 200, description = "It is gone", body = Data<DeletedConsumer>),
+    (status = 200, description = "The consumer was deleted", body = Data<DeletedConsumer>),
     (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
 pub(super) async fn delete(
     State(state): State<ConsumerRoutes>,
@@ -173,10 +173,10 @@ pub(super) async fn delete(
     Ok(data(DeletedConsumer { deleted: record.key.name }))
 }
 
-/// Put a consumer's cursor somewhere else. The batch under way is taken from its reader.
+/// Move a consumer's cursor. The lease on any in-flight batch is revoked.
 #[utoipa::path(post, path = "/api/v1/consumers/{name}/reset", operation_id = "reset_consumer", tag = "consumers",
     params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = ResetRequest, responses(
-    (status = 200, description = "The consumer as it is now", body = Data<Consumer>),
+    (status = 200, description = "The updated consumer", body = Data<Consumer>),
     (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
 pub(super) async fn reset(
     State(state): State<ConsumerRoutes>,
@@ -199,7 +199,8 @@ fn named(name: String) -> Result<String, ApiError> {
     match begins_well && name.len() <= NAME_CHARS_MAX && name.chars().all(is_plain) {
         true => Ok(name),
         false => {
-            let problem = "take 1 to 64 letters, digits, `.`, `-` and `_`, the first one a letter or a digit";
+            let problem =
+                "must be 1 to 64 letters, digits, `.`, `-` and `_`, starting with a letter or digit";
             Err(ApiError::field("name", problem))
         }
     }
@@ -208,14 +209,14 @@ fn named(name: String) -> Result<String, ApiError> {
 /// The types of both members, ascending, so that their order makes no other consumer.
 fn event_types(one: Option<String>, several: Vec<String>) -> Result<Vec<String>, ApiError> {
     if one.is_some() && !several.is_empty() {
-        return Err(ApiError::field("event_types", "take it or event_type, not both"));
+        return Err(ApiError::field("event_types", "cannot be combined with event_type"));
     }
     if several.len() > EVENT_TYPES_MAX {
-        return Err(ApiError::field("event_types", format!("take {EVENT_TYPES_MAX} types at most")));
+        return Err(ApiError::field("event_types", format!("must have at most {EVENT_TYPES_MAX} types")));
     }
     let named = if one.is_some() { "event_type" } else { "event_types" };
     let types = one.into_iter().chain(several).map(|name| match name.contains(TYPE_SEPARATOR) {
-        true => Err(ApiError::field(named, "take types without control characters")),
+        true => Err(ApiError::field(named, "must not contain control characters")),
         false => filter(named, name, EVENT_TYPE_BYTES_MAX),
     });
     Ok(types.collect::<Result<BTreeSet<_>, _>>()?.into_iter().collect())
@@ -225,6 +226,8 @@ fn event_types(one: Option<String>, several: Vec<String>) -> Result<Vec<String>,
 fn filter(field: &str, value: String, bytes_max: usize) -> Result<String, ApiError> {
     match !value.is_empty() && value.len() <= bytes_max && !value.contains('\0') {
         true => Ok(value),
-        false => Err(ApiError::field(field, format!("take 1 to {bytes_max} bytes without a NUL character"))),
+        false => {
+            Err(ApiError::field(field, format!("must be 1 to {bytes_max} bytes without a NUL character")))
+        }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn routes() -> Routes<ConsumerRoutes> {
 #[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct OwnerQuery {
-    /// The tenant that has the consumer; the credential's own if absent. A credential for every tenant must name one.
+    /// The consumer's tenant. Defaults to the credential's; required if the credential covers all tenants.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
 }
@@ -71,7 +71,7 @@ fn owner_of(principal: &Principal, named: Option<TenantId>) -> Result<TenantId, 
     if principal.tenant_id == TenantId::NIL {
         return named.ok_or_else(|| {
             let message =
-                "tenant_id: name the tenant that has the consumer, since this credential is for all";
+                "tenant_id: specify the consumer's tenant, because this credential covers all tenants";
             ApiError::new(Code::MissingRequiredField, message).with_details(json!({ "field": "tenant_id" }))
         });
     }

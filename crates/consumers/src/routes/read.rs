@@ -40,29 +40,29 @@ const ANSWER_SECS: u64 = 10;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NextRequest {
-    /// Events at most, 100 if absent; no more than `consumers.batch_events_max`.
+    /// The maximum number of events. Defaults to 100; capped at `consumers.batch_events_max`.
     max_events: Option<usize>,
-    /// Bytes of payload, after which the batch ends; no more than `consumers.batch_bytes_max`.
+    /// The payload size in bytes after which the batch ends; capped at `consumers.batch_bytes_max`.
     max_bytes: Option<usize>,
     /// Seconds to wait for an event, 0 if absent; no more than `consumers.wait_secs_max`.
     wait_secs: Option<u64>,
     /// Seconds after which another reader may take the batch over, 30 if absent; no more than `consumers.lease_secs_max`.
     lease_secs: Option<u64>,
-    /// Whether each event comes with its receipt.
+    /// Whether to include each event's receipt.
     receipts: Option<bool>,
 }
 
-/// An event that a reader has worked on, with all before it.
+/// An acknowledgement of an event and all earlier ones.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AcknowledgeRequest {
     /// The batch's token.
     token: Uuid,
-    /// The event's number; the batch's `last_sequence` for all of it.
+    /// The event's sequence number; use `last_sequence` to acknowledge the whole batch.
     sequence_number: u64,
 }
 
-/// A batch that a reader gives back.
+/// A batch to release.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct GiveBackRequest {
@@ -76,7 +76,7 @@ impl NextRequest {
         let lease_secs = self.lease_secs.unwrap_or(LEASE_SECS_DEFAULT);
         if events_max == 0 || lease_secs == 0 {
             let field = if events_max == 0 { "max_events" } else { "lease_secs" };
-            return Err(ApiError::field(field, "is 0: take 1 or more"));
+            return Err(ApiError::field(field, "is 0; must be at least 1"));
         }
         Ok(BatchLimits {
             events_max: events_max.min(config.batch_events_max),
@@ -86,14 +86,13 @@ impl NextRequest {
     }
 }
 
-/// Take the next batch, under a lease.
+/// Lease the next batch.
 ///
-/// Events come in the stream's order, and one batch of a consumer is under way at a time: while a reader has one, the others wait
-/// for it. A batch that is not acknowledged goes to the next reader once its lease has run out, so that each event is delivered
-/// at least once.
+/// Events are delivered in stream order. A consumer has one batch in flight at a time, and other readers wait for it. An
+/// unacknowledged batch goes to the next reader when its lease expires, so each event is delivered at least once.
 #[utoipa::path(post, path = "/api/v1/consumers/{name}/next", operation_id = "next_consumer_batch", tag = "consumers",
     params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = NextRequest, responses(
-    (status = 200, description = "The batch; without events if none came in time", body = Data<ConsumerBatch>),
+    (status = 200, description = "The batch; empty if no events arrived in time", body = Data<ConsumerBatch>),
     (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
 pub(super) async fn next(
     State(state): State<ConsumerRoutes>,
@@ -133,13 +132,12 @@ pub(super) async fn next(
     Ok(data(ConsumerBatch { head_sequence: search.record().head, ..ConsumerBatch::default() }))
 }
 
-/// Acknowledge an event and all before it.
+/// Acknowledge an event and all earlier ones.
 ///
-/// The lease is renewed if the batch has more events, and ends with the last one. An event that is acknowledged already may be
-/// acknowledged again, which changes nothing.
+/// The lease is renewed if the batch has more events, and ends with the last one. Acknowledging an event again has no effect.
 #[utoipa::path(post, path = "/api/v1/consumers/{name}/ack", operation_id = "acknowledge_consumer_batch", tag = "consumers",
     params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = AcknowledgeRequest, responses(
-    (status = 200, description = "The consumer as it is now", body = Data<Consumer>),
+    (status = 200, description = "The updated consumer", body = Data<Consumer>),
     (status = 404, description = "`CONSUMER_NOT_FOUND`"),
     (status = 409, description = "`CONSUMER_LEASE_LOST`: another reader has taken the batch over, or the consumer was reset")))]
 pub(super) async fn acknowledge(
@@ -155,10 +153,10 @@ pub(super) async fn acknowledge(
     Ok(data(Consumer::of(record, state.line.clock.now())))
 }
 
-/// Give a batch back, so that the next reader gets it at once. A token that holds none changes nothing.
+/// Release a batch so that the next reader gets it immediately. Has no effect if the token holds no lease.
 #[utoipa::path(post, path = "/api/v1/consumers/{name}/nack", operation_id = "give_consumer_batch_back", tag = "consumers",
     params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = GiveBackRequest, responses(
-    (status = 200, description = "The consumer as it is now", body = Data<Consumer>),
+    (status = 200, description = "The updated consumer", body = Data<Consumer>),
     (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
 pub(super) async fn give_back(
     State(state): State<ConsumerRoutes>,
@@ -175,8 +173,7 @@ pub(super) async fn give_back(
 impl ConsumerRoutes {
     fn place_to_wait(&self, principal: &Principal) -> Result<Waiting, ApiError> {
         self.waiting.admit(principal.tenant_id).ok_or_else(|| {
-            let message = "this tenant's share of the requests that wait for events is in use: wait with fewer readers, \
-                           or raise consumers.waiting_max";
+            let message = "this tenant has used its share of long-polling requests: use fewer readers, or raise consumers.waiting_max";
             ApiError::new(Code::ServiceUnavailable, message)
         })
     }
@@ -193,7 +190,7 @@ impl ConsumerRoutes {
         };
         let texts = events.iter().map(|event| RawValue::from_string(event_json(event, receipts)));
         let events = texts.collect::<Result<_, _>>().map_err(|error| {
-            ApiError::new(Code::InternalError, format!("an event of the batch can't be written: {error}"))
+            ApiError::new(Code::InternalError, format!("an event in the batch cannot be serialized: {error}"))
         })?;
         Ok(ConsumerBatch {
             token: Some(batch.token),

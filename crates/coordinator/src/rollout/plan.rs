@@ -40,7 +40,7 @@ pub(crate) enum StepState {
     Done,
 }
 
-/// The change of one node.
+/// The rollout step for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterPlanStep)]
 pub(crate) struct Step {

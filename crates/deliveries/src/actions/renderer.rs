@@ -63,7 +63,7 @@ impl Renderer {
             let fields = source.fields()?;
             work(&mut Rendering::new(&fields))
         });
-        let broke_off = |_| Failure::of_event(FailureCode::TemplateFailed, "its rendering broke off");
+        let broke_off = |_| Failure::of_event(FailureCode::TemplateFailed, "rendering was aborted");
         rendering.await.map_err(broke_off)?
     }
 

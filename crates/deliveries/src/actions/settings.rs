@@ -35,7 +35,7 @@ impl<'a> SettingsReader<'a> {
         let unknown = config.keys().filter(|key| !known.contains(&key.as_str()) && *key != DEADLINE);
         let mut reader = Self { config, problems: Vec::new(), expression_count: 0 };
         for key in unknown.take(PROBLEMS_MAX) {
-            reader.refuse(key, format!("unknown; known are {}, {DEADLINE}", known.join(", ")));
+            reader.refuse(key, format!("unknown setting; expected one of {}, {DEADLINE}", known.join(", ")));
         }
         reader.number(DEADLINE, (1, DEADLINE_SECS_MAX), DEADLINE_SECS_MAX);
         reader
@@ -74,7 +74,7 @@ impl<'a> SettingsReader<'a> {
             }
             Value::String(text) => Some(text),
             _ => {
-                self.refuse(key, "must be a text");
+                self.refuse(key, "must be a string");
                 None
             }
         }
@@ -111,7 +111,7 @@ impl<'a> SettingsReader<'a> {
         let items = value.as_array().filter(|items| items.len() <= count_max);
         let texts = items.and_then(|items| items.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
         texts.unwrap_or_else(|| {
-            self.refuse(key, format!("must be a list of {count_max} texts at most"));
+            self.refuse(key, format!("must be a list of at most {count_max} strings"));
             Vec::new()
         })
     }

@@ -33,7 +33,7 @@ pub(crate) struct TemplateError(String);
 
 impl TemplateError {
     fn too_long() -> Self {
-        Self(format!("it comes to more than {OUTPUT_BYTES_MAX} bytes"))
+        Self(format!("the output is more than {OUTPUT_BYTES_MAX} bytes"))
     }
 }
 
@@ -170,7 +170,7 @@ impl Template {
             let value = rendering.evaluate(expression)?;
             rendering.charge_output(cost::text_bytes(&value, OUTPUT_BYTES_MAX + 1))?;
             return serde_json::to_value(&value)
-                .map_err(|error| TemplateError(format!("a value has no JSON: {error}")));
+                .map_err(|error| TemplateError(format!("a value cannot be serialized as JSON: {error}")));
         }
         self.render(rendering, |value, out| out.push_str(value)).map(serde_json::Value::String)
     }

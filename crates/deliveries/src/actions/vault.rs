@@ -81,8 +81,10 @@ impl Vault {
     /// That they were sealed with another key, for another organization's or another action, or were changed.
     pub(crate) fn open(&self, binding: SecretBinding, sealed: Option<&[u8]>) -> Result<Secrets, String> {
         let Some(sealed) = sealed else { return Ok(Secrets::new()) };
-        let wrong =
-            || "the secrets can't be opened: this node's key is not the one they were sealed with".to_owned();
+        let wrong = || {
+            "the secrets cannot be decrypted: this node's key is not the one they were encrypted with"
+                .to_owned()
+        };
         let (version, text) = sealed.split_first().ok_or_else(wrong)?;
         if ![VERSION, VERSION_WITHOUT_TENANT].contains(version) {
             return Err(wrong());

@@ -44,7 +44,7 @@ impl Body {
             return Some(Self::Event);
         };
         if key == "body_template" && reader.get("body").is_some() {
-            reader.refuse("body", "is the same as body_template: give one of them");
+            reader.refuse("body", "is an alias of body_template: specify only one");
         }
         let Value::String(text) = source else {
             return reader.json_template(key, source, names).map(|body| Self::Json(Arc::new(body)));
@@ -57,7 +57,8 @@ impl Body {
             Ok(source) => reader.json_template(key, &source, names).map(|body| Self::Json(Arc::new(body))),
             Err(error) => {
                 let problem = format!(
-                    "begins like JSON and is none ({error}); write expressions in quotes, \"{{{{ score }}}}\": one that stands alone keeps its type"
+                    "looks like JSON but is invalid ({error}); write expressions in quotes, \"{{{{ score }}}}\": a \
+                     standalone expression keeps its type"
                 );
                 reader.refuse(key, problem);
                 None

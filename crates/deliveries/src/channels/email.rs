@@ -69,12 +69,12 @@ impl EmailServer {
         let (url, from) = match (&config.smtp_url, &config.smtp_from) {
             (None, None) => return Ok(Self(None)),
             (Some(url), Some(from)) => (url.reveal(), from),
-            (Some(_), None) => return Err("smtp_from is missing: the sender of emails".to_owned()),
-            (None, Some(_)) => return Err("smtp_url is missing: the mail server".to_owned()),
+            (Some(_), None) => return Err("smtp_from is missing: set the sender address".to_owned()),
+            (None, Some(_)) => return Err("smtp_url is missing: set the mail server".to_owned()),
         };
         let from: Mailbox =
-            from.parse().map_err(|_| "smtp_from is no address, such as Bowline <events@mail.example>")?;
-        let problem = "smtp_url is no address, such as smtps://user:password@mail.example";
+            from.parse().map_err(|_| "smtp_from must be an address such as Bowline <events@mail.example>")?;
+        let problem = "smtp_url must be a URL such as smtps://user:password@mail.example";
         let address = Url::parse(url).map_err(|_| problem)?;
         let host = address.host_str().ok_or(problem)?;
         let port = address.port().unwrap_or(match (address.scheme(), address.query()) {
@@ -83,7 +83,7 @@ impl EmailServer {
             (_, None) => 25,
         });
         let builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(url);
-        let builder = builder.map_err(|error| format!("smtp_url can't be taken: {error}"))?;
+        let builder = builder.map_err(|error| format!("smtp_url is invalid: {error}"))?;
         let transport = builder.timeout(Some(COMMAND_TIME_MAX)).build();
         Ok(Self(Some(Relay { transport, from, destination: format!("{host}:{port}") })))
     }
@@ -153,7 +153,7 @@ impl EmailAction {
         let message = match message {
             Ok(message) => message,
             Err(error) => {
-                let problem = format!("no email can be made of it: {error}");
+                let problem = format!("cannot build the email: {error}");
                 return Outcome::Failed(Failure::of_event(FailureCode::TemplateFailed, problem));
             }
         };
@@ -208,7 +208,7 @@ fn failure(error: &SmtpError) -> Failure {
 fn receivers(reader: &mut SettingsReader<'_>) -> Option<Vec<Mailbox>> {
     let given = reader.texts("to", RECEIVERS_MAX);
     if given.is_empty() {
-        reader.refuse("to", format!("takes a list of 1 to {RECEIVERS_MAX} addresses"));
+        reader.refuse("to", format!("must be a list of 1 to {RECEIVERS_MAX} addresses"));
         return None;
     }
     let mut receivers = Vec::with_capacity(given.len());
@@ -216,7 +216,7 @@ fn receivers(reader: &mut SettingsReader<'_>) -> Option<Vec<Mailbox>> {
         match address.parse::<Mailbox>() {
             // A line's end would begin another header.
             Ok(receiver) if !address.contains(char::is_control) => receivers.push(receiver),
-            _ => reader.refuse(&format!("to[{index}]"), "is no email address"),
+            _ => reader.refuse(&format!("to[{index}]"), "is not a valid email address"),
         }
     }
     Some(receivers)

@@ -116,7 +116,7 @@ impl ReceiverLimits {
             }
             tokio::time::sleep(Duration::from_millis(random() % (5 << tried.min(5)))).await;
         }
-        Err(StoreError::Unavailable("too many processes send to one place at once".to_owned()))
+        Err(StoreError::Unavailable("too many processes are sending to one destination at once".to_owned()))
     }
 
     async fn look(&self, limit: &ReceiverLimit) -> Result<(Option<Timestamp>, Option<u64>), StoreError> {

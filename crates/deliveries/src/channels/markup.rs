@@ -121,7 +121,7 @@ impl Markdown<'_> {
         match markdown.open.last() {
             None => Ok(markdown.seen),
             Some(entity) => Err(format!(
-                "`{0}` is opened and never closed: write \\{0} for the mark itself",
+                "`{0}` is opened and never closed: write \\{0} for the literal character",
                 entity.end()
             )),
         }
@@ -165,7 +165,7 @@ impl Markdown<'_> {
         }
         let Some((entity, bytes)) = Entity::begun_by(self.rest) else {
             return Err(format!(
-                "`{letter}` has a meaning in MarkdownV2: write \\{letter} for the letter itself"
+                "`{letter}` is reserved in MarkdownV2: write \\{letter} for the literal character"
             ));
         };
         self.open.push(entity);
@@ -189,7 +189,7 @@ impl Markdown<'_> {
     fn skip_address(&mut self, entity: Entity) -> Result<(), String> {
         let Some(address) = self.rest.strip_prefix('(') else {
             return match entity {
-                Entity::Emoji => Err("`![…]` has no (tg://emoji?id=…) behind it".to_owned()),
+                Entity::Emoji => Err("`![…]` must be followed by (tg://emoji?id=…)".to_owned()),
                 _ => Ok(()),
             };
         };
@@ -205,7 +205,7 @@ impl Markdown<'_> {
                 _ => {}
             }
         }
-        Err("the address of a link is never closed by `)`".to_owned())
+        Err("a link's URL is never closed by `)`".to_owned())
     }
 }
 
@@ -236,7 +236,7 @@ fn parse_html(text: &str) -> Result<usize, String> {
         match letter {
             '<' => {
                 let end = end_of_tag(rest)
-                    .ok_or("`<` begins a tag that never ends: write &lt; for the letter itself")?;
+                    .ok_or("`<` begins a tag that never ends: write &lt; for the literal character")?;
                 let inner = &rest[1..end];
                 rest = &rest[end + 1..];
                 let is_end = inner.starts_with('/');
@@ -244,9 +244,7 @@ fn parse_html(text: &str) -> Result<usize, String> {
                     inner.trim_start_matches('/').split(char::is_whitespace).next().unwrap_or_default();
                 let name = name.to_ascii_lowercase();
                 if !TAGS.contains(&name.as_str()) {
-                    return Err(format!(
-                        "Telegram has no tag <{name}>: write &lt; for the letter `<` itself"
-                    ));
+                    return Err(format!("Telegram has no tag <{name}>: write &lt; for a literal `<`"));
                 }
                 if name == "span" && !is_end && !inner.contains("tg-spoiler") {
                     return Err("<span> needs class=\"tg-spoiler\"".to_owned());
@@ -254,7 +252,7 @@ fn parse_html(text: &str) -> Result<usize, String> {
                 if !is_end {
                     open.push(name);
                 } else if open.pop().as_ref() != Some(&name) {
-                    return Err(format!("</{name}> ends no tag, or another one than the last"));
+                    return Err(format!("</{name}> does not match the last opened tag"));
                 }
             }
             '&' => {

@@ -153,7 +153,7 @@ impl McpAction {
         };
         match rendered {
             Value::Object(arguments) => Ok(arguments),
-            _ => Err(failed("config.arguments_template: it comes to no object".to_owned())),
+            _ => Err(failed("config.arguments_template: the result is not an object".to_owned())),
         }
     }
 
@@ -302,7 +302,7 @@ fn judged(result: CallToolResult) -> Result<ReceiverAnswer, Failure> {
     }
     let mut failure = Failure::new(
         FailureCode::McpToolError,
-        "the tool says that it failed",
+        "the tool reported an error",
         Fault::Passing { retry_after: None },
     );
     failure.answered = answered;
@@ -318,7 +318,7 @@ fn not_initialized(error: &ClientInitializeError) -> Failure {
         }
         _ => Failure::passing(
             FailureCode::McpProtocol,
-            "the server does not speak a version of MCP that this node knows",
+            "the server does not use an MCP version that this node supports",
         ),
     }
 }
@@ -327,11 +327,13 @@ fn not_called(error: &ServiceError) -> Failure {
     match error {
         ServiceError::McpError(said) => of_server(said),
         ServiceError::TransportSend(error) => of_transport(error),
-        ServiceError::Timeout { .. } => Failure::passing(FailureCode::Timeout, "no result in time"),
+        ServiceError::Timeout { .. } => {
+            Failure::passing(FailureCode::Timeout, "timed out waiting for a result")
+        }
         ServiceError::TransportClosed => {
             Failure::passing(FailureCode::ConnectionLost, "the server closed the connection")
         }
-        _ => Failure::passing(FailureCode::McpProtocol, "the server's answer is none to a call of a tool"),
+        _ => Failure::passing(FailureCode::McpProtocol, "the server's response is not a tool call result"),
     }
 }
 
@@ -365,7 +367,7 @@ fn of_transport(error: &rmcp::transport::DynamicTransportError) -> Failure {
             format!("the response exceeds the limit of {max_size} bytes"),
         ),
         Some(_) => {
-            Failure::passing(FailureCode::McpProtocol, "the server's answer is none of streamable HTTP")
+            Failure::passing(FailureCode::McpProtocol, "the server's response is not valid streamable HTTP")
         }
         None => Failure::passing(FailureCode::ConnectionLost, "the connection to the server was lost"),
     }
@@ -394,12 +396,12 @@ fn server(
 ) -> Option<Server> {
     match (reader.get("server_url").is_some(), reader.get("command").is_some()) {
         (true, true) => {
-            reader.refuse("command", "and server_url exclude each other");
+            reader.refuse("command", "cannot be combined with server_url");
             None
         }
         (_, false) => {
             if reader.get("args").is_some() {
-                reader.refuse("args", "go with a command");
+                reader.refuse("args", "requires command");
             }
             plain_address(reader, "server_url", http).map(Server::Http)
         }
@@ -411,8 +413,7 @@ fn server(
             let command = reader.required("command", 1_024)?.to_owned();
             let args = reader.texts("args", ARGS_MAX);
             if !programs.allows(&command, &args) {
-                let problem =
-                    "with these args is no command line that the operator of this node lists in mcp_commands";
+                let problem = "with these args is not listed in this node's mcp_commands";
                 reader.refuse("command", problem);
                 return None;
             }
@@ -428,7 +429,7 @@ fn tool_name(reader: &mut SettingsReader<'_>) -> Option<String> {
     if name.chars().all(allowed) {
         return Some(name.to_owned());
     }
-    reader.refuse("tool_name", "may have letters, digits, `_`, `-`, `/` and `.`");
+    reader.refuse("tool_name", "may contain only letters, digits, `_`, `-`, `/` and `.`");
     None
 }
 
@@ -441,7 +442,10 @@ fn arguments(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Optio
             match json_value(text) {
                 Ok(value) if value.is_object() => parsed = value,
                 _ => {
-                    reader.refuse("arguments_template", "must be an object, or the JSON text of one");
+                    reader.refuse(
+                        "arguments_template",
+                        "must be an object, or a string containing a JSON object",
+                    );
                     return None;
                 }
             }

@@ -154,12 +154,12 @@ impl NatsAction {
         });
         let (subject, body) = rendered.await?;
         if let Some(problem) = subject_problem(&subject) {
-            let problem = format!("config.subject_template: it comes to a subject that {problem}");
+            let problem = format!("config.subject_template: the rendered subject {problem}");
             return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
         }
         let body = self.body.text(body, input).unwrap_or_default();
         let late = |_| {
-            let problem = format!("no answer within {} s", Self::TIME_MAX.as_secs());
+            let problem = format!("no response within {} s", Self::TIME_MAX.as_secs());
             Failure::passing(FailureCode::Timeout, problem)
         };
         let sent = self.send(http, &subject, body.as_bytes(), input);
@@ -214,10 +214,10 @@ fn subject_problem(subject: &str) -> Option<&'static str> {
         |letter: char| letter.is_whitespace() || letter.is_control() || matches!(letter, '*' | '>');
     match subject {
         _ if subject.len() > SUBJECT_BYTES_MAX => Some("is longer than 1,024 bytes"),
-        _ if subject.split('.').any(str::is_empty) => Some("has a part without letters"),
-        _ if subject.contains(is_barred) => Some("has a blank, or a wildcard of subscribers"),
+        _ if subject.split('.').any(str::is_empty) => Some("has an empty token"),
+        _ if subject.contains(is_barred) => Some("contains whitespace or a wildcard"),
         _ if RESERVED.iter().any(|start| subject.starts_with(start)) => {
-            Some("servers keep for themselves: take one that begins with neither `$` nor `_INBOX`")
+            Some("is reserved: it must not begin with `$` or `_INBOX`")
         }
         _ => None,
     }
@@ -234,8 +234,7 @@ fn server(reader: &mut SettingsReader<'_>, http: &GuardedClient) -> Option<Serve
             None
         }
     };
-    let problem =
-        "is no address of a NATS server, such as nats://nats.example:4222 or tls://nats.example:4222";
+    let problem = "must be a NATS server URL, such as nats://nats.example:4222 or tls://nats.example:4222";
     let given = Url::parse(text).ok().filter(|url| {
         matches!(url.scheme(), "nats" | "tls")
             && matches!(url.path(), "" | "/")
@@ -247,7 +246,7 @@ fn server(reader: &mut SettingsReader<'_>, http: &GuardedClient) -> Option<Serve
         return None;
     };
     if !given.username().is_empty() || given.password().is_some() {
-        reader.refuse("url", "must hold no user name and password: put them into `user` and `password`");
+        reader.refuse("url", "must not contain a user name or password: use `user` and `password`");
         return None;
     }
     // An HTTP address has one spelling for each host.
@@ -273,7 +272,7 @@ fn subject(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Option<
     let template = reader.template("subject_template", source, names)?;
     match subject_problem(&template.outline("value")) {
         Some(problem) => {
-            reader.refuse("subject_template", format!("comes to a subject that {problem}"));
+            reader.refuse("subject_template", format!("renders a subject that {problem}"));
             None
         }
         None => Some((Arc::new(template), source.to_owned())),
@@ -284,7 +283,7 @@ fn login(reader: &mut SettingsReader<'_>) -> Login {
     let mut text = |key: &str| reader.text(key, LOGIN_BYTES_MAX).map(str::to_owned);
     let (user, password, token) = (text("user"), text("password"), text("auth_token"));
     if password.is_some() && user.is_none() {
-        reader.refuse("user", "is missing: it goes with the password");
+        reader.refuse("user", "is required with a password");
     }
     Login { user, password: password.map(Secret::new), token: token.map(Secret::new) }
 }

@@ -244,7 +244,7 @@ fn template(
     let source = reader.required(key, TEMPLATE_BYTES_MAX)?;
     let template = reader.template(key, source, names)?;
     if units(&template.outline("")) > units_max {
-        reader.refuse(key, format!("its own text is longer than {units_max} letters"));
+        reader.refuse(key, format!("its literal text is longer than {units_max} characters"));
         return None;
     }
     Some(Arc::new(template))
@@ -259,12 +259,11 @@ fn pager_event(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Opt
         Some(_) => Some(template(reader, "dedup_key_template", names, DEDUP_KEY_UNITS_MAX)?),
     };
     if dedup_key.is_none() && action != EVENT_ACTIONS[0] {
-        reader
-            .refuse("dedup_key_template", "is missing: it names the event that is acknowledged or resolved");
+        reader.refuse("dedup_key_template", "is required to identify the event to acknowledge or resolve");
     }
     let key = reader.required("routing_key", 32)?;
     if key.len() != 32 || !key.bytes().all(|letter| letter.is_ascii_alphanumeric()) {
-        reader.refuse("routing_key", "is no integration key of 32 letters and digits");
+        reader.refuse("routing_key", "must be an integration key of 32 letters and digits");
         return None;
     }
     Some(PagerEvent { routing_key: Secret::new(key), severity, source, action, dedup_key })

@@ -26,7 +26,7 @@ impl Programs {
         // `/proc/PID/environ`, `mem` and `fd` then belong to root, and no debugger attaches. No memory is dumped in a crash.
         if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
             let problem =
-                "Actions start no programs: the kernel does not close this process' environment to them";
+                "Actions start no programs: the kernel cannot hide this process's environment from them";
             tracing::error!(component = "triggers", %error, "{problem}");
             return None;
         }

@@ -28,11 +28,11 @@ impl SigningSecret {
     /// # Errors
     /// The problem, without a part of the secret.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let encoded = text.strip_prefix("whsec_").ok_or("a secret is `whsec_` and base64")?;
-        let bytes = STANDARD.decode(encoded).map_err(|_| "what follows `whsec_` is not base64")?;
+        let encoded = text.strip_prefix("whsec_").ok_or("a secret must be `whsec_` followed by base64")?;
+        let bytes = STANDARD.decode(encoded).map_err(|_| "the text after `whsec_` is not base64")?;
         let bytes = Zeroizing::new(bytes);
         if !(24..=64).contains(&bytes.len()) {
-            return Err(format!("a secret has 24 to 64 bytes, this one {}", bytes.len()));
+            return Err(format!("a secret must have 24 to 64 bytes, found {}", bytes.len()));
         }
         Ok(Self(bytes))
     }
@@ -47,7 +47,7 @@ const TOLERANCE_SECS: u64 = 300;
 /// That the system has no randomness.
 pub fn new_signing_secret() -> Result<String, String> {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|error| format!("no randomness: {error}"))?;
+    getrandom::fill(&mut bytes).map_err(|error| format!("random number generation failed: {error}"))?;
     Ok(format!("whsec_{}", STANDARD.encode(bytes)))
 }
 
@@ -72,9 +72,9 @@ impl ArrivedWebhook<'_> {
     pub fn verify(&self, secret: &str, now: Timestamp) -> Result<(), String> {
         let secret = SigningSecret::parse(secret)?;
         let timestamp: i64 =
-            self.timestamp.parse().map_err(|_| "webhook-timestamp is no number".to_owned())?;
+            self.timestamp.parse().map_err(|_| "webhook-timestamp is not a number".to_owned())?;
         if (now.micros() / 1_000_000).abs_diff(timestamp) > TOLERANCE_SECS {
-            return Err("webhook-timestamp is too far from now".to_owned());
+            return Err("webhook-timestamp is too far from the current time".to_owned());
         }
         let given =
             self.signature.split(' ').filter_map(|one| STANDARD.decode(one.strip_prefix("v1,")?).ok());
@@ -82,7 +82,11 @@ impl ArrivedWebhook<'_> {
         let is_ours = |given: Vec<u8>| {
             mac(&secret, self.id, timestamp, self.body).is_some_and(|mac| mac.verify_slice(&given).is_ok())
         };
-        given.into_iter().any(is_ours).then_some(()).ok_or_else(|| "no signature is this secret's".to_owned())
+        given
+            .into_iter()
+            .any(is_ours)
+            .then_some(())
+            .ok_or_else(|| "no signature matches this secret".to_owned())
     }
 }
 

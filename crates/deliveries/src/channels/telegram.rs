@@ -94,7 +94,7 @@ impl TelegramAction {
     pub(crate) fn problems(&self) -> Vec<FieldProblem> {
         let problem = match self.markup.parse(&self.message.outline(VALUE)) {
             Ok(seen) if seen <= MESSAGE_UNITS_MAX => return Vec::new(),
-            Ok(_) => format!("its own text is longer than {MESSAGE_UNITS_MAX} letters"),
+            Ok(_) => format!("its literal text is longer than {MESSAGE_UNITS_MAX} characters"),
             Err(problem) => problem,
         };
         vec![FieldProblem::new("config.message_template", problem)]
@@ -232,7 +232,7 @@ fn judged(answer: &HttpAnswer, now: Timestamp) -> Result<ReceiverAnswer, Refused
         return Ok(answered);
     }
     let code = said["error_code"].as_u64().unwrap_or_else(|| u64::from(answer.status.as_u16()));
-    let description = said["description"].as_str().unwrap_or("no answer of the Bot API");
+    let description = said["description"].as_str().unwrap_or("not a valid Bot API response");
     let fault = match code {
         408 | 429 | 500..=599 => {
             let after = said["parameters"]["retry_after"].as_u64();
@@ -314,7 +314,7 @@ pub(super) fn first_units(text: &str, units_max: usize) -> &str {
 }
 
 fn chat_id(reader: &mut SettingsReader<'_>) -> Option<String> {
-    const PROBLEM: &str = "must be a chat's number, or the @name of a public channel";
+    const PROBLEM: &str = "must be a numeric chat ID, or the @name of a public channel";
     if let Some(number) = reader.get("chat_id").and_then(Value::as_i64) {
         return Some(number.to_string());
     }
@@ -358,7 +358,7 @@ fn bot_token(reader: &mut SettingsReader<'_>) -> Option<Secret> {
             && key.chars().all(allowed)
     });
     if !is_token {
-        reader.refuse("bot_token", "is no token of a bot, such as 123456:ABC-DEF");
+        reader.refuse("bot_token", "must be a bot token, such as 123456:ABC-DEF");
         return None;
     }
     Some(Secret::new(text))

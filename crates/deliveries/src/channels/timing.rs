@@ -43,7 +43,7 @@ fn schedule(reader: &mut SettingsReader<'_>) -> Option<Vec<u64>> {
     let pauses = items.and_then(|items| items.iter().map(pause).collect::<Option<Vec<_>>>());
     if pauses.is_none() {
         let problem =
-            format!("must be a list of 1 to {PAUSES_MAX} pauses of {PAUSE_SECS_MAX} seconds at most");
+            format!("must be a list of 1 to {PAUSES_MAX} delays of at most {PAUSE_SECS_MAX} seconds each");
         reader.refuse("retry_secs", problem);
     }
     pauses

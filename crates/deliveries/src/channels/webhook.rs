@@ -251,10 +251,7 @@ fn constant_url(reader: &mut SettingsReader<'_>, url: &Template, base: &Url) -> 
         url.is_constant().then(|| render_url(url, base, &mut Rendering::new(&Fields::default())))?;
     if rendered.is_err() {
         let bytes_max = 2 * URL_BYTES_MAX;
-        reader.refuse(
-            "url",
-            format!("must be an address of at most {bytes_max} bytes when it is percent-encoded"),
-        );
+        reader.refuse("url", format!("must be a URL of at most {bytes_max} bytes when percent-encoded"));
     }
     rendered.ok().map(Box::new)
 }
@@ -264,12 +261,12 @@ fn render_url(url: &Template, base: &Url, rendering: &mut Rendering<'_>) -> Resu
     let failed =
         |problem: String| Failure::of_event(FailureCode::TemplateFailed, format!("config.url: {problem}"));
     let text = url.render(rendering, escape::percent).map_err(|error| failed(error.to_string()))?;
-    let url = Url::parse(&text).map_err(|_| failed("it comes to no address".to_owned()))?;
+    let url = Url::parse(&text).map_err(|_| failed("the rendered URL is invalid".to_owned()))?;
     if url.origin() != base.origin() || url.as_str().len() > 2 * URL_BYTES_MAX {
-        return Err(failed("it comes to another receiver's address, or to a very long one".to_owned()));
+        return Err(failed("the rendered URL points to a different receiver or is too long".to_owned()));
     }
     if has_dot_segments(&text) {
-        return Err(failed("a value is `.` or `..`, which would lead elsewhere".to_owned()));
+        return Err(failed("a value is `.` or `..`, which would change the path".to_owned()));
     }
     Ok(url)
 }
@@ -286,7 +283,7 @@ pub(crate) fn plain_address(reader: &mut SettingsReader<'_>, key: &str, http: &G
     match Url::parse(text) {
         Ok(url) => judged(reader, key, url, http),
         Err(error) => {
-            reader.refuse(key, format!("is no address: {error}"));
+            reader.refuse(key, format!("is not a valid URL: {error}"));
             None
         }
     }
@@ -294,7 +291,7 @@ pub(crate) fn plain_address(reader: &mut SettingsReader<'_>, key: &str, http: &G
 
 fn judged(reader: &mut SettingsReader<'_>, key: &str, url: Url, http: &GuardedClient) -> Option<Url> {
     if !url.username().is_empty() || url.password().is_some() {
-        reader.refuse(key, "must hold no user name and password; put them into the header Authorization");
+        reader.refuse(key, "must not contain a user name or password; use the Authorization header");
         return None;
     }
     match http.check(&url) {
@@ -336,7 +333,7 @@ fn address(
     match Url::parse(base) {
         Ok(base) => judged(reader, "url", base, http).map(|base| (Arc::new(template), base)),
         Err(error) => {
-            reader.refuse("url", format!("is no address: {error}"));
+            reader.refuse("url", format!("is not a valid URL: {error}"));
             None
         }
     }
@@ -354,7 +351,7 @@ fn headers(reader: &mut SettingsReader<'_>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let Some(value) = reader.get("headers") else { return headers };
     let Some(given) = value.as_object().filter(|given| given.len() <= HEADERS_MAX) else {
-        reader.refuse("headers", format!("must be an object of {HEADERS_MAX} headers at most"));
+        reader.refuse("headers", format!("must be an object with at most {HEADERS_MAX} headers"));
         return headers;
     };
     for (name, value) in given {
@@ -365,7 +362,7 @@ fn headers(reader: &mut SettingsReader<'_>) -> HeaderMap {
             continue;
         }
         let Ok(header) = HeaderName::from_bytes(lower.as_bytes()) else {
-            reader.refuse(&key, "is no name of a header");
+            reader.refuse(&key, "is not a valid header name");
             continue;
         };
         let value = value.as_str().filter(|value| value.len() <= HEADER_BYTES_MAX);
@@ -374,9 +371,8 @@ fn headers(reader: &mut SettingsReader<'_>) -> HeaderMap {
                 value.set_sensitive(true);
                 headers.insert(header, value);
             }
-            None => {
-                reader.refuse(&key, format!("must be a text of {HEADER_BYTES_MAX} visible letters at most"))
-            }
+            None => reader
+                .refuse(&key, format!("must be a string of at most {HEADER_BYTES_MAX} printable characters")),
         }
     }
     headers
@@ -399,7 +395,7 @@ fn expected(reader: &mut SettingsReader<'_>) -> Vec<u16> {
     };
     let codes = items.and_then(|items| items.iter().map(code).collect::<Option<Vec<_>>>());
     codes.unwrap_or_else(|| {
-        let problem = format!("must be a list of {STATUS_CODES_MAX} numbers from 200 to 599 at most");
+        let problem = format!("must be a list of at most {STATUS_CODES_MAX} status codes from 200 to 599");
         reader.refuse("expected_status_codes", problem);
         Vec::new()
     })

@@ -22,28 +22,29 @@ pub(super) fn queue_depth(facts: &DeliveryFacts) -> Finding {
     let waiting = actions.waiting;
     let finding = if waiting >= threshold::QUEUE_FAIL {
         Finding::fail(
-            "so many jobs wait that matching is held for the organizations with the most (QUEUE_CRITICAL_DEPTH); nothing is lost, and it goes on by itself",
+            "the queue is so deep that matching is paused for the organizations with the most jobs \
+             (QUEUE_CRITICAL_DEPTH); nothing is lost, and it resumes automatically",
             MORE_WORKERS,
         )
     } else if let Some(stalled) = stalled(actions, facts.now) {
         stalled
     } else if waiting > threshold::QUEUE_WARN {
-        Finding::warn("jobs come faster than they are delivered (QUEUE_HIGH_DEPTH)", MORE_WORKERS)
+        Finding::warn("jobs arrive faster than they are delivered (QUEUE_HIGH_DEPTH)", MORE_WORKERS)
     } else if waiting >= threshold::QUEUE_USUAL {
-        Finding::ok("more jobs wait than on an ordinary day")
+        Finding::ok("more jobs are waiting than usual")
     } else if actions.oldest_due_at.is_some_and(|due| secs_since(due, facts.now) >= threshold::OVERDUE_SECS) {
         Finding::warn(
             "jobs have been due for minutes while others are delivered",
             "find them with bowline deliveries list --state waiting; check their receiver's speed, or add workers",
         )
     } else {
-        Finding::ok("jobs do not pile up")
+        Finding::ok("there is no job backlog")
     };
     let finding = finding
         .held_against("jobs that wait", waiting, threshold::QUEUE_WARN)
-        .with("in workers' hands", actions.running);
+        .with("running", actions.running);
     match actions.oldest_due_at {
-        Some(due) => finding.with("seconds that one has been due", secs_since(due, facts.now).max(0)),
+        Some(due) => finding.with("longest overdue, s", secs_since(due, facts.now).max(0)),
         None => finding,
     }
 }
@@ -55,12 +56,11 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
     };
     if actions.secrets_unreadable > 0 {
         return Finding::fail(
-            "jobs wait since a worker could not open the secrets of their actions: it has another key than the process that \
-             sealed them",
-            "set BOWLINE_SECRETS_KEY (triggers.secrets_key) to the same in every process of this store and restart them; the \
-             jobs go on by themselves",
+            "jobs are waiting because a worker could not decrypt their action secrets: its key differs from the one that encrypted them",
+            "set BOWLINE_SECRETS_KEY (triggers.secrets_key) to the same value in every process of this store and restart \
+             them; the jobs resume automatically",
         )
-        .held_against("jobs left to other workers, of those looked at", actions.secrets_unreadable, 1);
+        .held_against("sampled jobs left to other workers", actions.secrets_unreadable, 1);
     }
     let attempts: u64 = actions.attempts.iter().map(|one| one.attempts).sum();
     let failed: u64 = actions.attempts.iter().map(|one| one.failed).sum();
@@ -68,18 +68,17 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
         return stalled;
     }
     if attempts == 0 {
-        return Finding::nothing("nothing was delivered in the last 15 minutes, and nothing had to be");
+        return Finding::nothing("no deliveries were due in the last 15 minutes");
     }
     let percent = failed.saturating_mul(100) / attempts;
     let enough = attempts >= threshold::ATTEMPTS_MIN;
-    let fix = "read the receiver's answers with bowline deliveries list, and fix the receiver; waiting jobs are retried \
-               by themselves";
+    let fix = "inspect the receiver's responses with bowline deliveries list, and fix the receiver; waiting jobs are retried automatically";
     // A worker with another key than the gateway's can't open secrets.
     let finding = if actions.attempts.iter().any(|one| one.secrets_unreadable > 0) {
         Finding::fail(
-            "in the last 15 minutes a worker could not open the secrets of actions: it had another key than the process that sealed them",
-            "set BOWLINE_SECRETS_KEY (triggers.secrets_key) to the same in every process of this store and restart them; then \
-             bowline deliveries retry --all",
+            "in the last 15 minutes a worker could not decrypt action secrets: its key differed from the one that encrypted them",
+            "set BOWLINE_SECRETS_KEY (triggers.secrets_key) to the same value in every process of this store and restart \
+             them; then bowline deliveries retry --all",
         )
     } else if enough && percent > threshold::FAILED_FAIL_PERCENT {
         Finding::fail("most deliveries fail", fix)
@@ -89,11 +88,11 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
         Finding::ok("deliveries succeed")
     };
     let finding = finding
-        .held_against("failed of the last 15 minutes, %", percent, threshold::FAILED_WARN_PERCENT)
+        .held_against("failed in the last 15 minutes, %", percent, threshold::FAILED_WARN_PERCENT)
         .with("attempts looked at", attempts);
     let worst = actions.attempts.iter().filter(|one| one.failed > 0).take(NAMED_MAX);
     worst.fold(finding, |finding, one| {
-        let error = one.error.as_deref().unwrap_or("no reason was kept");
+        let error = one.error.as_deref().unwrap_or("no reason was recorded");
         // An action that can't be made ready has no receiver.
         let to = if one.destination.is_empty() { "before sending" } else { &one.destination };
         finding.with(to.to_owned(), format!("{} of {} failed: {error}", one.failed, one.attempts))
@@ -107,7 +106,7 @@ fn stalled(actions: &ActionFacts, now: Timestamp) -> Option<Finding> {
     let secs = secs_since(since, now);
     (secs >= threshold::STILL_SECS).then(|| {
         Finding::fail(
-            "jobs are due and no worker delivers them",
+            "jobs are due, but no worker is delivering them",
             "docker compose up -d --force-recreate action-workers (systemctl restart bowline-action-workers@1)",
         )
         .held_against("seconds without an attempt", secs, threshold::STILL_SECS)
@@ -120,9 +119,9 @@ pub(super) fn job_letters(facts: &DeliveryFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     let finding = match actions.dead {
-        0 => Finding::ok("no job was given up"),
+        0 => Finding::ok("no jobs are dead letters"),
         _ => Finding::warn(
-            "jobs were given up after as many tries as the settings say",
+            "jobs became dead letters after the configured number of attempts",
             "bowline deliveries list --state dead; fix the cause, then bowline deliveries retry --all",
         ),
     };
@@ -139,12 +138,12 @@ pub(super) fn breakers(facts: &DeliveryFacts) -> Finding {
     }
     let owners = facts.owners.as_ref().map_or(0, |owners| *owners);
     let open = breakers.iter().filter(|breaker| breaker.kind != DESTINATION).count() as u64;
-    let fix = "fix the receiver: a probe each minute notices it; or bowline triggers breaker TRIGGER_ID --reset, \
-               and bowline deliveries breakers --reset-all";
+    let fix = "fix the receiver, which is probed every minute; or run bowline triggers breaker TRIGGER_ID --reset and bowline \
+     deliveries breakers --reset-all";
     let finding = if owners > 0 && open >= owners {
-        Finding::fail("the circuit breakers of all triggers are open: no action is carried out", fix)
+        Finding::fail("the circuit breakers of all triggers are open: no actions are running", fix)
     } else {
-        Finding::warn("circuit breakers are open: jobs behind them wait", fix)
+        Finding::warn("circuit breakers are open: their jobs are waiting", fix)
     };
     let finding = finding.held_against("circuit breakers that are not closed", breakers.len(), 1);
     breakers.iter().take(NAMED_MAX).fold(finding, |finding, breaker| {

@@ -7,11 +7,11 @@ use super::{DeliveryFacts, threshold};
 
 pub(super) fn redis(facts: &DeliveryFacts) -> Finding {
     let redis = match &facts.redis {
-        None => return Finding::nothing("no Redis is named (REDIS_URL): workers ask the database"),
+        None => return Finding::nothing("Redis is not configured (REDIS_URL): workers poll the database"),
         Some(Err(problem)) => {
             return Finding::fail(
                 format!(
-                    "Redis does not answer: {problem}; workers ask the database meanwhile, and no job is lost"
+                    "Redis does not respond: {problem}; workers are polling the database instead, and no job is lost"
                 ),
                 "docker compose up -d redis (systemctl start redis-server)",
             );
@@ -20,10 +20,10 @@ pub(super) fn redis(facts: &DeliveryFacts) -> Finding {
     };
     let finding = match redis.memory_bytes > threshold::REDIS_BYTES {
         true => Finding::warn(
-            "Redis uses much memory",
-            "redis-cli LLEN action_jobs tells how many jobs it has; then docker compose up -d --scale action-workers=3",
+            "Redis memory usage is high",
+            "count its jobs with redis-cli LLEN action_jobs; then docker compose up -d --scale action-workers=3",
         ),
-        false => Finding::ok("Redis answers and has memory left"),
+        false => Finding::ok("Redis responds and has free memory"),
     };
     finding.held_against("memory, bytes", redis.memory_bytes, threshold::REDIS_BYTES)
 }

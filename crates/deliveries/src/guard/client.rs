@@ -267,7 +267,7 @@ impl GuardedClient {
     async fn send_once(&self, request: &HttpRequest, until: Instant) -> Result<HttpAnswer, Failure> {
         let client = self.client(&request.url)?;
         let late = |_| {
-            let problem = format!("no answer within {} ms", request.time_max.as_millis());
+            let problem = format!("no response within {} ms", request.time_max.as_millis());
             Failure::passing(FailureCode::Timeout, problem)
         };
         if let Some(transport) = &self.transport {
@@ -316,7 +316,7 @@ async fn carry(transport: &dyn Transport, request: &HttpRequest) -> Result<HttpA
     let CarriedAnswer { status, body } =
         answer.map_err(|lost| Failure::passing(FailureCode::ConnectionLost, lost.to_string()))?;
     let status = StatusCode::from_u16(status)
-        .map_err(|_| Failure::passing(FailureCode::ConnectionLost, "the answer has no HTTP status"))?;
+        .map_err(|_| Failure::passing(FailureCode::ConnectionLost, "the response has no HTTP status"))?;
     Ok(HttpAnswer { status, headers: HeaderMap::new(), body, is_whole: true })
 }
 
@@ -355,7 +355,10 @@ fn built(client: &LazyClient, builder: impl FnOnce() -> ClientBuilder) -> Result
     }
     let made = builder().build().map_err(|error| {
         let cause = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-        Failure::passing(FailureCode::Internal, format!("no HTTP client for deliveries: {cause}"))
+        Failure::passing(
+            FailureCode::Internal,
+            format!("cannot create the HTTP client for deliveries: {cause}"),
+        )
     })?;
     Ok(client.get_or_init(|| made))
 }
@@ -373,16 +376,20 @@ fn redirected(request: &HttpRequest, answer: &HttpAnswer) -> Result<Option<Url>,
     let location = answer.headers.get(LOCATION).filter(|_| is_followed);
     let Some(location) = location.and_then(|value| value.to_str().ok()) else { return Ok(None) };
     let next = request.url.join(location);
-    let next =
-        next.map_err(|_| Failure::new(FailureCode::Redirects, "a redirect to no address", Fault::Refused))?;
+    let next = next
+        .map_err(|_| Failure::new(FailureCode::Redirects, "a redirect to an invalid URL", Fault::Refused))?;
     if request.url.scheme() == "https" && next.scheme() != "https" {
-        return Err(Failure::new(FailureCode::Redirects, "a redirect from https to less", Fault::Refused));
+        return Err(Failure::new(
+            FailureCode::Redirects,
+            "a redirect from https to an insecure scheme",
+            Fault::Refused,
+        ));
     }
     Ok(Some(next))
 }
 
 fn blocked(why: &str) -> Failure {
-    Failure::of_action(FailureCode::AddressBlocked, format!("the address may not be reached: {why} allowed"))
+    Failure::of_action(FailureCode::AddressBlocked, format!("the address is blocked: {why} allowed"))
 }
 
 /// Why a request got no answer.
@@ -390,10 +397,7 @@ pub(crate) fn not_sent(error: &reqwest::Error) -> Failure {
     let mut cause: &dyn std::error::Error = error;
     while let Some(source) = cause.source() {
         if let Some(Blocked(why)) = source.downcast_ref() {
-            return Failure::of_action(
-                FailureCode::AddressBlocked,
-                format!("the address may not be reached: {why}"),
-            );
+            return Failure::of_action(FailureCode::AddressBlocked, format!("the address is blocked: {why}"));
         }
         cause = source;
     }
@@ -401,7 +405,7 @@ pub(crate) fn not_sent(error: &reqwest::Error) -> Failure {
         error if error.is_timeout() => FailureCode::Timeout,
         error if error.is_connect() => FailureCode::Connect,
         error if error.is_builder() => {
-            return Failure::of_action(FailureCode::Request, "no request can be made of the action");
+            return Failure::of_action(FailureCode::Request, "cannot build a request from the action");
         }
         _ => FailureCode::ConnectionLost,
     };

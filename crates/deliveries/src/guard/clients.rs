@@ -72,14 +72,14 @@ fn entries(
     if by_organization.len() > ORGANIZATIONS_MAX {
         let count = by_organization.len();
         return Err(format!(
-            "allow_by_organization has {count} organizations: take {ORGANIZATIONS_MAX} at most"
+            "allow_by_organization has {count} organizations; the maximum is {ORGANIZATIONS_MAX}"
         ));
     }
     let mut named = HashSet::new();
     let mut read = |(index, own): (usize, &OrganizationAllow)| {
         let problem = |problem: String| format!("allow_by_organization[{index}]: {problem}");
         if !named.insert(own.organization) {
-            return Err(problem(format!("{} is there twice", own.organization)));
+            return Err(problem(format!("{} is listed twice", own.organization)));
         }
         let mut entries = own.allow.clone();
         // Parsed alone first, so that an error names this setting and not the common one.
@@ -110,6 +110,6 @@ mod tests {
         assert!(!reaches(stranger, "http://127.0.0.1/") && reaches(stranger, "http://10.0.0.1/"));
         assert!(Clients::check(&[], &[own(ours, "::1"), own(ours, "::1")]).unwrap_err().contains("twice"));
         let many: Vec<_> = (0..=ORGANIZATIONS_MAX).map(|_| own(TenantId::random(), "::1")).collect();
-        assert!(Clients::check(&[], &many).unwrap_err().contains("100 at most"));
+        assert!(Clients::check(&[], &many).unwrap_err().contains("the maximum is 100"));
     }
 }

@@ -19,7 +19,7 @@ impl GuardedClient {
     /// An address that may not be reached, or at which nobody answers.
     pub(crate) async fn connect(&self, place: &Url) -> Result<TcpStream, Failure> {
         if self.transport.is_some() {
-            return Err(Failure::passing(FailureCode::Connect, "this network carries nothing but HTTP"));
+            return Err(Failure::passing(FailureCode::Connect, "this network supports only HTTP"));
         }
         let late = |_| {
             let problem = format!("no connection within {} s", CONNECT_TIME_MAX.as_secs());
@@ -51,7 +51,7 @@ impl GuardedClient {
         }
         Err(problem.map_or_else(
             || {
-                let told = format!("the address may not be reached: {host} is {why}");
+                let told = format!("the address is blocked: {host} is {why}");
                 Failure::of_action(FailureCode::AddressBlocked, told)
             },
             away,

@@ -43,7 +43,7 @@ impl ReadyOwner {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OwnerError {
     /// No part of this process has owners of that kind.
-    #[error("this process knows no owners of the kind {0}")]
+    #[error("this process does not support the owner kind {0}")]
     UnknownKind(OwnerKind),
     /// The store did not answer.
     #[error(transparent)]

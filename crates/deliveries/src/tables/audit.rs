@@ -24,11 +24,11 @@ impl QueueFault {
     /// The expected state of the row, for the finding.
     pub const fn expected(self) -> &'static str {
         match self {
-            Self::State => "a state that the rest of the job's row bears out",
+            Self::State => "a state consistent with the rest of the job's row",
             Self::NoSuccess => "a success among the attempts of a delivered job",
             Self::StrayAttempt => "an attempt that a job has begun",
-            Self::Owner => "an owner of a kind with a name of 1 to 20 lower-case letters",
-            Self::Breaker => "a circuit breaker whose row bears out its state",
+            Self::Owner => "an owner kind of 1 to 20 lower-case letters",
+            Self::Breaker => "a circuit breaker state consistent with its row",
         }
     }
 }

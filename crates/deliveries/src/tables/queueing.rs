@@ -32,7 +32,7 @@ pub(crate) const EVENT_RETRACTED: &str = "the chain took its event back";
 
 /// Why a job was given up whose organization has too many waiting ones.
 pub(crate) fn tenant_queue_full(waiting_max: u64) -> String {
-    format!("TENANT_QUEUE_FULL: more than {waiting_max} jobs of the organization wait")
+    format!("TENANT_QUEUE_FULL: the organization has more than {waiting_max} waiting jobs")
 }
 
 /// Why a job was given up that no circuit breaker let pass.
@@ -40,7 +40,7 @@ pub(crate) const BARRED_TOO_LONG: &str = "BARRED_TOO_LONG: its circuit breaker s
 
 /// Why a job was given up on which two processes ended.
 pub(crate) const WORKER_DIED: &str =
-    "WORKER_DIED: two processes in a row ended, or lost the database, while they had the job";
+    "WORKER_DIED: two consecutive processes exited or lost their database connection while running the job";
 
 /// When new jobs are inserted, and whether they count as handed over from then on.
 #[derive(Debug, Clone, Copy)]

@@ -217,7 +217,7 @@ impl AttemptRunner {
                     component = "triggers", trigger_id = %id, %action_id, destination = job.destination(),
                     "Action disabled: its receiver is gone for good (410)"
                 );
-                failure.message.push_str(": gone for good, the action is disabled now");
+                failure.message.push_str(": permanently gone, so the action was disabled");
             }
             Ok(false) => {}
             // The next answer of this kind does it.
@@ -348,7 +348,7 @@ async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>,
     let time_max = action.kind.time_max() + SLACK;
     let outcome = match tokio::time::timeout(time_max, runner.context.actions.deliver(action, &input)).await {
         Ok(outcome) => outcome,
-        Err(_) => Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not end")),
+        Err(_) => Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not finish")),
     };
     let attributes =
         vec![("server.address", action.destination.clone()), ("bowline.delivery", input.job_id.to_string())];

@@ -116,7 +116,7 @@ impl ReportWriter {
                 pause = (pause * 2).min(PAUSE_MAX);
             } else if report.attempt.take().is_some() {
                 tracing::error!(component = "triggers", %job_id, %error, "An attempt can't be kept, its job's end is written without it");
-                report.error = report.error.take().map(|_| "the attempt can't be kept".to_owned());
+                report.error = report.error.take().map(|_| "the attempt cannot be recorded".to_owned());
             } else {
                 tracing::error!(component = "triggers", %job_id, %error, "A job's end can't be written, it is delivered again when its lease ends");
                 return self.held_claims.release(job_id, conclusion.report.claim);

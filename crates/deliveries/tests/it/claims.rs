@@ -182,11 +182,11 @@ async fn stops(engine: Engine, within: &'static str, says: &str, reports: bool) 
 }
 
 async fn who_cannot_write_reports_stops_and_says_so(engine: Engine) {
-    stops(engine, "workers/reports.rs", "reports are written", true).await;
+    stops(engine, "workers/reports.rs", "report writer", true).await;
 }
 
 async fn who_cannot_prolong_claims_stops_and_says_so(engine: Engine) {
-    stops(engine, "workers::upkeep::renew_leases::", "claims are prolonged", false).await;
+    stops(engine, "workers::upkeep::renew_leases::", "claim renewal", false).await;
 }
 
 /// Waits until a process has given up the jobs that were blocked for too long: one that was for two hours is among them.

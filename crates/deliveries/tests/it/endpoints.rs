@@ -144,7 +144,7 @@ async fn an_action_whose_receiver_is_gone_is_disabled(engine: Engine) {
     let job = rig.jobs(&trigger, 1).await[0];
     rig.until_state(job, JobState::Dead).await;
     let error = rig.job(job).await.last_error.unwrap();
-    assert!(error.contains("410") && error.ends_with("the action is disabled now"), "{error}");
+    assert!(error.contains("410") && error.ends_with("so the action was disabled"), "{error}");
     // Nothing more is sent. What came meanwhile may be delivered once the action is enabled again.
     for job in rig.jobs(&trigger, 3).await {
         rig.until_state(job, JobState::Cancelled).await;

@@ -193,7 +193,7 @@ async fn an_answer_whose_values_could_exhaust_the_node_is_not_parsed() {
     for (value, is_taken) in
         [(json!(5), true), (reserved, false), (too_many, false), ("x".repeat(5 << 20).into(), false)]
     {
-        let problem = if value.is_string() { "exceeds the limit" } else { "none of streamable HTTP" };
+        let problem = if value.is_string() { "exceeds the limit" } else { "not valid streamable HTTP" };
         let sessions = AtomicUsize::new(1);
         let server = Receiver::start(move |_, received| match received.body.contains("tools/call") {
             true => {

@@ -148,7 +148,7 @@ async fn a_stream_stores_a_message_or_the_delivery_fails() {
     let settings = json!({"url": server.url(), "subject_template": "orders.made", "jetstream": true});
     let nobody = send(config(), settings.clone()).await;
     assert_eq!(nobody.code, Some("NATS"), "{nobody:?}");
-    assert!(nobody.error.unwrap().contains("no stream takes"));
+    assert!(nobody.error.unwrap().contains("no stream accepts"));
 
     let mut admin = Subscriber::of(&server, "answers").await;
     let stream = json!({"name": "ORDERS", "subjects": ["orders.>"], "storage": "memory"}).to_string();
@@ -186,7 +186,7 @@ async fn what_a_server_refuses_is_told() {
     assert_eq!(refused.code, Some("NATS"), "{refused:?}");
     assert!(refused.error.unwrap().contains("Authorization Violation"));
     let too_large = send(config(), settings("open sesame", &"x".repeat(5_000))).await;
-    assert!(too_large.error.unwrap().contains("the server takes 4096"));
+    assert!(too_large.error.unwrap().contains("the server's limit is 4096"));
 }
 
 #[tokio::test]
@@ -282,5 +282,5 @@ async fn only_a_server_with_a_trusted_certificate_gets_messages() {
     let plain = NatsServer::start("").await;
     let url = format!("tls://127.0.0.1:{}", plain.port);
     let bare = send(config(), json!({ "url": url, "subject_template": "a" })).await;
-    assert!(bare.error.unwrap().contains("no TLS"));
+    assert!(bare.error.unwrap().contains("does not support TLS"));
 }

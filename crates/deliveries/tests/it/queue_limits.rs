@@ -229,7 +229,10 @@ pub(crate) async fn a_tenant_with_too_many_jobs_gives_up_its_own(database: Arc<T
     let given_up = store.give_up_excess(30, at(5)).await.unwrap();
     assert_eq!(ids(&given_up), jobs["barred"], "the oldest ones go first, and no more than are too many");
     let error = given_up[0].last_error.clone().unwrap();
-    assert!(error.starts_with("TENANT_QUEUE_FULL: more than 30 jobs"), "{error}");
+    assert!(
+        error.starts_with("TENANT_QUEUE_FULL: the organization has more than 30 waiting jobs"),
+        "{error}"
+    );
     assert!(given_up.iter().all(|job| (job.state, job.ended_at) == (JobState::Dead, Some(at(5)))));
     // What was never tried is not given up, however much there is.
     assert_eq!(ids(&store.give_up_excess(5, at(5)).await.unwrap()), jobs["tried"]);

@@ -36,21 +36,21 @@ const OVERLAP_SECS_DEFAULT: u64 = 3_600;
 /// A year; a longer overlap needs a change of the key's last moment.
 const OVERLAP_SECS_MAX: u64 = 366 * 86_400;
 
-/// Which keys.
+/// Key filters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct KeysQuery {
     /// The tenant.
     #[param(value_type = String, format = "uuid")]
     tenant_id: TenantId,
-    /// Only of this agent.
+    /// Filter by agent.
     #[param(value_type = Option<String>, format = "uuid")]
     agent_id: Option<AgentId>,
-    /// Only `active`, `expired` or `revoked` ones.
+    /// Filter by status: `active`, `expired` or `revoked`.
     status: Option<String>,
-    /// Keys on the page: 1,000 if absent, which is also the most.
+    /// Page size. The default and maximum are 1,000.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct AgentKey {
     /// The agent.
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
-    /// The key's number among the agent's keys.
+    /// The key's ID, unique per agent.
     key_id: u32,
     /// Ed25519 public key, `0x` and 64 hex digits.
     public_key: String,
@@ -71,19 +71,19 @@ pub(super) struct AgentKey {
     status: &'static str,
     /// Whether it is active.
     active: bool,
-    /// The first moment at which it may sign.
+    /// The start of the validity period.
     #[schema(value_type = Option<String>, format = "date-time")]
     valid_from: Option<Timestamp>,
-    /// The last moment at which it may sign.
+    /// The end of the validity period.
     #[schema(value_type = Option<String>, format = "date-time")]
     valid_to: Option<Timestamp>,
-    /// The time until which events that are older than that are taken.
+    /// The end of the grace period for events created before the key expired.
     #[schema(value_type = Option<String>, format = "date-time")]
     grace_until: Option<Timestamp>,
     /// The time of its revocation.
     #[schema(value_type = Option<String>, format = "date-time")]
     revoked_at: Option<Timestamp>,
-    /// The reason of its revocation.
+    /// The reason for revocation.
     revoked_reason: Option<String>,
     /// The time of its registration.
     #[schema(value_type = String, format = "date-time")]
@@ -101,7 +101,7 @@ pub(super) struct AgentKeyList {
     /// Deprecated: use the length of `data`.
     #[schema(deprecated)]
     count: usize,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -117,11 +117,11 @@ pub(super) struct RotatedKeys {
     /// The agent.
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
-    /// The new key's number.
+    /// The new key's ID.
     key_id: u32,
     /// 1: Ed25519.
     key_algorithm: i64,
-    /// For people.
+    /// A human-readable message.
     message: String,
     /// The new key.
     key: AgentKey,
@@ -129,18 +129,18 @@ pub(super) struct RotatedKeys {
     retired: Vec<AgentKey>,
 }
 
-/// A key after a change.
+/// The result of a key update.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ChangedAgentKey {
     /// `true`.
     success: bool,
-    /// For people.
+    /// A human-readable message.
     message: &'static str,
-    /// The key as it is now.
+    /// The updated key.
     key: AgentKey,
 }
 
-/// A tenant's agent keys, oldest first.
+/// List a tenant's agent keys, oldest first.
 #[utoipa::path(get, path = "/api/v1/agents/keys", operation_id = "list_agent_keys", tag = "keys", params(KeysQuery), responses(
     (status = 200, description = "The keys", body = AgentKeyList)))]
 pub(super) async fn list_keys(
@@ -153,7 +153,7 @@ pub(super) async fn list_keys(
     let status = match query.status.as_deref() {
         None => None,
         Some(word) => Some(AgentKeyStatus::parse(word).ok_or_else(|| {
-            ApiError::field("status", format!("`{word}` is none of active, expired and revoked"))
+            ApiError::field("status", format!("unknown status `{word}`; expected active, expired or revoked"))
         })?),
     };
     let limit = query.limit.unwrap_or(KEYS_LISTED_MAX).clamp(1, KEYS_LISTED_MAX);
@@ -186,7 +186,7 @@ fn parse_mark(text: &str) -> Result<(Timestamp, AgentId, u32), ApiError> {
         let created_at = Timestamp::from_micros(micros.parse().ok()?);
         Some((created_at, agent_id.parse().ok()?, key_id.parse().ok()?))
     };
-    parse().ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
+    parse().ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))
 }
 
 /// The tenant of the key.
@@ -198,9 +198,9 @@ pub(super) struct TenantQuery {
     tenant_id: TenantId,
 }
 
-/// One agent key.
+/// Retrieve an agent key.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}/keys/{key_id}", operation_id = "get_agent_key", tag = "keys",
-    params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "Which of its keys"),
+    params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "The key ID"),
         TenantQuery),
     responses((status = 200, description = "The key, as in the list", body = AgentKey),
         (status = 404, description = "`AGENT_KEY_NOT_FOUND`")))]
@@ -215,7 +215,7 @@ pub(super) async fn get_key(
     key.map(|key| Json(shown(&api, &key))).ok_or_else(|| missing(agent_id, key_id))
 }
 
-/// The next key of an agent.
+/// A key rotation request.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct RotateRequest {
@@ -225,7 +225,7 @@ pub(super) struct RotateRequest {
     /// The agent.
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
-    /// The new key's id; the one after the agent's highest if absent.
+    /// The new key's ID. Defaults to the agent's highest key ID plus one.
     new_key_id: Option<u32>,
     /// The new Ed25519 public key, 32 bytes in hex.
     public_key: String,
@@ -233,24 +233,24 @@ pub(super) struct RotateRequest {
     proof_of_possession: Option<String>,
     /// The proof's time, RFC 3339.
     proof_time: Option<String>,
-    /// The new key's last moment, RFC 3339.
+    /// When the new key expires, RFC 3339.
     #[schema(value_type = Option<String>, format = "date-time")]
     valid_to: Option<Timestamp>,
-    /// The one key that retires; all of the agent's that are in use if absent.
+    /// The key to retire. Defaults to all of the agent's keys that are in use.
     old_key_id: Option<u32>,
     /// Seconds for which the older keys stay valid; 3,600 if absent.
     overlap_secs: Option<u64>,
-    /// Revoke the older keys at once instead.
+    /// Revoke the older keys immediately instead.
     #[serde(default)]
     revoke_old: bool,
     /// The reason, if they are revoked.
     reason: Option<String>,
 }
 
-/// Register an agent's next key and retire the older ones, in one step. Repeating the request changes nothing.
+/// Register an agent's next key and retire the older ones in one step. The request is idempotent.
 #[utoipa::path(post, path = "/api/v1/agents/keys/rotate", operation_id = "rotate_agent_key", tag = "keys", request_body = RotateRequest, responses(
     (status = 200, description = "The new key and the older ones", body = RotatedKeys),
-    (status = 400, description = "`INVALID_PUBLIC_KEY`, `INVALID_SIGNATURE` or a field"),
+    (status = 400, description = "`INVALID_PUBLIC_KEY`, `INVALID_SIGNATURE` or an invalid field"),
     (status = 404, description = "`AGENT_KEY_NOT_FOUND`: `oldKeyId`"), (status = 409, description = "`ALREADY_EXISTS`")))]
 pub(super) async fn rotate_key(
     State(api): State<Api>,
@@ -267,7 +267,7 @@ pub(super) async fn rotate_key(
         RotatedKey::Revoked(id) => return Err(revoked_bytes(agent_id, id)),
         RotatedKey::Outdated(id) => {
             let message = format!(
-                "key {id} of agent {agent_id} has run out or is followed by a newer one; a rotation leads to a new key"
+                "key {id} of agent {agent_id} has expired or been superseded; rotation requires a new key"
             );
             return Err(ApiError::new(Code::AlreadyExists, message).for_agents());
         }
@@ -283,7 +283,7 @@ pub(super) async fn rotate_key(
         agent_id: key.agent_id,
         key_id: key.key_id,
         key_algorithm: super::agents::ED25519,
-        message: format!("key {} is registered; {} older ones retire", key.key_id, retired.len()),
+        message: format!("key {} is registered; {} older keys are being retired", key.key_id, retired.len()),
         key: shown(&api, &key),
         retired: retired.iter().map(|key| shown(&api, key)).collect(),
     }))
@@ -305,14 +305,14 @@ fn rotation(api: &Api, request: RotateRequest) -> Result<KeyRotation, ApiError> 
     if request.revoke_old && request.overlap_secs.is_some() {
         return Err(ApiError::field(
             "overlapSecs",
-            "a key that is revoked has no overlap; leave one of both out",
+            "an overlap cannot be combined with revocation; omit one of them",
         ));
     }
     if overlap_secs > OVERLAP_SECS_MAX {
-        return Err(ApiError::field("overlapSecs", format!("{OVERLAP_SECS_MAX} at most")));
+        return Err(ApiError::field("overlapSecs", format!("must be at most {OVERLAP_SECS_MAX}")));
     }
     if request.valid_to.is_some_and(|end| end < now) {
-        return Err(ApiError::field("validTo", "the new key would be over already"));
+        return Err(ApiError::field("validTo", "the new key would already be expired"));
     }
     let reason = checked_reason(request.reason)?;
     let overlap_micros = i64::try_from(overlap_secs * 1_000_000).unwrap_or(i64::MAX);
@@ -332,18 +332,18 @@ fn rotation(api: &Api, request: RotateRequest) -> Result<KeyRotation, ApiError> 
     })
 }
 
-/// A key's first and last moment. An absent field stays as it is; `null` removes the bound.
+/// A key's validity period. Omitted fields are unchanged; `null` removes the bound.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ValidityRequest {
     /// The agent's tenant.
     #[schema(value_type = String, format = "uuid")]
     tenant_id: TenantId,
-    /// First moment of validity, RFC 3339.
+    /// The start of the validity period, RFC 3339.
     #[serde(default, deserialize_with = "given")]
     #[schema(value_type = Option<String>, format = "date-time")]
     valid_from: Option<Option<Timestamp>>,
-    /// Last moment of validity, RFC 3339.
+    /// The end of the validity period, RFC 3339.
     #[serde(default, deserialize_with = "given")]
     #[schema(value_type = Option<String>, format = "date-time")]
     valid_to: Option<Option<Timestamp>>,
@@ -356,8 +356,8 @@ fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<Tim
 
 /// Change the validity of an agent key.
 #[utoipa::path(patch, path = "/api/v1/agents/{agent_id}/keys/{key_id}", operation_id = "change_agent_key", tag = "keys", request_body = ValidityRequest,
-    params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "Which of its keys")),
-    responses((status = 200, description = "The key as it is now", body = ChangedAgentKey),
+    params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "The key ID")),
+    responses((status = 200, description = "The updated key", body = ChangedAgentKey),
         (status = 404, description = "`AGENT_KEY_NOT_FOUND`"), (status = 409, description = "The key is revoked")))]
 pub(super) async fn change_key(
     State(api): State<Api>,
@@ -368,21 +368,21 @@ pub(super) async fn change_key(
     let ValidityRequest { tenant_id, valid_from, valid_to } = request;
     principal.require_whole_tenant(Permission::Admin, tenant_id)?;
     if valid_from.is_none() && valid_to.is_none() {
-        return Err(ApiError::field("validTo", "name validFrom, validTo or both").for_agents());
+        return Err(ApiError::field("validTo", "specify validFrom, validTo or both").for_agents());
     }
     let name = AgentKeyName { tenant_id, agent_id, key_id };
     let change = KeyChange::Validity { valid_from, valid_to };
     let (message, key) = match change_one(&api, name, change).await? {
-        ChangedKey::Changed(key) => ("the key's validity is changed", key),
-        ChangedKey::Unchanged(key) => ("the key was valid just so already", key),
+        ChangedKey::Changed(key) => ("the key's validity period was updated", key),
+        ChangedKey::Unchanged(key) => ("the key already has this validity period", key),
         ChangedKey::Revoked(_) => {
             let message =
-                format!("key {key_id} of agent {agent_id} is revoked for ever; rotate to a new one");
+                format!("key {key_id} of agent {agent_id} is permanently revoked; rotate to a new one");
             return Err(ApiError::new(Code::AlreadyExists, message).for_agents());
         }
         ChangedKey::Inverted => {
             return Err(
-                ApiError::field("validTo", "the last moment would be before the first one").for_agents()
+                ApiError::field("validTo", "the validity period would end before it starts").for_agents()
             );
         }
         ChangedKey::Unknown => return Err(missing(agent_id, key_id).for_agents()),
@@ -391,22 +391,21 @@ pub(super) async fn change_key(
     Ok(Json(ChangedAgentKey { success: true, message, key: shown(&api, &key) }))
 }
 
-/// The reason of a revocation.
+/// The reason for a revocation.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct RevokeRequest {
     /// The agent's tenant.
     #[schema(value_type = String, format = "uuid")]
     tenant_id: TenantId,
-    /// For the list of keys, 512 characters at most.
+    /// Shown in the key list; up to 512 characters.
     reason: Option<String>,
 }
 
-/// Revoke an agent key for ever. After the answer no event that it signed is accepted, however early the event's own
-/// time is.
+/// Permanently revoke an agent key. After the response, no event signed with it is accepted, regardless of the event's timestamp.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/keys/{key_id}/revoke", operation_id = "revoke_agent_key", tag = "keys", request_body = RevokeRequest,
-    params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "Which of its keys")),
-    responses((status = 200, description = "The key as it is now, also if it was revoked before", body = ChangedAgentKey),
+    params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "The key ID")),
+    responses((status = 200, description = "The revoked key, even if it was already revoked", body = ChangedAgentKey),
         (status = 404, description = "`AGENT_KEY_NOT_FOUND`")))]
 pub(super) async fn revoke_key(
     State(api): State<Api>,
@@ -422,7 +421,7 @@ pub(super) async fn revoke_key(
             counter!(AGENT_KEYS_REVOKED).increment(1);
             ("the key is revoked", key)
         }
-        ChangedKey::Unchanged(key) | ChangedKey::Revoked(key) => ("the key was revoked before", key),
+        ChangedKey::Unchanged(key) | ChangedKey::Revoked(key) => ("the key was already revoked", key),
         ChangedKey::Inverted | ChangedKey::Unknown => return Err(missing(agent_id, key_id).for_agents()),
     };
     api.record(&principal, request.tenant_id, "agent_key.revoked", format!("{agent_id}/{key_id}")).await;
@@ -438,9 +437,11 @@ fn checked_reason(reason: Option<String>) -> Result<Option<String>, ApiError> {
     let reason = reason.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
     match &reason {
         Some(text) if text.chars().count() > REASON_CHARS_MAX => {
-            Err(ApiError::field("reason", format!("{REASON_CHARS_MAX} characters at most")))
+            Err(ApiError::field("reason", format!("must be at most {REASON_CHARS_MAX} characters")))
         }
-        Some(text) if text.contains('\0') => Err(ApiError::field("reason", "a NUL can't be kept")),
+        Some(text) if text.contains('\0') => {
+            Err(ApiError::field("reason", "must not contain a NUL character"))
+        }
         _ => Ok(reason),
     }
 }
@@ -451,8 +452,9 @@ fn missing(agent_id: AgentId, key_id: u32) -> ApiError {
 
 /// Another key has the id.
 pub(super) fn conflict(agent_id: AgentId, key_id: u32) -> ApiError {
-    let message =
-        format!("agent {agent_id} has another key {key_id}; register the new one under the next id");
+    let message = format!(
+        "agent {agent_id} already has a different key {key_id}; register the new one under the next id"
+    );
     ApiError::new(Code::AlreadyExists, message).for_agents()
 }
 

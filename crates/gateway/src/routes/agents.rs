@@ -43,23 +43,23 @@ pub(super) struct RegisterRequest {
     /// The agent.
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
-    /// The key's number among the agent's keys; bound to one key for ever.
+    /// The key's ID, unique per agent and permanently bound to one key.
     key_id: u32,
     /// Ed25519 public key, 32 bytes in hex.
     public_key: String,
-    /// First moment of validity, RFC 3339.
+    /// The start of the validity period, RFC 3339.
     #[schema(value_type = Option<String>, format = "date-time")]
     valid_from: Option<Timestamp>,
-    /// Last moment of validity, RFC 3339.
+    /// The end of the validity period, RFC 3339.
     #[schema(value_type = Option<String>, format = "date-time")]
     valid_to: Option<Timestamp>,
     /// 1 or absent: this sequencer accepts Ed25519 only.
     key_algorithm: Option<i64>,
-    /// The key's signature, 64 bytes in hex; may be required. With `proofTime` it is over SHA-256(`BOWLINE_POP_V2` ‖ purpose ‖
-    /// tenant ‖ agent ‖ key id ‖ `proofTime` ‖ public key), and good for this registration alone; without it over
-    /// SHA-256(`VES_POP_V1` ‖ public key), which is not enough where a proof is required.
+    /// The key's signature, 64 bytes in hex; the server may require it. With `proofTime` it covers SHA-256(`BOWLINE_POP_V2` ‖ purpose
+    /// ‖ tenant ‖ agent ‖ key id ‖ `proofTime` ‖ public key) and is valid only for this registration. Otherwise it covers
+    /// SHA-256(`VES_POP_V1` ‖ public key), which is not sufficient when a proof is required.
     proof_of_possession: Option<String>,
-    /// The proof's time, RFC 3339; it counts for 5 minutes.
+    /// The proof's timestamp, RFC 3339; valid for 5 minutes.
     proof_time: Option<String>,
 }
 
@@ -75,18 +75,18 @@ pub(super) struct RegisteredKey {
     /// The agent.
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
-    /// The key's number among the agent's keys.
+    /// The key's ID, unique per agent.
     key_id: u32,
     /// 1: Ed25519.
     key_algorithm: i64,
-    /// For people.
+    /// A human-readable message.
     message: &'static str,
 }
 
 /// Register an agent's signing key. Registering the same key again changes nothing; another key under the same id is
 /// a conflict.
 #[utoipa::path(post, path = "/api/v1/agents/keys", operation_id = "register_agent_key", tag = "keys", request_body = RegisterRequest, responses(
-    (status = 200, description = "It is registered", body = RegisteredKey),
+    (status = 200, description = "The key is registered", body = RegisteredKey),
     (status = 400, description = "`INVALID_PUBLIC_KEY` or `INVALID_SIGNATURE`"),
     (status = 409, description = "`ALREADY_EXISTS`: another key has the id, or the key was revoked")))]
 pub(super) async fn register_key(
@@ -103,7 +103,7 @@ pub(super) async fn register_key(
     let is_new = matches!(registered, RegisterKey::Created);
     let message = match registered {
         RegisterKey::Created => "key registered",
-        RegisterKey::Unchanged => "the same key was registered already",
+        RegisterKey::Unchanged => "the same key is already registered",
         RegisterKey::Conflict => return Err(conflict(agent_id, key_id)),
         RegisterKey::Revoked => return Err(revoked_bytes(agent_id, key_id)),
     };
@@ -116,7 +116,7 @@ pub(super) async fn register_key(
 
 fn record(api: &Api, request: &RegisterRequest) -> Result<AgentKeyRecord, ApiError> {
     if !matches!(request.key_algorithm, None | Some(0 | ED25519)) {
-        let message = "keyAlgorithm: Ed25519 (1) is the one that this sequencer takes";
+        let message = "keyAlgorithm: only Ed25519 (1) is supported";
         return Err(ApiError::new(Code::InvalidFieldValue, message));
     }
     if let (Some(from), Some(to)) = (request.valid_from, request.valid_to)
@@ -148,32 +148,32 @@ fn record(api: &Api, request: &RegisterRequest) -> Result<AgentKeyRecord, ApiErr
     })
 }
 
-/// An API key to make.
+/// An API key to create.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ApiKeyRequest {
-    /// The tenant; the caller's own if absent. The bootstrap key must name one.
+    /// The tenant. Defaults to the caller's; required with the bootstrap key.
     #[schema(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// The stores that the key may touch, 100 at most; all of the tenant's if absent or empty.
+    /// Up to 100 stores that the key can access; all of the tenant's if omitted or empty.
     #[schema(value_type = Vec<String>)]
     #[serde(default)]
     store_ids: Vec<StoreId>,
-    /// Only `read`.
+    /// Grant only the `read` permission.
     #[serde(default)]
     read_only: bool,
-    /// Also `admin`, over the tenant.
+    /// Also grant the `admin` permission for the tenant.
     #[serde(default)]
     admin: bool,
-    /// The key's last moment, RFC 3339; that of the credential that makes it if absent, which it can't outlive.
+    /// When the key expires, RFC 3339. Defaults to the expiry of the creating credential, and cannot be later.
     #[schema(value_type = Option<String>, format = "date-time")]
     expires_at: Option<Timestamp>,
-    /// Requests and events a minute, 1 or more; the tenant's limit if absent. They also count for the limits of the API key
-    /// that makes it.
+    /// Requests and events per minute, at least 1. Defaults to the tenant's limit. Usage also counts against the limits of the
+    /// creating API key.
     rate_limit: Option<u32>,
 }
 
-/// An API key that was just made.
+/// A newly created API key.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct MadeApiKey {
@@ -185,23 +185,23 @@ pub(super) struct MadeApiKey {
     /// Its tenant.
     #[schema(value_type = String, format = "uuid")]
     tenant_id: TenantId,
-    /// The key itself, which no later answer has.
+    /// The secret key, returned only in this response.
     api_key: String,
-    /// The first digits of its hash, which name it from now on.
+    /// The hash prefix that identifies the key.
     key_hash_prefix: String,
-    /// Its permissions, with commas between them.
+    /// The permissions, comma-separated.
     permissions: String,
-    /// Its last moment.
+    /// When the key expires.
     #[schema(value_type = Option<String>, format = "date-time")]
     expires_at: Option<Timestamp>,
-    /// Requests and events a minute; null for the tenant's limit.
+    /// Requests and events per minute; null if the tenant's limit applies.
     rate_limit: Option<u32>,
-    /// For people.
+    /// A human-readable message.
     message: &'static str,
 }
 
-/// Make an API key for an agent. It is shown once and stored only as its hash. It can do no more than the credential that makes
-/// it, and ends with it.
+/// Create an API key for an agent. The key is shown once and stored only as a hash. It cannot exceed the permissions or lifetime of
+/// the credential that creates it.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/api-keys", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the key is bound to")), request_body = ApiKeyRequest,
     responses((status = 200, description = "The key", body = MadeApiKey)))]
@@ -215,18 +215,18 @@ pub(super) async fn create_api_key(
     principal.require_tenant(Permission::Admin, tenant_id)?;
     let refuse = |message: &str| ApiError::new(Code::InvalidFieldValue, message).for_agents();
     if tenant_id == TenantId::NIL {
-        return Err(refuse("tenantId: name the tenant that the key is for"));
+        return Err(refuse("tenantId: specify the key's tenant"));
     }
     if request.read_only && request.admin {
-        return Err(refuse("readOnly and admin exclude each other"));
+        return Err(refuse("readOnly and admin are mutually exclusive"));
     }
     if request.expires_at.is_some_and(|end| end <= api.line.clock.now()) {
-        return Err(refuse("expiresAt: the key would be over already"));
+        return Err(refuse("expiresAt: the key would already be expired"));
     }
     let expires_at = match (request.expires_at, principal.expires_at) {
         (Some(end), Some(last)) if end > last => {
             return Err(refuse(&format!(
-                "expiresAt: the credential that makes the key ends at {last}; name no later moment, or use another one"
+                "expiresAt: the creating credential expires at {last}; specify that time or earlier, or use another credential"
             )));
         }
         (end, last) => end.or(last),
@@ -237,15 +237,15 @@ pub(super) async fn create_api_key(
     }
     if makers.len() > KEY_MAKERS_MAX {
         return Err(refuse(&format!(
-            "{KEY_MAKERS_MAX} API keys were made one with another to get this one; make the next with an earlier one"
+            "this API key ends a chain of {KEY_MAKERS_MAX} keys that each created the next; use an earlier key to create another"
         )));
     }
     if request.rate_limit == Some(0) {
-        return Err(refuse("rateLimit: 1 or more, or leave it out for no limit of its own"));
+        return Err(refuse("rateLimit: must be at least 1; omit it for no per-key limit"));
     }
     if request.store_ids.len() > KEY_STORES_MAX {
         return Err(refuse(&format!(
-            "storeIds: {KEY_STORES_MAX} at most; make several keys, or one for all of the tenant's stores"
+            "storeIds: at most {KEY_STORES_MAX} are allowed; create several keys, or one for all of the tenant's stores"
         )));
     }
     // A credential can't grant more than it has.
@@ -254,7 +254,7 @@ pub(super) async fn create_api_key(
     }
     if request.store_ids.is_empty() && !principal.store_ids.is_empty() {
         return Err(refuse(
-            "storeIds: the credential is for certain stores; name which of them the key is for",
+            "storeIds: the credential is restricted to specific stores; specify which of them the key can access",
         ));
     }
     let permissions = match (request.read_only, request.admin) {
@@ -301,22 +301,22 @@ pub(super) async fn create_api_key(
 /// The keys that verify receipts.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SequencerKeys {
-    /// The sequencer that signs now.
+    /// The current sequencer.
     sequencer_id: Uuid,
-    /// The key that signs now.
+    /// The current signing key.
     current_key_version: u32,
-    /// Every key that ever signed here.
+    /// All current and past signing keys.
     keys: Vec<SequencerKey>,
 }
 
 /// A public key of a sequencer.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SequencerKey {
-    /// The key's number.
+    /// The key's version.
     key_version: u32,
     /// The sequencer that signs with it.
     sequencer_id: Uuid,
-    /// Its bytes, `0x` and 64 hex digits.
+    /// The public key, `0x` and 64 hex digits.
     public_key: String,
     /// `ed25519`.
     algorithm: &'static str,
@@ -325,7 +325,7 @@ pub(super) struct SequencerKey {
     created_at: Timestamp,
 }
 
-/// The public keys that verify receipts: every one that ever signed here, and the one that signs now.
+/// List the current and past public keys that verify receipts.
 #[utoipa::path(get, path = "/api/v1/sequencer/keys", tag = "keys", security(()), responses(
     (status = 200, description = "The keys", body = SequencerKeys)))]
 pub(super) async fn sequencer_keys(State(api): State<Api>) -> Result<Json<SequencerKeys>, ApiError> {

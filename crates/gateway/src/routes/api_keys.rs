@@ -29,29 +29,29 @@ const HASH_PREFIX_CHARS: usize = 16;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ApiKeysQuery {
-    /// The tenant; the caller's own if absent. The bootstrap key must name one.
+    /// The tenant. Defaults to the caller's; required with the bootstrap key.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
 }
 
-/// Which page of a tenant's keys.
+/// Pagination of a tenant's keys.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ApiKeyPageQuery {
-    /// The tenant; the caller's own if absent. The bootstrap key must name one.
+    /// The tenant. Defaults to the caller's; required with the bootstrap key.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// Keys on the page: 1,000 if absent, which is also the most.
+    /// Page size. The default and maximum are 1,000.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
 }
 
-/// The tenant of the revoked key, and the fate of keys that were made with it.
+/// The revoked key's tenant, and how to handle keys created with it.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct RevokeQuery {
-    /// The tenant; the caller's own if absent. The bootstrap key must name one.
+    /// The tenant. Defaults to the caller's; required with the bootstrap key.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
     /// Whether the API keys that were created with this one stay valid. The default is `false`, unless the request's own key is
@@ -62,7 +62,7 @@ pub(super) struct RevokeQuery {
 /// An API key, without its secret.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub(super) struct ApiKey {
-    /// The first digits of its hash, which name it.
+    /// The hash prefix that identifies the key.
     key_prefix: String,
     /// Its tenant.
     #[schema(value_type = String, format = "uuid")]
@@ -70,21 +70,21 @@ pub(super) struct ApiKey {
     /// The agent that it is bound to.
     #[schema(value_type = Option<String>, format = "uuid")]
     agent_id: Option<AgentId>,
-    /// `read`, `write` and `admin`, as far as it has them.
+    /// The granted permissions: any of `read`, `write` and `admin`.
     permissions: Vec<&'static str>,
-    /// The stores that it opens; all of the tenant's if empty.
+    /// The stores that it can access; all of the tenant's if empty.
     #[schema(value_type = Vec<String>)]
     store_ids: Vec<StoreId>,
     /// `active`, `expired` or `revoked`.
     status: &'static str,
     /// Whether it is active.
     active: bool,
-    /// Its last moment.
+    /// When the key expires.
     #[schema(value_type = Option<String>, format = "date-time")]
     expires_at: Option<Timestamp>,
-    /// Requests and events a minute; null for the tenant's limit.
+    /// Requests and events per minute; null if the tenant's limit applies.
     rate_limit: Option<u32>,
-    /// The first digits of the key that it was made with.
+    /// The prefix of the key that created it.
     made_with: Option<String>,
     /// The time of its revocation.
     #[schema(value_type = Option<String>, format = "date-time")]
@@ -97,7 +97,7 @@ pub(super) struct ApiKey {
 /// A page of a tenant's API keys.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ApiKeyList {
-    /// The keys; fewer than the limit if others are for stores that the credential does not open.
+    /// The keys. Keys for stores that the credential cannot access are omitted, so a page may be shorter than the limit.
     data: Vec<ApiKey>,
     /// Deprecated: use `data`, which has the same items.
     #[schema(deprecated)]
@@ -105,7 +105,7 @@ pub(super) struct ApiKeyList {
     /// Deprecated: use the length of `data`.
     #[schema(deprecated)]
     count: usize,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -114,15 +114,15 @@ pub(super) struct ApiKeyList {
 pub(super) struct RevokedKey {
     /// `true`.
     success: bool,
-    /// For people.
+    /// A human-readable message.
     message: String,
-    /// The key as it is now.
+    /// The revoked key.
     key: ApiKey,
-    /// Other keys that were made with it, and are revoked with it.
+    /// Keys created with this key that were also revoked.
     made_revoked: u64,
 }
 
-/// A tenant's API keys, oldest first; revoked and expired ones too.
+/// List a tenant's API keys, oldest first, including revoked and expired ones.
 #[utoipa::path(get, path = "/api/v1/api-keys", operation_id = "list_api_keys", tag = "keys", params(ApiKeyPageQuery), responses(
     (status = 200, description = "The keys", body = ApiKeyList)))]
 pub(super) async fn list_all(
@@ -134,7 +134,7 @@ pub(super) async fn list_all(
     list(&api, (&principal, &room), query, None).await
 }
 
-/// An agent's API keys, oldest first; revoked and expired ones too.
+/// List an agent's API keys, oldest first, including revoked and expired ones.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}/api-keys", operation_id = "list_agent_api_keys", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the keys are bound to"), ApiKeyPageQuery),
     responses((status = 200, description = "The keys", body = ApiKeyList)))]
@@ -148,7 +148,7 @@ pub(super) async fn list_of_agent(
     list(&api, (&principal, &room), query, Some(agent_id)).await
 }
 
-/// One API key, by the first 16 or more hex digits of its hash.
+/// Retrieve an API key by the first 16 or more hex digits of its hash.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}/api-keys/{key_prefix}", operation_id = "get_agent_api_key", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the key is bound to"),
         ("key_prefix" = String, Path, description = "16 to 64 hex digits"), ApiKeysQuery),
@@ -164,7 +164,7 @@ pub(super) async fn get_of_agent(
     Ok(Json(shown(&api, &key)))
 }
 
-/// One API key of a tenant, as above.
+/// Retrieve a tenant's API key by its hash prefix.
 #[utoipa::path(get, path = "/api/v1/api-keys/{key_prefix}", operation_id = "get_api_key", tag = "keys",
     params(("key_prefix" = String, Path, description = "16 to 64 hex digits of the key's hash"), ApiKeysQuery),
     responses((status = 200, description = "The key, as in the list", body = ApiKey),
@@ -179,11 +179,12 @@ pub(super) async fn get_any(
     Ok(Json(shown(&api, &key)))
 }
 
-/// Revoke an agent's API key for ever, and depending on `keep_made` those that it created: in this process at once, in all others within a second.
+/// Permanently revoke an agent's API key and, depending on `keep_made`, the keys that it created. Takes effect immediately in this
+/// process and within a second in all others.
 #[utoipa::path(delete, path = "/api/v1/agents/{agent_id}/api-keys/{key_prefix}", operation_id = "revoke_agent_api_key", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the key is bound to"),
         ("key_prefix" = String, Path, description = "16 to 64 hex digits of the key's hash"), RevokeQuery),
-    responses((status = 200, description = "The key as it is now", body = RevokedKey),
+    responses((status = 200, description = "The revoked key", body = RevokedKey),
         (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
 pub(super) async fn revoke_of_agent(
     State(api): State<Api>,
@@ -194,10 +195,10 @@ pub(super) async fn revoke_of_agent(
     revoke(&api, &principal, query, Some(agent_id), &key_prefix).await
 }
 
-/// Revoke any API key of a tenant, as above.
+/// Permanently revoke any of a tenant's API keys and, depending on `keep_made`, the keys that it created.
 #[utoipa::path(delete, path = "/api/v1/api-keys/{key_prefix}", operation_id = "revoke_api_key", tag = "keys",
     params(("key_prefix" = String, Path, description = "16 to 64 hex digits of the key's hash"), RevokeQuery),
-    responses((status = 200, description = "The key as it is now", body = RevokedKey),
+    responses((status = 200, description = "The revoked key", body = RevokedKey),
         (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
 pub(super) async fn revoke_any(
     State(api): State<Api>,
@@ -238,7 +239,7 @@ fn parse_mark(text: &str) -> Result<(Timestamp, Hash), ApiError> {
         let (micros, key_hash) = text.rsplit_once('-')?;
         Some((Timestamp::from_micros(micros.parse().ok()?), Hash::parse_hex(key_hash).ok()?))
     };
-    parse().ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
+    parse().ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))
 }
 
 async fn revoke(
@@ -269,9 +270,9 @@ async fn revoke(
     let RevokedApiKey { key, made_revoked } = revoked.ok_or_else(|| missing().for_agents())?;
     api.record(principal, key.tenant_id, "api_key.revoked", prefix(key.key_hash)).await;
     let mut message =
-        if found.active { "the API key is revoked" } else { "the API key was revoked before" }.to_owned();
+        if found.active { "the API key is revoked" } else { "the API key was already revoked" }.to_owned();
     if made_revoked > 0 {
-        message.push_str(&format!("; {made_revoked} that were made with it are revoked, too"));
+        message.push_str(&format!("; {made_revoked} keys created with it were also revoked"));
     } else if keep_made {
         message.push_str("; the keys that it created stay valid");
     }
@@ -295,20 +296,20 @@ async fn find(
     let filter = ApiKeyFilter { tenant_id, agent_id, hashes: Some(hashes), after: None, limit: 2 };
     let mut keys = api.line.store.api_keys(filter).await?;
     if keys.len() > 1 {
-        return Err(ApiError::field("key_prefix", "several keys begin like this; give more digits"));
+        return Err(ApiError::field("key_prefix", "several keys match this prefix; provide more digits"));
     }
     keys.pop().filter(|key| covers(principal, key)).ok_or_else(missing)
 }
 
 fn missing() -> ApiError {
-    ApiError::new(Code::ResourceNotFound, "no such API key; the list of API keys has their prefixes")
+    ApiError::new(Code::ResourceNotFound, "no such API key; list the API keys to see their prefixes")
 }
 
 fn tenant(principal: &Principal, tenant_id: Option<TenantId>) -> Result<TenantId, ApiError> {
     let tenant_id = tenant_id.unwrap_or(principal.tenant_id);
     principal.require_tenant(Permission::Admin, tenant_id)?;
     if tenant_id == TenantId::NIL {
-        return Err(ApiError::field("tenant_id", "name the tenant whose keys are meant"));
+        return Err(ApiError::field("tenant_id", "specify the tenant that owns the keys"));
     }
     Ok(tenant_id)
 }

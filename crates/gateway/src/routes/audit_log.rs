@@ -18,15 +18,15 @@ use crate::state::Api;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AuditLogQuery {
-    /// The tenant; the caller's own if absent, and every one for a node's administrator.
+    /// The tenant. Defaults to the caller's, or to all tenants for a node administrator.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// Only actions on the subject of that id, such as a trigger.
+    /// Filter by the ID of the subject, such as a trigger.
     subject: Option<String>,
-    /// Only older actions: `next` of the page before.
+    /// The `next` value from the previous page.
     #[param(value_type = Option<String>, format = "uuid")]
     cursor: Option<Uuid>,
-    /// Actions on the page: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct RecordedAction {
     /// The tenant of the subject; the nil UUID for the whole node.
     #[schema(value_type = String, format = "uuid")]
     tenant_id: TenantId,
-    /// The credential: an API key by the first digits of its hash, an agent, a tenant, or the node's `administrator`.
+    /// The actor: an API key's hash prefix, an agent, a tenant, or the node's `administrator`.
     actor: String,
     /// The kind of the subject and a verb, such as `trigger.deleted`.
     action: String,
@@ -64,7 +64,7 @@ impl From<AuditEntry> for RecordedAction {
     }
 }
 
-/// Who created, changed, tested, reset or deleted what, the newest action first. Actions are kept for 400 days.
+/// List create, update, test, reset and delete actions and who performed them, newest first. Actions are kept for 400 days.
 #[utoipa::path(get, path = "/api/v1/audit-log", operation_id = "list_audit_log", tag = "operate", params(AuditLogQuery), responses(
     (status = 200, description = "The page", body = AuditLogPage)))]
 pub(super) async fn list(

@@ -18,19 +18,19 @@ use crate::state::Api;
 /// The newest backups of the store.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct BackupList {
-    /// The folder or the bucket that they are in.
+    /// The destination folder or bucket.
     place: String,
-    /// The newest first, 20 at most.
+    /// Up to 20 backups, newest first.
     data: Vec<Backup>,
-    /// What this process does with a backup, or did last; null if it did nothing yet.
+    /// This process's current or most recent backup operation; null if there has been none.
     work: Option<BackupWork>,
 }
 
-/// The newest backups, and how far the present work on one is.
+/// List the newest backups and the progress of the current backup operation.
 #[utoipa::path(get, path = "/api/v1/backups", operation_id = "list_backups", tag = "operate", responses(
     (status = 200, description = "The backups", body = BackupList),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` names no place"),
-    (status = 503, description = "`SERVICE_UNAVAILABLE`: the place of the backups can't be read")))]
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` is not set"),
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: the backup destination cannot be read")))]
 pub(super) async fn list(State(api): State<Api>, principal: Principal) -> Result<Json<BackupList>, ApiError> {
     let keeper = keeper(&api, &principal)?;
     let data = keeper.newest().await;
@@ -38,11 +38,11 @@ pub(super) async fn list(State(api): State<Api>, principal: Principal) -> Result
     Ok(Json(BackupList { place: keeper.place().to_owned(), data, work: keeper.work() }))
 }
 
-/// Begin a backup of the store and of this process's agents. Nodes go on writing. It has no secret keys; `bowline
-/// backup create --include-keys` includes them.
+/// Start a backup of the store and of this process's agents. Nodes continue to accept writes. Secret keys are excluded; use `bowline
+/// backup create --include-keys` to include them.
 #[utoipa::path(post, path = "/api/v1/backups", operation_id = "create_backup", tag = "operate", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 202, description = "It is being made", body = BackupWork),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` names no place"),
+    (status = 202, description = "The backup has started", body = BackupWork),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` is not set"),
     (status = 503, description = "`SERVICE_UNAVAILABLE`: this process is busy with another backup")))]
 pub(super) async fn create(
     State(api): State<Api>,
@@ -52,11 +52,11 @@ pub(super) async fn create(
     begin(&api, &principal, None).await
 }
 
-/// Begin to read a backup whole, and to check the store in it.
+/// Start verifying a backup by reading it in full and checking the store it contains.
 #[utoipa::path(post, path = "/api/v1/backups/{backup_id}/verify", operation_id = "verify_backup", tag = "operate",
     params(("backup_id" = String, Path, description = "The backup")), request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 202, description = "It is being verified; the list tells the outcome", body = BackupWork),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` names no place"),
+    (status = 202, description = "Verification has started; the backup list reports the result", body = BackupWork),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` is not set"),
     (status = 503, description = "`SERVICE_UNAVAILABLE`: this process is busy with another backup")))]
 pub(super) async fn verify(
     State(api): State<Api>,
@@ -84,8 +84,7 @@ async fn begin(
 fn keeper<'a>(api: &'a Api, principal: &Principal) -> Result<&'a Arc<dyn BackupKeeper>, ApiError> {
     principal.require_everything()?;
     api.backups.as_ref().ok_or_else(|| {
-        let message =
-            "the settings name no place for backups: set `backup.destination`, and restart the node";
+        let message = "no backup destination is configured: set `backup.destination` and restart the node";
         ApiError::new(Code::SubsystemDisabled, message)
     })
 }

@@ -38,7 +38,7 @@ pub(super) struct CreateRequest {
     sequence_end: Option<u64>,
 }
 
-/// Which commitments.
+/// Commitment filters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
@@ -48,22 +48,22 @@ pub(super) struct ListQuery {
     /// The store.
     #[param(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// Also those that are anchored on a chain.
+    /// Include anchored commitments.
     all: Option<bool>,
     /// Only commitments that begin at this sequence number or later.
     from: Option<u64>,
-    /// Commitments on the page: 1,000 if absent, which is also the most.
+    /// Page size. The default and maximum are 1,000.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
 }
 
 /// A page of a stream's commitments.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct CommitmentList {
-    /// Commitments on the page.
+    /// The number of commitments on the page.
     count: usize,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
     /// The commitments, oldest first.
     #[schema(value_type = Vec<schemas::Commitment>)]
@@ -74,7 +74,7 @@ pub(super) struct CommitmentList {
 /// Repeating the request for the same range gives the same commitment.
 #[utoipa::path(post, path = "/api/v1/ves/commitments", operation_id = "create_commitment", tag = "prove", request_body = CreateRequest, responses(
     (status = 200, description = "The commitment", body = schemas::Commitment),
-    (status = 400, description = "`SEQUENCE_GAP`: the range does not continue the chain, or is not all there")))]
+    (status = 400, description = "`SEQUENCE_GAP`: the range does not continue the chain, or is incomplete")))]
 pub(super) async fn create(
     State(api): State<Api>,
     principal: Principal,
@@ -92,7 +92,7 @@ pub(super) async fn create(
     Ok(Json(commitment_json(&record)))
 }
 
-/// A stream's commitments, oldest first: those without an anchor on an outside chain, or all.
+/// List a stream's commitments, oldest first: either unanchored ones or all.
 #[utoipa::path(get, path = "/api/v1/ves/commitments", operation_id = "list_commitments", tag = "prove", params(ListQuery), responses(
     (status = 200, description = "The commitments", body = CommitmentList)))]
 pub(super) async fn list(
@@ -123,10 +123,10 @@ pub(super) async fn list(
 fn parse_mark(text: &str) -> Result<(u64, u64), ApiError> {
     let parts =
         text.split_once('-').and_then(|(from, after)| Some((from.parse().ok()?, after.parse().ok()?)));
-    parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
+    parts.ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))
 }
 
-/// One commitment.
+/// Retrieve a commitment.
 #[utoipa::path(get, path = "/api/v1/ves/commitments/{batch_id}", operation_id = "get_commitment", tag = "prove",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
     (status = 200, description = "The commitment", body = schemas::Commitment),

@@ -19,9 +19,9 @@ use crate::state::Api;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CorrectRequest {
-    /// For people: 1 to 1,000 characters; kept with both commitments.
+    /// A human-readable reason, 1 to 1,000 characters; stored with both commitments.
     reason: String,
-    /// Correct it even if it is right.
+    /// Correct the commitment even if it is valid.
     #[serde(default)]
     force: bool,
 }
@@ -38,15 +38,15 @@ pub(super) struct CommitmentCheck {
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// The first event's number.
+    /// The first sequence number.
     sequence_start: u64,
-    /// The last event's number.
+    /// The last sequence number.
     sequence_end: u64,
-    /// Whether it has no problem.
+    /// Whether the commitment is valid.
     valid: bool,
-    /// Its problems, for people.
+    /// Descriptions of the problems found.
     problems: Vec<String>,
-    /// Its root, bare hex.
+    /// Its root, in unprefixed hex.
     merkle_root: String,
     /// The root of the stored events; null if some are missing.
     computed_root: Option<String>,
@@ -90,15 +90,15 @@ pub(super) async fn check(
     }))
 }
 
-/// Correct a wrong commitment: a new one at the end of the chain covers its range with the root of the stored
-/// events, and the wrong one is marked. Nothing is deleted.
+/// Correct an invalid commitment. A new commitment at the end of the chain covers the same range with the root of the stored events,
+/// and the original is marked as corrected. Nothing is deleted.
 #[utoipa::path(post, path = "/api/v1/ves/commitments/{batch_id}/correct", operation_id = "correct_commitment", tag = "prove",
-    params(("batch_id" = String, Path, description = "The wrong commitment")), request_body = CorrectRequest,
+    params(("batch_id" = String, Path, description = "The incorrect commitment")), request_body = CorrectRequest,
     responses(
     (status = 200, description = "The correction, a commitment with `corrects`", body = schemas::Commitment),
-    (status = 400, description = "No reason, or `SEQUENCE_GAP`: its range itself is damaged"),
+    (status = 400, description = "The reason is missing, or `SEQUENCE_GAP`: the range itself is damaged"),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
-    (status = 409, description = "`COMMITMENT_INTACT`, or `COMMITMENT_CORRECTED` before: `details.corrected_by`")))]
+    (status = 409, description = "`COMMITMENT_INTACT`, or `COMMITMENT_CORRECTED` if already corrected; see `details.corrected_by`")))]
 pub(super) async fn correct(
     State(api): State<Api>,
     principal: Principal,

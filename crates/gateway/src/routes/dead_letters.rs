@@ -28,48 +28,48 @@ const LIST_MAX: usize = 500;
 /// Bytes of a letter on a page, without its event.
 const LISTED_BYTES: usize = 4 << 10;
 
-/// Which letters.
+/// Dead letter filters.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
-    /// Only this tenant's; the credential's own if absent.
+    /// Filter by tenant. Defaults to the credential's tenant.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// Only this store's.
+    /// Filter by store.
     #[param(value_type = Option<String>, format = "uuid")]
     store_id: Option<StoreId>,
-    /// Only with this reason, such as `schema_validation`.
+    /// Filter by reason, such as `schema_validation`.
     reason: Option<String>,
-    /// Only with this status: `pending`, `retrying`, `failed` or `resolved`.
+    /// Filter by status: `pending`, `retrying`, `failed` or `resolved`.
     status: Option<String>,
-    /// Only letters of this follower.
+    /// Filter by follower.
     follower: Option<String>,
-    /// Most letters on the page, 100 if absent.
+    /// Page size. Defaults to 100.
     limit: Option<usize>,
-    /// `next` of the page before. Also called `page`.
+    /// The `next` value from the previous page. Alias: `page`.
     #[serde(alias = "page")]
     cursor: Option<String>,
 }
 
-/// Which letters to retry.
+/// The dead letters to retry.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RetryRequest {
-    /// Only this tenant's; the credential's own if absent.
+    /// Filter by tenant. Defaults to the credential's tenant.
     #[schema(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// Only this store's.
+    /// Filter by store.
     #[schema(value_type = Option<String>, format = "uuid")]
     store_id: Option<StoreId>,
-    /// Only with this reason.
+    /// Filter by reason.
     reason: Option<String>,
-    /// Only with this status, `pending` if absent.
+    /// Filter by status. Defaults to `pending`.
     status: Option<String>,
-    /// Only letters of this follower.
+    /// Filter by follower.
     follower: Option<String>,
-    /// Most letters in one request, up to 100.
+    /// Maximum dead letters per request, up to 100.
     limit: Option<usize>,
-    /// `next` of the answer before. Also called `page`.
+    /// The `next` value from the previous response. Alias: `page`.
     #[serde(alias = "page")]
     cursor: Option<String>,
 }
@@ -77,7 +77,7 @@ pub(super) struct RetryRequest {
 /// A rejected event that was kept, or an event that a follower set aside.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct DeadLetterAnswer {
-    /// The letter.
+    /// The dead letter.
     #[schema(value_type = String, format = "uuid")]
     id: LetterId,
     /// Its event.
@@ -95,28 +95,28 @@ pub(super) struct DeadLetterAnswer {
     reason: &'static str,
     /// `pending`, `retrying`, `failed` or `resolved`.
     status: &'static str,
-    /// The fault, for people.
+    /// A human-readable error message.
     error_message: String,
     /// The follower that set the event aside.
     follower: Option<String>,
-    /// The event's number, if it is on the line.
+    /// The event's sequence number, if it is on the line.
     sequence_number: Option<u64>,
     /// Retries so far.
     retry_count: u32,
-    /// Retries at most.
+    /// The maximum number of retries.
     max_retries: u32,
-    /// The time of the last one.
+    /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
     last_retry_at: Option<Timestamp>,
     /// The time at which the event was first rejected.
     #[schema(value_type = String, format = "date-time")]
     created_at: Timestamp,
-    /// How often it was sent and rejected.
+    /// The number of times it was sent and rejected.
     seen_count: u32,
-    /// The last time.
+    /// The time of the last rejection.
     #[schema(value_type = String, format = "date-time")]
     last_seen_at: Timestamp,
-    /// Particulars of the reason.
+    /// Details of the reason.
     metadata: Value,
     /// The event as it was sent; absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,7 +127,7 @@ pub(super) struct DeadLetterAnswer {
 /// A page of dead letters, newest first.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct DeadLetterPage {
-    /// The letters.
+    /// The dead letters.
     data: Vec<DeadLetterAnswer>,
     /// Deprecated: use `data`, which has the same items.
     #[schema(deprecated)]
@@ -135,54 +135,54 @@ pub(super) struct DeadLetterPage {
     /// Deprecated: use the length of `data`.
     #[schema(deprecated)]
     count: usize,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
-    /// All that match.
+    /// The total number of matches.
     total: u64,
 }
 
-/// The result of a retried letter.
+/// The result of retrying a dead letter.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct RetriedLetter {
-    /// The letter.
+    /// The dead letter.
     #[schema(value_type = String, format = "uuid")]
     id: LetterId,
     /// Its event.
     #[schema(value_type = String, format = "uuid")]
     event_id: EventId,
-    /// `taken` by the line, `refused` again, or `handed` to its follower.
+    /// `taken` (accepted by the line), `refused` (rejected again) or `handed` (passed to its follower).
     outcome: &'static str,
-    /// The event's number, if it was taken.
+    /// The event's sequence number, if it was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     sequence_number: Option<u64>,
-    /// The reason of the refusal.
+    /// The reason for the rejection.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// The same for people.
+    /// A human-readable rejection message.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
-    /// The follower that got it.
+    /// The follower that received it.
     #[serde(skip_serializing_if = "Option::is_none")]
     follower: Option<String>,
 }
 
-/// The results of retried letters.
+/// The results of retrying dead letters.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct RetriedLetters {
-    /// One entry a letter.
+    /// One entry per dead letter.
     results: Vec<RetriedLetter>,
     /// `cursor` of the next request; null if none is left.
     next: Option<String>,
 }
 
-/// Letters that were deleted.
+/// The result of deleting dead letters.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct DeletedLetters {
-    /// How many.
+    /// The number deleted.
     deleted: u64,
 }
 
-/// Letters, newest first.
+/// List dead letters, newest first.
 #[utoipa::path(get, path = "/api/v1/dead-letters", operation_id = "list_dead_letters", tag = "operate", params(ListQuery), responses(
     (status = 200, description = "The page, without the events", body = DeadLetterPage),
     (status = 400, description = "An unknown reason or status")))]
@@ -210,10 +210,10 @@ pub(super) async fn list(
     Ok(Json(DeadLetterPage { data: items(), dead_letters: items(), count: letters.len(), next, total }))
 }
 
-/// One letter with its event as it was sent.
+/// Retrieve a dead letter, including its event as sent.
 #[utoipa::path(get, path = "/api/v1/dead-letters/{id}", operation_id = "get_dead_letter", tag = "operate",
-    params(("id" = String, Path, description = "The letter")), responses(
-    (status = 200, description = "The letter, with `payload`: the envelope", body = DeadLetterAnswer),
+    params(("id" = String, Path, description = "The dead letter")), responses(
+    (status = 200, description = "The dead letter, with the envelope in `payload`", body = DeadLetterAnswer),
     (status = 404, description = "`DEAD_LETTER_NOT_FOUND`")))]
 pub(super) async fn get(
     State(api): State<Api>,
@@ -230,11 +230,11 @@ pub(super) async fn get(
     Ok(Json(DeadLetterAnswer { payload, ..shown(&letter) }))
 }
 
-/// Retry one letter: its event is verified and appended like any other. If it is accepted, the letter is deleted.
+/// Retry a dead letter. Its event is verified and appended like any other; if it is accepted, the dead letter is deleted.
 #[utoipa::path(post, path = "/api/v1/dead-letters/{id}/retry", operation_id = "retry_dead_letter", tag = "operate",
-    params(("id" = String, Path, description = "The letter")), request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "What became of it", body = RetriedLetter),
-    (status = 404, description = "`DEAD_LETTER_NOT_FOUND`, also if it is being retried or its event was taken")))]
+    params(("id" = String, Path, description = "The dead letter")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The result of the retry", body = RetriedLetter),
+    (status = 404, description = "`DEAD_LETTER_NOT_FOUND`, including when it is being retried or its event was accepted")))]
 pub(super) async fn retry(
     State(api): State<Api>,
     principal: Principal,
@@ -248,18 +248,19 @@ pub(super) async fn retry(
     match api.line.letters.retry(vec![id]).await.map_err(refusal::of_append)?.first() {
         Some(retried) => Ok(Json(told(retried))),
         None => {
-            let message =
-                format!("dead letter {id} waits no more: it is being retried, or its event was taken");
+            let message = format!(
+                "dead letter {id} is no longer pending: it is being retried, or its event was accepted"
+            );
             Err(ApiError::new(Code::DeadLetterNotFound, message))
         }
     }
 }
 
-/// Retry the matching letters, oldest first: the pending ones, if no status is given.
+/// Retry matching dead letters, oldest first. The status defaults to pending.
 #[utoipa::path(post, path = "/api/v1/dead-letters/retry", operation_id = "retry_dead_letters", tag = "operate", request_body = RetryRequest, responses(
-    (status = 200, description = "What became of each: call again with `next` as `cursor` until it is null", body = RetriedLetters),
+    (status = 200, description = "The result of each retry; repeat with `next` as `cursor` until it is null", body = RetriedLetters),
     (status = 400, description = "An unknown reason or status"),
-    (status = 500, description = "`OUTCOME_UNKNOWN`: the events are on the line, but their letters may remain; retry to find out"),
+    (status = 500, description = "`OUTCOME_UNKNOWN`: the events were appended, but their dead letters may remain; retry to find out"),
     (status = 503, description = "Overloaded, changing keys, or an unavailable database: nothing was changed")))]
 pub(super) async fn retry_many(
     State(api): State<Api>,
@@ -286,10 +287,10 @@ pub(super) async fn retry_many(
     Ok(Json(RetriedLetters { results: retried.iter().map(told).collect(), next }))
 }
 
-/// Delete a letter, and its event with it.
+/// Delete a dead letter and its event.
 #[utoipa::path(delete, path = "/api/v1/dead-letters/{id}", operation_id = "delete_dead_letter", tag = "operate",
-    params(("id" = String, Path, description = "The letter")), responses(
-    (status = 200, description = "It is gone", body = DeletedLetters),
+    params(("id" = String, Path, description = "The dead letter")), responses(
+    (status = 200, description = "The dead letter was deleted", body = DeletedLetters),
     (status = 404, description = "`DEAD_LETTER_NOT_FOUND`")))]
 pub(super) async fn delete(
     State(api): State<Api>,
@@ -331,7 +332,7 @@ impl LetterParams<'_> {
             }
             None => principal.store_ids.clone(),
         };
-        let unknown = |field: &str, word: &str| ApiError::field(field, format!("there is no `{word}`"));
+        let unknown = |field: &str, word: &str| ApiError::field(field, format!("unknown value `{word}`"));
         let reason = self.reason.map(|word| LetterReason::parse(word).ok_or_else(|| unknown("reason", word)));
         let status = self.status.map(|word| LetterStatus::parse(word).ok_or_else(|| unknown("status", word)));
         let (reason, status) = (reason.transpose()?, status.transpose()?);
@@ -352,7 +353,10 @@ async fn readable(api: &Api, principal: &Principal, id: LetterId) -> Result<Dead
 }
 
 fn missing(id: LetterId) -> ApiError {
-    ApiError::new(Code::DeadLetterNotFound, format!("there is no dead letter {id}; retried ones are gone"))
+    ApiError::new(
+        Code::DeadLetterNotFound,
+        format!("there is no dead letter {id}; dead letters are deleted after a successful retry"),
+    )
 }
 
 /// The agent that signed the letter's event; the nil agent if the event can't be parsed.
@@ -371,7 +375,8 @@ fn mark_of(letter: &DeadLetter) -> String {
 
 fn parse_mark(text: &str) -> Result<LetterMark, ApiError> {
     let parts = text.split_once('-').and_then(|(micros, id)| Some((micros.parse().ok()?, id.parse().ok()?)));
-    let (micros, id) = parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))?;
+    let (micros, id) =
+        parts.ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))?;
     Ok(LetterMark { created_at: Timestamp::from_micros(micros), id })
 }
 

@@ -52,7 +52,7 @@ pub(super) const METRICS: [&str; 22] = [
 /// Streams that are named.
 const STREAMS_NAMED_MAX: usize = 5;
 
-/// The node's main figures for operators; for administrators of every tenant.
+/// Retrieve the node's main operational metrics. Requires an administrator of all tenants.
 #[utoipa::path(get, path = "/health/detailed", operation_id = "node_state", tag = "operate", responses(
     (status = 200, description = "The node's state", body = answers::NodeHealth)))]
 pub(super) async fn detailed(

@@ -23,7 +23,7 @@ use crate::state::Api;
 /// Events on a page if the request does not say.
 const PAGE_EVENTS_DEFAULT: usize = 100;
 
-/// Which events.
+/// Event filters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct EventsQuery {
@@ -35,25 +35,24 @@ pub(super) struct EventsQuery {
     store_id: StoreId,
     /// The first sequence number; 1 if absent.
     from: Option<u64>,
-    /// `next` of the page before, which takes the place of `from`.
+    /// The `next` value from the previous page; overrides `from`.
     cursor: Option<u64>,
     /// The last sequence number; the head if absent.
     to: Option<u64>,
-    /// Events on the page: 100 if absent, 1,000 at most by default.
+    /// Page size. Defaults to 100; the default maximum is 1,000.
     limit: Option<usize>,
-    /// Only this entity type; alone it reads through all events from `from` on.
+    /// Filter by entity type. Used alone, this scans all events starting at `from`.
     entity_type: Option<String>,
-    /// Only this entity; needs `entity_type`.
+    /// Filter by entity; requires `entity_type`.
     entity_id: Option<String>,
-    /// Only this event type.
+    /// Filter by event type.
     event_type: Option<String>,
-    /// Whether each event comes with its receipt.
+    /// Whether to include each event's receipt.
     receipts: Option<bool>,
 }
 
-/// One page of a stream's events, as they were ingested, with `sequence_number` and `sequenced_at`.
-/// `next` is the first number of the following page, and null at the last matching event. Filters apply before the
-/// page is cut.
+/// List a stream's events as ingested, with `sequence_number` and `sequenced_at`. `next` is the first sequence number of the next
+/// page, or null if no more events match. Filters apply before pagination.
 #[utoipa::path(get, path = "/api/v1/ves/events", operation_id = "list_events", tag = "read", params(EventsQuery), responses(
     (status = 200, description = "The page", body = answers::EventPage)))]
 pub(super) async fn list(
@@ -65,7 +64,7 @@ pub(super) async fn list(
     reader.principal.require_stream(Permission::Read, stream)?;
     let entity = match (query.entity_type, query.entity_id) {
         (Some(entity_type), entity_id) => Some(EntityFilter { entity_type, entity_id }),
-        (None, Some(_)) => return Err(ApiError::field("entity_id", "needs `entity_type` beside it")),
+        (None, Some(_)) => return Err(ApiError::field("entity_id", "requires `entity_type`")),
         (None, None) => None,
     };
     let read = ReadQuery {
@@ -82,7 +81,7 @@ pub(super) async fn list(
 
 fn page_limit(api: &Api, asked: Option<usize>) -> Result<usize, ApiError> {
     match asked {
-        Some(0) => Err(ApiError::field("limit", "is 0; at least 1")),
+        Some(0) => Err(ApiError::field("limit", "is 0; must be at least 1")),
         asked => Ok(asked.unwrap_or(PAGE_EVENTS_DEFAULT).min(api.limits.page_events_max)),
     }
 }
@@ -105,7 +104,7 @@ async fn find(
     found.pop().ok_or_else(|| ApiError::new(Code::EventNotFound, format!("the stream has no event {id}")))
 }
 
-/// One event with its receipt.
+/// Retrieve an event and its receipt.
 #[utoipa::path(get, path = "/api/v1/ves/events/{event_id}", operation_id = "get_event", tag = "read",
     params(("event_id" = String, Path, description = "The event"), StreamQuery), responses(
     (status = 200, description = "The event with its receipt", body = schemas::SequencedEvent),
@@ -121,7 +120,7 @@ pub(super) async fn get(
     Ok(json_text(event_json(&event, true)))
 }
 
-/// The receipt of one event, as it was first given; the receipt of a chain's event is signed now, by the current key.
+/// Retrieve an event's receipt as originally issued. Receipts for chain events are signed on request with the current key.
 #[utoipa::path(get, path = "/api/v1/ves/events/{event_id}/receipt", operation_id = "event_receipt", tag = "read",
     params(("event_id" = String, Path, description = "The event"), StreamQuery), responses(
     (status = 200, description = "The receipt", body = schemas::Receipt),
@@ -138,7 +137,7 @@ pub(super) async fn receipt(
     receipt.signed().map(Json).ok_or_else(unsigned)
 }
 
-/// Which part of an entity's history.
+/// Pagination of an entity's history.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct HistoryQuery {
@@ -150,13 +149,13 @@ pub(super) struct HistoryQuery {
     store_id: StoreId,
     /// The first sequence number; 1 if absent.
     from: Option<u64>,
-    /// `next` of the page before, which takes the place of `from`.
+    /// The `next` value from the previous page; overrides `from`.
     cursor: Option<u64>,
-    /// Events on the page.
+    /// Page size.
     limit: Option<usize>,
 }
 
-/// An entity's history: its events, oldest first.
+/// List an entity's events, oldest first.
 #[utoipa::path(get, path = "/api/v1/ves/entities/{entity_type}/{entity_id}", operation_id = "entity_history", tag = "read",
     params(("entity_type" = String, Path, description = "The type"), ("entity_id" = String, Path, description = "The entity"),
         HistoryQuery),
@@ -177,7 +176,7 @@ pub(super) async fn entity(
         ..ReadQuery::from(stream, from, page_limit(&api, query.limit)?)
     };
     let unknown = (from <= 1).then(|| {
-        let message = format!("no event of the stream names {entity_type} {entity_id}");
+        let message = format!("the stream has no events for {entity_type} {entity_id}");
         ApiError::new(Code::EntityNotFound, message)
     });
     let begin =
@@ -196,7 +195,7 @@ pub(super) fn head_json(head: &StreamHead) -> Value {
     })
 }
 
-/// The head of a stream; 0 if the stream has no event yet.
+/// Retrieve a stream's head, which is 0 if the stream is empty.
 #[utoipa::path(get, path = "/api/v1/ves/head", operation_id = "stream_head", tag = "read", params(StreamQuery), responses(
     (status = 200, description = "The head", body = answers::StreamHead)))]
 pub(super) async fn head(
@@ -218,7 +217,7 @@ pub(super) async fn head(
     }))
 }
 
-/// Every stream that the credential may read.
+/// List the streams that the credential can read.
 #[utoipa::path(get, path = "/api/v1/ves/streams", operation_id = "list_streams", tag = "read", responses(
     (status = 200, description = "The streams", body = answers::StreamHeads)))]
 pub(super) async fn streams(State(api): State<Api>, reader: Reader) -> Result<Response, ApiError> {

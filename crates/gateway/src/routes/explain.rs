@@ -67,18 +67,18 @@ impl TryFrom<String> for Ids {
         };
         match (filled("0"), filled("f")) {
             (Ok(first), Ok(last)) if is_begun => Ok(Self { first, last }),
-            _ => Err(format!("{problem}; the first {DIGITS_MIN} digits of an id or more are enough")),
+            _ => Err(format!("{problem}; an ID prefix of at least {DIGITS_MIN} digits is also accepted")),
         }
     }
 }
 
-/// An event's life.
+/// An event's history.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Explanation {
     /// The event.
     #[schema(value_type = String, format = "uuid")]
     event_id: EventId,
-    /// `sequenced`, or `refused` if it is not on the line and was kept.
+    /// `sequenced`, or `refused` if it was rejected and kept as a dead letter.
     state: &'static str,
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
@@ -86,19 +86,19 @@ pub(super) struct Explanation {
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// The event's number; null if it was refused.
+    /// The event's sequence number; null if it was rejected.
     sequence_number: Option<u64>,
-    /// Its steps, in their order.
+    /// The steps, in order.
     #[schema(value_type = Vec<EventChapter>)]
     chapters: Vec<Chapter>,
 }
 
-/// The life of an event: created, sequenced, verified, committed, proven, and its later steps.
+/// Retrieve an event's history: created, sequenced, verified, committed, proven, and any later steps.
 #[utoipa::path(get, path = "/api/v1/ves/events/{event_id}/explain", operation_id = "explain_event", tag = "operate",
     params(("event_id" = String, Path, description = "The event's id, or at least its first 8 digits"), ExplainQuery), responses(
-    (status = 200, description = "Its life", body = Explanation),
-    (status = 400, description = "The id is in several streams: name one of them; or several ids begin so"),
-    (status = 404, description = "`EVENT_NOT_FOUND`: neither on the line nor kept as refused")))]
+    (status = 200, description = "The event's history", body = Explanation),
+    (status = 400, description = "The ID exists in several streams (specify one), or the prefix matches several IDs"),
+    (status = 404, description = "`EVENT_NOT_FOUND`: not on the line or among the dead letters")))]
 pub(super) async fn explain(
     State(api): State<Api>,
     principal: Principal,
@@ -146,7 +146,7 @@ pub(super) async fn explain(
         letters.into_iter().find(|letter| query.covers(letter.stream) && principal.may_read(letter.stream));
     kept.map(|letter| Json(refused(letter))).ok_or_else(|| {
         let message = format!(
-            "event {event_id} is not on the line that you may read, and not among the refused events"
+            "event {event_id} was not found in the streams that you can read or among the rejected events"
         );
         ApiError::new(Code::EventNotFound, message)
     })
@@ -166,13 +166,12 @@ async fn the_one(
     match readable.as_slice() {
         [] | [_] if found.len() >= FOUND_MAX => Err(ApiError::new(
             Code::InvalidFieldValue,
-            "many events have ids that begin so: give more digits",
+            "many events match this ID prefix: provide more digits",
         )),
-        [] => Err(ApiError::new(Code::EventNotFound, "no event that you may read has an id that begins so")),
+        [] => Err(ApiError::new(Code::EventNotFound, "no event that you can read matches this ID prefix")),
         [id] => Ok(*id),
         _ => {
-            let message =
-                format!("{} events have ids that begin so: give more of its digits", readable.len());
+            let message = format!("{} events match this ID prefix: provide more digits", readable.len());
             Err(ApiError::new(Code::InvalidFieldValue, message)
                 .with_details(json!({ "event_ids": readable })))
         }
@@ -181,14 +180,14 @@ async fn the_one(
 
 fn several(event_id: EventId, streams: &[StreamId]) -> ApiError {
     let message =
-        format!("event {event_id} is in {} streams: name one with tenant_id and store_id", streams.len());
+        format!("event {event_id} is in {} streams: select one with tenant_id and store_id", streams.len());
     ApiError::new(Code::InvalidFieldValue, message).with_details(json!({ "streams": streams }))
 }
 
 fn refused(letter: DeadLetterFacts) -> Explanation {
     let StreamId { tenant_id, store_id } = letter.stream;
     let told =
-        format!("refused: {}", if letter.message.is_empty() { &letter.reason } else { &letter.message });
+        format!("rejected: {}", if letter.message.is_empty() { &letter.reason } else { &letter.message });
     let chapter = Chapter::wrong("refused", letter.created_at, told)
         .with("reason", &letter.reason)
         .with("kept_as", "dead letter")

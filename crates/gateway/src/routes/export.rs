@@ -20,7 +20,7 @@ use utoipa::IntoParams;
 use super::export_chain::ChainReader;
 use crate::state::Api;
 
-/// Which range.
+/// The range to export.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ExportQuery {
@@ -39,8 +39,8 @@ pub(super) struct ExportQuery {
 /// Export a stream or a range of it, with the keys, receipts and commitments that `bowline verify export`
 /// needs to check every hash, signature, number and root offline.
 #[utoipa::path(get, path = "/api/v1/ves/export", operation_id = "export_stream", tag = "prove", params(ExportQuery), responses(
-    (status = 200, description = "The export, a JSON object a line", content_type = "application/x-ndjson", body = String),
-    (status = 400, description = "The range is not all there")))]
+    (status = 200, description = "The export, one JSON object per line", content_type = "application/x-ndjson", body = String),
+    (status = 400, description = "The range is incomplete")))]
 pub(super) async fn export(
     State(api): State<Api>,
     reader: Reader,
@@ -53,7 +53,7 @@ pub(super) async fn export(
     if start == 0 || end > head || start > end + 1 {
         // Without an end of its own a range ends with the stream.
         let wanted = if start > head { start } else { end };
-        let message = format!("the stream ends with event {head}, and event {wanted} is asked for");
+        let message = format!("the stream ends with event {head}, but event {wanted} was requested");
         return Err(ApiError::new(Code::SequenceGap, message));
     }
     let keys = api.line.store.sequencer_keys().await?;
@@ -88,7 +88,7 @@ enum Broken {
     Write(#[from] io::Error),
     #[error("the receipt of event {0} was not signed")]
     Unsigned(u64),
-    #[error("the stored key {1} of agent {0} is missing or not a key")]
+    #[error("the stored key {1} of agent {0} is missing or invalid")]
     Key(AgentId, u32),
     #[error("event {0} is missing")]
     Missing(u64),

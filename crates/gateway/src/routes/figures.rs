@@ -14,10 +14,10 @@ use super::health::require_reader_of_metrics;
 use crate::answers;
 use crate::state::Api;
 
-/// Counts and latencies since the process started; two answers make those of a span.
+/// Retrieve counts and latencies since the process started. Subtract two responses to measure an interval.
 #[utoipa::path(get, path = "/health/figures", operation_id = "figures", tag = "operate", responses(
-    (status = 200, description = "The figures", body = answers::Figures),
-    (status = 401, description = "From another machine the credential of an administrator of every tenant is needed")))]
+    (status = 200, description = "The metrics", body = answers::Figures),
+    (status = 401, description = "Remote requests require an administrator credential for all tenants")))]
 pub(super) async fn figures(
     State(api): State<Api>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,

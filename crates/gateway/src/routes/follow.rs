@@ -33,7 +33,7 @@ pub(super) struct FollowQuery {
     store_id: StoreId,
     /// The first sequence number; 1 if absent. A `Last-Event-ID` header has precedence.
     from: Option<u64>,
-    /// Whether each event comes with its receipt.
+    /// Whether to include each event's receipt.
     receipts: Option<bool>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct FollowQuery {
 #[utoipa::path(get, path = "/api/v1/ves/stream", operation_id = "follow_stream", tag = "read", params(FollowQuery,
         ("last-event-id" = Option<String>, Header, description = "The last sequence number that the client has")),
     responses((status = 200, description = "The events", content_type = "text/event-stream", body = String),
-        (status = 400, description = "`Last-Event-ID` is beyond the stream's head, which `details.head_sequence` names"),
+        (status = 400, description = "`Last-Event-ID` is beyond the stream's head; see `details.head_sequence`"),
         (status = 503, description = "Too many open streams, or draining")))]
 pub(super) async fn follow(
     State(api): State<Api>,

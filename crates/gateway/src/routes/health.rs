@@ -32,15 +32,15 @@ const PING_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time limit of a dependency's answer, where the whole answer must come within half a second.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(300);
 
-/// Whether the process lives.
+/// Check whether the process is alive.
 #[utoipa::path(get, path = "/health", tag = "operate", security(()), responses(
-    (status = 200, description = "It does", body = Health)))]
+    (status = 200, description = "The process is alive", body = Health)))]
 pub(super) async fn health(State(api): State<Api>) -> Json<Health> {
     let timestamp = api.line.clock.now();
     Json(Health { status: "healthy", service: SERVICE, version: env!("CARGO_PKG_VERSION"), timestamp })
 }
 
-/// A process that lives. Fields in the order in which the runbook shows them.
+/// Liveness status. Fields are in the order shown in the runbook.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Health {
     /// `healthy`.
@@ -51,10 +51,10 @@ pub(super) struct Health {
     timestamp: Timestamp,
 }
 
-/// Whether the process and its dependencies work, in the former gateway's format.
+/// Check the health of the process and its dependencies, in the legacy gateway's format.
 #[utoipa::path(get, path = "/api/v1/health", tag = "operate", security(()), responses(
-    (status = 200, description = "They do", body = HealthV1),
-    (status = 503, description = "The same with `unhealthy`, and `disconnected` or `refuses_writes`", body = HealthV1)))]
+    (status = 200, description = "The process and its dependencies are healthy", body = HealthV1),
+    (status = 503, description = "The status is `unhealthy`, with a dependency reported as `disconnected` or `refuses_writes`", body = HealthV1)))]
 pub(super) async fn health_v1(State(api): State<Api>) -> Response {
     let database = async {
         let time_max = PROBE_TIME_MAX + api.line.store.network_allowance();
@@ -90,7 +90,7 @@ pub(super) async fn health_v1(State(api): State<Api>) -> Response {
     (status, Json(body)).into_response()
 }
 
-/// A process and its dependencies. Fields in the order in which the runbook shows them.
+/// The health of a process and its dependencies. Fields are in the order shown in the runbook.
 #[derive(Serialize, ToSchema)]
 struct HealthV1 {
     /// `healthy` or `unhealthy`.
@@ -104,12 +104,12 @@ struct HealthV1 {
     version: &'static str,
 }
 
-/// Whether requests can be served: the database takes writes, its disk has room, and the node is not draining. What stands
-/// still beside them, such as a chain, is named in `stopped` with its cause, and keeps no request from being served.
+/// Check readiness: the database accepts writes, its disk has free space, and the node is not draining. Other stalled work, such as a
+/// chain, is listed in `stopped` with its cause and does not affect readiness.
 #[utoipa::path(get, path = "/ready", tag = "operate", security(()), responses(
-    (status = 200, description = "They can", body = Readiness),
-    (status = 503, description = "The same with `not_ready` and what fails; `database` is `disconnected` if it does not answer, \
-        and `refuses_writes` if it takes none", body = Readiness)))]
+    (status = 200, description = "The node is ready", body = Readiness),
+    (status = 503, description = "The status is `not_ready`, with the reasons; `database` is `disconnected` if it does not respond, or \
+     `refuses_writes` if it rejects writes", body = Readiness)))]
 pub(super) async fn ready(State(api): State<Api>) -> Response {
     let began = Instant::now();
     let database = DatabaseState::of(api.line.store.as_ref(), PING_TIME_MAX).await;
@@ -186,7 +186,7 @@ impl DatabaseState {
     }
 }
 
-/// Whether requests can be served. Fields in the order in which the runbook shows them.
+/// Readiness status. Fields are in the order shown in the runbook.
 #[derive(Serialize, ToSchema)]
 struct Readiness {
     /// `ready` or `not_ready`.
@@ -202,9 +202,9 @@ struct Readiness {
     stopped: Vec<String>,
 }
 
-/// The version and roles of this process; and its figures, for those who may read `/metrics`.
+/// Retrieve this process's version and roles, plus its metrics if the caller may read `/metrics`.
 #[utoipa::path(get, path = "/status", operation_id = "node_status", tag = "operate", security(()), responses(
-    (status = 200, description = "The figures are up to a second old", body = ProcessStatus)))]
+    (status = 200, description = "The status; metrics are up to one second old", body = ProcessStatus)))]
 pub(super) async fn status(
     State(api): State<Api>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
@@ -229,7 +229,7 @@ pub(super) async fn status(
     })
 }
 
-/// A process, with the public figures of its parts.
+/// A process's status, with the public metrics of its subsystems.
 #[derive(Serialize, ToSchema)]
 pub(super) struct ProcessStatus {
     service: &'static str,
@@ -238,12 +238,12 @@ pub(super) struct ProcessStatus {
     commit: Option<&'static str>,
     /// The roles of this process.
     roles: Vec<&'static str>,
-    /// The subsystems at work in this process, such as `agents`. Routes of others may refuse with `SUBSYSTEM_DISABLED`.
+    /// The subsystems running in this process, such as `agents`. Routes of other subsystems may return `SUBSYSTEM_DISABLED`.
     subsystems: Vec<&'static str>,
     engine: &'static str,
     uptime_secs: u64,
     draining: bool,
-    /// The figures of each part of the node, under its own key.
+    /// Each subsystem's metrics, under its own key.
     #[serde(flatten)]
     parts: Map<String, Value>,
 }
@@ -251,7 +251,7 @@ pub(super) struct ProcessStatus {
 /// Metrics in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", tag = "operate", responses(
     (status = 200, description = "The metrics", content_type = "text/plain", body = String),
-    (status = 401, description = "From another machine the credential of an administrator of every tenant is needed")))]
+    (status = 401, description = "Remote requests require an administrator credential for all tenants")))]
 pub(super) async fn metrics(
     State(api): State<Api>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,

@@ -19,7 +19,7 @@ use crate::examination::{Examined, FROM_OUTSIDE};
 use crate::history::{SAMPLE_SECS, Sample};
 use crate::state::Api;
 
-/// Which samples.
+/// Sample filters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct HistoryQuery {
@@ -31,9 +31,9 @@ pub(super) struct HistoryQuery {
 /// Rates and latencies of the last hour.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct NodeHistory {
-    /// Seconds that a sample stands for.
+    /// The sampling interval in seconds.
     sample_secs: u64,
-    /// The samples, the oldest first: 360 at most.
+    /// Up to 360 samples, oldest first.
     samples: Vec<Sample>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Findings {
 
 /// Rates and latencies of this process in the last hour.
 #[utoipa::path(get, path = "/health/history", operation_id = "node_history", tag = "operate", params(HistoryQuery), responses(
-    (status = 200, description = "Empty in the first seconds of a process", body = NodeHistory)))]
+    (status = 200, description = "The samples; empty for the first few seconds after startup", body = NodeHistory)))]
 pub(super) async fn history(
     State(api): State<Api>,
     principal: Principal,
@@ -55,8 +55,8 @@ pub(super) async fn history(
     Ok(Json(NodeHistory { sample_secs: SAMPLE_SECS, samples: api.history.since(query.after) }))
 }
 
-/// The checks of `bowline doctor`, run by the node on itself, each with its cause and its fix. Those of the store are up to half a
-/// minute old.
+/// Run the `bowline doctor` checks on this node and return each finding with its cause and fix. Store results are up to 30 seconds
+/// old.
 #[utoipa::path(get, path = "/health/findings", operation_id = "node_findings", tag = "operate", responses(
     (status = 200, description = "A check that needs more than the node and its store is `skipped`, with the reason", body = answers::NodeFindings)))]
 pub(super) async fn findings(

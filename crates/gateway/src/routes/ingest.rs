@@ -45,11 +45,11 @@ const RECEIPT_BYTES: usize = 1_200;
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct IngestRequest<'a> {
-    /// The agent that sends the batch; every event's `source_agent_id` is this.
+    /// The agent that sends the batch; must match every event's `source_agent_id`.
     #[serde(alias = "agent_id")]
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
-    /// Envelopes, all of one tenant and store.
+    /// The envelopes, which must all belong to one tenant and store.
     #[serde(borrow)]
     #[schema(value_type = Vec<schemas::Envelope>)]
     events: Events<'a>,
@@ -88,7 +88,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Events<'a> {
     }
 }
 
-/// The answer. 200 also if every event was rejected.
+/// The ingest response. The status is 200 even if every event was rejected.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 struct IngestAnswer<'a> {
@@ -96,9 +96,9 @@ struct IngestAnswer<'a> {
     batch_id: BatchId,
     events_accepted: usize,
     events_rejected: usize,
-    /// The first number given, if any was.
+    /// The first sequence number assigned, if any.
     sequence_start: Option<u64>,
-    /// The last number given.
+    /// The last sequence number assigned.
     sequence_end: Option<u64>,
     /// The stream's head after the batch.
     head_sequence: u64,
@@ -117,11 +117,11 @@ struct RejectionAnswer {
     index: usize,
     /// The event's id, if it could be read.
     event_id: Option<String>,
-    /// A stable code, for some reasons followed by `: ` and details.
+    /// A stable code, sometimes followed by `: ` and details.
     reason: String,
-    /// For people.
+    /// A human-readable message.
     message: String,
-    /// The faulty field.
+    /// The invalid field.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<String>,
 }
@@ -140,19 +140,19 @@ struct Batch {
     rejections: Vec<RejectionAnswer>,
 }
 
-/// Append signed events: order them, make them durable, answer with signed receipts.
+/// Append signed events: sequence them, store them durably and return signed receipts.
 ///
-/// Exactly once: sending the same event again returns its stored receipt. The answer comes after the commit. After
-/// 500 `OUTCOME_UNKNOWN` and 504 the outcome is open, and sending the same events again reveals it.
+/// Events are appended exactly once: resending an event returns its stored receipt. The response is sent after the commit. After 500
+/// `OUTCOME_UNKNOWN` or 504, resend the same events to learn the outcome.
 #[utoipa::path(post, path = "/api/v1/ves/events/ingest", operation_id = "ingest_events", tag = "ingest",
-    request_body(content = IngestRequest, description = "All events of one tenant and store"),
+    request_body(content = IngestRequest, description = "Events that all belong to one tenant and store"),
     responses(
         (status = 200, description = "The outcome of each event", body = IngestAnswer),
         (status = 400, description = "`INVALID_REQUEST_BODY`, or events of several streams"),
         (status = 401, description = "No valid credential"),
         (status = 403, description = "The credential is not for this tenant, store or agent"),
         (status = 413, description = "`BATCH_TOO_LARGE` or `PAYLOAD_TOO_LARGE`"),
-        (status = 429, description = "`RATE_LIMIT_EXCEEDED`: `Retry-After` says when the same batch would pass"),
+        (status = 429, description = "`RATE_LIMIT_EXCEEDED`: retry the batch after `Retry-After`"),
         (status = 503, description = "Overloaded, draining, or an unavailable database: `Retry-After` says when to retry"),
         (status = 507, description = "`STORAGE_FULL`: nothing was done")
     ))]
@@ -205,7 +205,7 @@ async fn read(api: &Api, body: &Bytes) -> Result<Batch, ApiError> {
 fn parse(api: &Api, body: &Bytes) -> Result<Batch, ApiError> {
     // A list would be taken for the members in their order.
     if body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[') {
-        return Err(ApiError::new(Code::InvalidRequestBody, "the body: it is a list and no object"));
+        return Err(ApiError::new(Code::InvalidRequestBody, "the body: expected an object, found an array"));
     }
     let request: IngestRequest<'_> =
         serde_json::from_slice(body).map_err(|error| refused_json::<IngestRequest<'_>>(body, &error))?;
@@ -214,7 +214,7 @@ fn parse(api: &Api, body: &Bytes) -> Result<Batch, ApiError> {
         return Err(ApiError::new(Code::InvalidRequestBody, "`events` is empty"));
     }
     if events > max {
-        let message = format!("the batch has {events} events; {max} are taken at a time");
+        let message = format!("the batch has {events} events; the maximum is {max}");
         return Err(ApiError::new(Code::BatchTooLarge, message));
     }
     let mut batch = Batch {
@@ -273,7 +273,7 @@ fn stream_of(candidates: &[Candidate]) -> Result<Option<StreamId>, ApiError> {
         None => Ok(Some(stream)),
         Some(other) => {
             let problem = format!(
-                "event {} is of stream {}, event {} of {stream}: one batch is for one tenant and store",
+                "event {} belongs to stream {}, but event {} to {stream}: a batch is limited to one tenant and store",
                 other.index, other.envelope.stream, first.index
             );
             Err(ApiError::new(Code::InvalidRequestBody, problem))

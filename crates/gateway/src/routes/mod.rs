@@ -125,16 +125,16 @@ pub(crate) fn router(api: &Api, of_parts: Vec<Router>, serves: Serves) -> Router
     let routes = routes
         .fallback(async move || ApiError::new(Code::ResourceNotFound, unknown_path(serves)))
         .method_not_allowed_fallback(async || {
-            ApiError::new(Code::MethodNotAllowed, "the path exists and takes another method; see `/docs`")
+            ApiError::new(Code::MethodNotAllowed, "this method is not allowed for this path; see `/docs`")
         });
     framed(routes, api.access.clone())
 }
 
 const fn unknown_path(serves: Serves) -> &'static str {
     match serves {
-        Serves::Everything => "no such path; `/docs` lists what there is",
+        Serves::Everything => "no such path; see `/docs` for the available endpoints",
         Serves::VitalSigns => {
-            "this process has not the role `gateway`: it serves /health, /health/figures, /ready, /status and /metrics alone"
+            "this process does not have the role `gateway`: it serves only /health, /health/figures, /ready, /status and /metrics"
         }
     }
 }

@@ -63,7 +63,7 @@ impl NewKey<'_> {
 }
 
 /// The signed text of a proof with a time.
-const BOUND: &str = "SHA-256(\"BOWLINE_POP_V2\" ‖ purpose ‖ tenant ‖ agent ‖ key id ‖ proofTime ‖ publicKey), as docs/wire.md has it";
+const BOUND: &str = "SHA-256(\"BOWLINE_POP_V2\" ‖ purpose ‖ tenant ‖ agent ‖ key id ‖ proofTime ‖ publicKey), as specified in docs/wire.md";
 
 /// The signed text of a proof without a time.
 const PLAIN: &str = "SHA-256(\"VES_POP_V1\" ‖ publicKey)";
@@ -83,7 +83,7 @@ fn check_time(text: &str, now: Timestamp) -> Result<(), ApiError> {
         .map_err(|error| ApiError::new(Code::InvalidFieldValue, format!("proofTime: {error}")))?;
     if now.micros().abs_diff(time.micros()) > PROOF_AGE_SECS_MAX.unsigned_abs() * 1_000_000 {
         let problem = format!(
-            "it is of {text}, and a proof counts for {PROOF_AGE_SECS_MAX} s around its time; it is {now} here: sign a new one"
+            "the proof is dated {text}, more than {PROOF_AGE_SECS_MAX} s from the server time {now}: sign a new one"
         );
         return Err(refuse(problem));
     }

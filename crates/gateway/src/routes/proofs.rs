@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::refusal;
 use crate::state::Api;
 
-/// Which proof.
+/// Proof parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ProofQuery {
@@ -29,7 +29,7 @@ pub(super) struct ProofQuery {
     batch_id: Option<BatchId>,
 }
 
-/// A proof that an event is under a commitment. All hashes are bare hex.
+/// A proof that an event is included in a commitment. All hashes are unprefixed hex.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ProofAnswer {
     /// The stream's tenant.
@@ -38,7 +38,7 @@ pub(super) struct ProofAnswer {
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// The event's number.
+    /// The event's sequence number.
     sequence_number: u64,
     /// The event.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -54,17 +54,17 @@ pub(super) struct ProofAnswer {
     leaf_index: u64,
     /// The siblings from the leaf to the root.
     proof_path: Vec<String>,
-    /// For each sibling, whether the node beside it is a left child.
+    /// For each sibling, whether the node paired with it is a left child.
     directions: Vec<bool>,
-    /// Events under the commitment.
+    /// The number of events in the commitment.
     leaf_count: u32,
-    /// The first of them.
+    /// The first sequence number.
     sequence_start: u64,
-    /// The last of them.
+    /// The last sequence number.
     sequence_end: u64,
-    /// The state of the chain before the commitment.
+    /// The state root before the commitment.
     prev_state_root: String,
-    /// The state of the chain after it.
+    /// The state root after the commitment.
     new_state_root: String,
 }
 
@@ -79,9 +79,9 @@ const UNCHECKED_MEMBERS: [&str; 7] = [
     "new_state_root",
 ];
 
-/// A proof that an event is under a commitment. All hashes are bare hex.
+/// A proof that an event is included in a commitment. All hashes are unprefixed hex.
 #[utoipa::path(get, path = "/api/v1/ves/proofs/{sequence_number}", operation_id = "prove_event", tag = "prove",
-    params(("sequence_number" = u64, Path, description = "The event's number"), ProofQuery), responses(
+    params(("sequence_number" = u64, Path, description = "The event's sequence number"), ProofQuery), responses(
     (status = 200, description = "The proof, with the commitment's range", body = ProofAnswer),
     (status = 404, description = "`EVENT_NOT_FOUND`, `NOT_COMMITTED` or `BATCH_NOT_FOUND`")))]
 pub(super) async fn prove(
@@ -119,7 +119,7 @@ pub(super) async fn prove(
     }))
 }
 
-/// A proof to check, as `GET /api/v1/ves/proofs/{sequence_number}` gives it; its other members are not looked at.
+/// A proof to verify, as returned by `GET /api/v1/ves/proofs/{sequence_number}`; other fields are ignored.
 #[derive(Debug, Deserialize, ToSchema)]
 pub(super) struct VerifyRequest {
     /// The event's leaf.
@@ -130,20 +130,20 @@ pub(super) struct VerifyRequest {
     proof_path: Vec<String>,
     /// The leaf's index in the tree, from 0.
     leaf_index: u64,
-    /// The tenant of the event that the leaf should be of.
+    /// The tenant of the event that the leaf should match.
     #[schema(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
     /// Its store.
     #[schema(value_type = Option<String>, format = "uuid")]
     store_id: Option<StoreId>,
-    /// Its number.
+    /// The event's sequence number.
     sequence_number: Option<u64>,
-    /// Its id; if the event of that number has another one, the proof is not valid.
+    /// The event's ID; the proof is invalid if the event at that sequence number has a different ID.
     #[schema(value_type = Option<String>, format = "uuid")]
     event_id: Option<EventId>,
 }
 
-/// The verdict on a proof.
+/// The result of verifying a proof.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct VerifyAnswer {
     /// Whether the path leads to the root and, if an event is named, the leaf belongs to it. See `event_checked`.
@@ -152,18 +152,18 @@ pub(super) struct VerifyAnswer {
     path_valid: bool,
     /// Whether the leaf was compared with that of an event.
     event_checked: bool,
-    /// The leaf, bare hex.
+    /// The leaf, in unprefixed hex.
     leaf_hash: String,
-    /// The root, bare hex.
+    /// The root, in unprefixed hex.
     merkle_root: String,
 }
 
-/// Check a proof. With tenant, store and sequence number the leaf is compared with that event's; without them a path that
-/// leads to the root proves nothing of an event, since inner nodes and the leaves of padding lead there, too. A leaf index
-/// outside of the tree that the path spans is refused, not wrapped into it.
+/// Verify a proof. If tenant, store and sequence number are given, the leaf is compared with that event's leaf. Otherwise a valid
+/// path proves nothing about an event, because inner nodes and padding leaves also lead to the root. A leaf index outside the tree
+/// that the path spans is rejected, not wrapped around.
 #[utoipa::path(post, path = "/api/v1/ves/proofs/verify", operation_id = "verify_proof", tag = "prove", request_body = VerifyRequest, responses(
-    (status = 200, description = "The verdict", body = VerifyAnswer),
-    (status = 400, description = "A hash that is none, too long a path, an index outside of the tree, or a part of an event's identity"),
+    (status = 200, description = "The verification result", body = VerifyAnswer),
+    (status = 400, description = "A hash is invalid, the path is too long, the index is outside the tree, or the event is only partly identified"),
     (status = 404, description = "`EVENT_NOT_FOUND`")))]
 pub(super) async fn verify(
     State(api): State<Api>,
@@ -213,15 +213,18 @@ impl VerifyRequest {
                 Ok(Some((StreamId::new(tenant_id, store_id), number)))
             }
             (None, None, _) => Ok(None),
-            (None, ..) => {
-                Err(ApiError::field("tenant_id", "is missing: an event has tenant, store and number"))
-            }
-            (_, None, _) => {
-                Err(ApiError::field("store_id", "is missing: an event has tenant, store and number"))
-            }
-            (.., None) => {
-                Err(ApiError::field("sequence_number", "is missing: an event has tenant, store and number"))
-            }
+            (None, ..) => Err(ApiError::field(
+                "tenant_id",
+                "is missing: tenant, store and sequence number must be given together",
+            )),
+            (_, None, _) => Err(ApiError::field(
+                "store_id",
+                "is missing: tenant, store and sequence number must be given together",
+            )),
+            (.., None) => Err(ApiError::field(
+                "sequence_number",
+                "is missing: tenant, store and sequence number must be given together",
+            )),
         }
     }
 }

@@ -28,12 +28,12 @@ const SCHEMA_BYTES: usize = 128 << 10;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct RegisterSchemaRequest {
-    /// The tenant whose events it judges; the caller's own if absent. The bootstrap key must name one.
+    /// The tenant whose events it validates. Defaults to the caller's; required with the bootstrap key.
     #[schema(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
     /// The type of those events, 1 to 256 bytes.
     event_type: String,
-    /// The JSON Schema, 100 KB at most: not recursive, and every `$ref` within it.
+    /// The JSON Schema, up to 100 KB. It must not be recursive, and every `$ref` must be local.
     #[schema(value_type = serde_json::Value)]
     schema_json: Box<RawValue>,
     /// 1,024 characters at most.
@@ -53,7 +53,7 @@ pub(super) struct SchemaAnswer {
     tenant_id: TenantId,
     event_type: String,
     version: u32,
-    /// As it was sent.
+    /// The schema as submitted.
     #[schema(value_type = serde_json::Value)]
     schema_json: Box<RawValue>,
     /// `active`, `deprecated` or `archived`.
@@ -105,7 +105,7 @@ fn tenant(
     let tenant_id = given.unwrap_or(principal.tenant_id);
     require(principal, permission, tenant_id)?;
     if tenant_id == TenantId::NIL {
-        return Err(ApiError::field("tenantId", "name the tenant whose schema it is"));
+        return Err(ApiError::field("tenantId", "specify the tenant that owns the schema"));
     }
     Ok(tenant_id)
 }
@@ -114,7 +114,8 @@ fn tenant(
 fn require(principal: &Principal, permission: Permission, tenant_id: TenantId) -> Result<(), ApiError> {
     principal.require_tenant(permission, tenant_id)?;
     if permission != Permission::Read && !principal.store_ids.is_empty() {
-        let message = "the credential is for certain stores, and a schema is for all of the tenant's";
+        let message =
+            "the credential is restricted to specific stores, but schemas apply to the whole tenant";
         return Err(ApiError::auth(Code::InsufficientPermissions, "store_access_denied", message));
     }
     Ok(())
@@ -123,17 +124,16 @@ fn require(principal: &Principal, permission: Permission, tenant_id: TenantId) -
 /// Databases can't store it, so no event type contains it.
 fn named(event_type: String) -> Result<String, ApiError> {
     match event_type.contains('\0') {
-        true => Err(ApiError::field("eventType", "it holds a NUL character")),
+        true => Err(ApiError::field("eventType", "must not contain a NUL character")),
         false => Ok(event_type),
     }
 }
 
 /// Register a schema as the next version of its event type. Registering the current version again changes nothing.
 #[utoipa::path(post, path = "/api/v1/schemas", operation_id = "register_schema", tag = "schemas", request_body = RegisterSchemaRequest, responses(
-    (status = 200, description = "The version, new or current already", body = SchemaAnswer),
-    (status = 400, description = "`SCHEMA_VALIDATION_FAILED`: no schema that can be taken, or not compatible with the \
-        version before it"),
-    (status = 409, description = "`ALREADY_EXISTS`: the tenant has too many, or others registered at the same time"),
+    (status = 200, description = "The new version, or the current one if unchanged", body = SchemaAnswer),
+    (status = 400, description = "`SCHEMA_VALIDATION_FAILED`: the schema is invalid, or incompatible with the previous version"),
+    (status = 409, description = "`ALREADY_EXISTS`: the tenant has too many schemas, or a concurrent registration conflicted"),
     (status = 413, description = "`PAYLOAD_TOO_LARGE`")))]
 pub(super) async fn register(
     State(api): State<Api>,
@@ -144,7 +144,10 @@ pub(super) async fn register(
     let tenant_id = tenant(request.tenant_id, &principal, Permission::Admin)?;
     let compatibility = request.compatibility.as_deref().map(|word| {
         SchemaCompatibility::parse(word).ok_or_else(|| {
-            ApiError::field("compatibility", format!("`{word}` is none of backward, forward, full, none"))
+            ApiError::field(
+                "compatibility",
+                format!("unknown compatibility `{word}`; expected backward, forward, full or none"),
+            )
         })
     });
     let new = NewSchema {
@@ -192,17 +195,17 @@ pub(super) struct SchemaQuery {
     /// The tenant; the caller's own if absent.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// Only of this event type.
+    /// Filter by event type.
     event_type: Option<String>,
-    /// Only this version.
+    /// Filter by version.
     version: Option<u32>,
-    /// Schemas on the page: 1,000 if absent, which is also the most.
+    /// Page size. The default and maximum are 1,000.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
 }
 
-/// A tenant's schemas, ascending by event type and version.
+/// List a tenant's schemas, ordered by event type and version.
 #[utoipa::path(get, path = "/api/v1/schemas", operation_id = "list_schemas", tag = "schemas", params(SchemaQuery), responses(
     (status = 200, description = "The schemas", body = SchemaList)))]
 pub(super) async fn list(
@@ -229,10 +232,10 @@ async fn listed(api: Api, reader: Reader, query: SchemaQuery) -> Result<Response
 fn parse_mark(text: &str) -> Result<(String, u32), ApiError> {
     let parts =
         text.split_once('-').and_then(|(version, name)| Some((name.to_owned(), version.parse().ok()?)));
-    parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
+    parts.ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))
 }
 
-/// The versions of an event type's schema, ascending.
+/// List the versions of an event type's schema in ascending order.
 #[utoipa::path(get, path = "/api/v1/schemas/event-type/{event_type}", operation_id = "schema_versions", tag = "schemas",
     params(("event_type" = String, Path, description = "The event type"), SchemaQuery),
     responses((status = 200, description = "The schemas", body = SchemaList)))]
@@ -253,19 +256,19 @@ pub(super) struct LatestQuery {
     /// The tenant; the caller's own if absent.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// The event type once more, which clients of the sequencer API send.
+    /// Repeats the event type in the path; sent by sequencer API clients.
     event_type: Option<String>,
 }
 
 /// The event type that the path names. A query that names another one is refused.
 fn of_path(event_type: String, in_query: Option<&str>) -> Result<String, ApiError> {
     match in_query.is_some_and(|other| other != event_type) {
-        true => Err(ApiError::field("event_type", format!("the path names `{event_type}`"))),
+        true => Err(ApiError::field("event_type", format!("must match `{event_type}` in the path"))),
         false => named(event_type),
     }
 }
 
-/// The schema that judges an event type's payloads: its newest active version.
+/// Retrieve the schema that validates an event type's payloads: its newest active version.
 #[utoipa::path(get, path = "/api/v1/schemas/event-type/{event_type}/latest", operation_id = "latest_schema", tag = "schemas",
     params(("event_type" = String, Path, description = "The event type"), LatestQuery),
     responses((status = 200, description = "The schema", body = SchemaAnswer),
@@ -307,7 +310,7 @@ async fn find(
     Ok(record)
 }
 
-/// One schema.
+/// Retrieve a schema.
 #[utoipa::path(get, path = "/api/v1/schemas/{schema_id}", operation_id = "get_schema", tag = "schemas",
     params(("schema_id" = String, Path, description = "The schema's id")), responses(
     (status = 200, description = "The schema", body = SchemaAnswer),
@@ -333,10 +336,10 @@ pub(super) struct DeletedSchema {
     deleted_schema_id: SchemaId,
 }
 
-/// Delete a schema. Its number is never reused.
+/// Delete a schema. Its version number is never reused.
 #[utoipa::path(delete, path = "/api/v1/schemas/{schema_id}", operation_id = "delete_schema", tag = "schemas",
     params(("schema_id" = String, Path, description = "The schema's id")), responses(
-    (status = 200, description = "It is gone", body = DeletedSchema),
+    (status = 200, description = "The schema was deleted", body = DeletedSchema),
     (status = 404, description = "`SCHEMA_NOT_FOUND`")))]
 pub(super) async fn delete(
     State(api): State<Api>,
@@ -357,7 +360,7 @@ pub(super) struct StatusRequest {
     status: String,
 }
 
-/// A schema after a change.
+/// An updated schema.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ChangedSchema {
@@ -370,10 +373,10 @@ pub(super) struct ChangedSchema {
     new_status: &'static str,
 }
 
-/// Change whether a schema is in use: the newest active version judges its event type's payloads.
+/// Update a schema's status. The newest active version validates its event type's payloads.
 #[utoipa::path(put, path = "/api/v1/schemas/{schema_id}/status", operation_id = "set_schema_status", tag = "schemas", request_body = StatusRequest,
     params(("schema_id" = String, Path, description = "The schema's id")), responses(
-    (status = 200, description = "It has the status", body = ChangedSchema),
+    (status = 200, description = "The status was set", body = ChangedSchema),
     (status = 404, description = "`SCHEMA_NOT_FOUND`")))]
 pub(super) async fn set_status(
     State(api): State<Api>,
@@ -383,7 +386,7 @@ pub(super) async fn set_status(
 ) -> Result<Json<ChangedSchema>, ApiError> {
     let found = find(&api, &principal, schema_id, Permission::Admin).await?;
     let status = SchemaStatus::parse(&request.status).ok_or_else(|| {
-        let problem = format!("`{}` is none of active, deprecated, archived", request.status);
+        let problem = format!("unknown status `{}`; expected active, deprecated or archived", request.status);
         ApiError::field("status", problem)
     })?;
     if !api.schemas.set_status(schema_id, status).await? {
@@ -409,31 +412,31 @@ pub(super) struct ValidateRequest {
     schema_version: Option<u32>,
 }
 
-/// The faults of a payload.
+/// The result of validating a payload.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ValidateAnswer {
-    /// Whether the payload fits; also true if no schema is active.
+    /// Whether the payload is valid; also true if no schema is active.
     valid: bool,
     #[schema(value_type = Option<String>, format = "uuid")]
     schema_id: Option<SchemaId>,
     schema_version: Option<u32>,
-    /// 50 at most.
+    /// Up to 50 validation errors.
     errors: Vec<ValidateError>,
 }
 
-/// One fault.
+/// A validation error.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ValidateError {
     /// A JSON pointer into the payload.
     path: String,
-    /// For people, with the rule.
+    /// A human-readable message that includes the violated rule.
     message: String,
 }
 
 /// Validate a payload against its event type's schema, without appending anything.
 #[utoipa::path(post, path = "/api/v1/schemas/validate", operation_id = "validate_payload", tag = "schemas", request_body = ValidateRequest, responses(
-    (status = 200, description = "Whether the payload fits", body = ValidateAnswer),
+    (status = 200, description = "The validation result", body = ValidateAnswer),
     (status = 404, description = "`SCHEMA_NOT_FOUND`: no such version")))]
 pub(super) async fn validate(
     State(api): State<Api>,
@@ -447,7 +450,7 @@ pub(super) async fn validate(
     if bytes > max {
         return Err(ApiError::new(
             Code::PayloadTooLarge,
-            format!("the payload has {bytes} bytes and may have {max}"),
+            format!("the payload has {bytes} bytes; the maximum is {max}"),
         ));
     }
     let (version, payload) = (request.schema_version, request.payload.get().to_owned());

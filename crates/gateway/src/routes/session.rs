@@ -16,40 +16,40 @@ use utoipa::ToSchema;
 
 use crate::state::Api;
 
-/// The owner of a credential, and its rights.
+/// A credential's owner and permissions.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct CredentialOwner {
-    /// The credential's name in the audit log: an API key by the first digits of its hash, an agent, a tenant, or `administrator`.
+    /// The credential's name in the audit log: an API key's hash prefix, an agent, a tenant, or `administrator`.
     name: String,
-    /// The tenant; null for a credential that is good for all of them.
+    /// The tenant; null if the credential covers all tenants.
     #[schema(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
     /// The agent that it is bound to.
     #[schema(value_type = Option<String>, format = "uuid")]
     agent_id: Option<AgentId>,
-    /// `read`, `write` and `admin`, as far as it has them.
+    /// The granted permissions: any of `read`, `write` and `admin`.
     permissions: Vec<&'static str>,
-    /// The stores that it opens; all of the tenant's if empty.
+    /// The stores that it can access; all of the tenant's if empty.
     #[schema(value_type = Vec<String>)]
     store_ids: Vec<StoreId>,
-    /// The credential's last moment.
+    /// When the credential expires.
     #[schema(value_type = Option<String>, format = "date-time")]
     expires_at: Option<Timestamp>,
 }
 
-/// A session that has just begun.
+/// A new session.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct PageSession {
-    /// The value of the header `x-csrf-token` in all requests of the page; null where the node asks for no credential.
+    /// The value to send in the `x-csrf-token` header of every request; null if the node requires no credential.
     csrf_token: Option<String>,
-    /// Its last moment, if it does not end before.
+    /// When the session expires, unless it ends earlier.
     #[schema(value_type = Option<String>, format = "date-time")]
     ends_at: Option<Timestamp>,
 }
 
-/// Whose credential the request has, and what it may do.
+/// Retrieve the owner and permissions of the request's credential.
 #[utoipa::path(get, path = "/session", operation_id = "show_credential", tag = "keys", responses(
-    (status = 200, description = "The owner and the rights", body = CredentialOwner)))]
+    (status = 200, description = "The owner and permissions", body = CredentialOwner)))]
 pub(super) async fn show(principal: Principal) -> Json<CredentialOwner> {
     Json(CredentialOwner {
         name: principal.who(),
@@ -61,11 +61,11 @@ pub(super) async fn show(principal: Principal) -> Json<CredentialOwner> {
     })
 }
 
-/// Begin a session in a browser with the API key or the token of this request. The browser gets a cookie that no script reads. It stands
-/// for the credential in requests that have `csrf_token` in the header `x-csrf-token`.
+/// Start a browser session with this request's API key or token. The response sets a cookie that scripts cannot read. The cookie
+/// replaces the credential in requests that send `csrf_token` in the `x-csrf-token` header.
 #[utoipa::path(post, path = "/session", operation_id = "begin_session", tag = "keys", request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "`Set-Cookie` has the session", body = PageSession),
-    (status = 400, description = "`MISSING_REQUIRED_FIELD`: the request comes with a session, and not with a credential")))]
+    (status = 200, description = "The session cookie is in `Set-Cookie`", body = PageSession),
+    (status = 400, description = "`MISSING_REQUIRED_FIELD`: the request used a session instead of a credential")))]
 pub(super) async fn begin(
     State(api): State<Api>,
     access: Access,
@@ -94,9 +94,9 @@ pub(super) async fn begin(
     Ok((AppendHeaders(kept), Json(session)))
 }
 
-/// End the session that this request comes with, in every process of the store. Other sessions of the credential go on.
+/// End the current session in every process that shares the store. The credential's other sessions are unaffected.
 #[utoipa::path(delete, path = "/session", operation_id = "end_session", tag = "keys", responses(
-    (status = 204, description = "It has ended, or there was none")))]
+    (status = 204, description = "The session has ended, or did not exist")))]
 pub(super) async fn end(
     State(api): State<Api>,
     access: Access,

@@ -14,11 +14,11 @@ use crate::state::Api;
 /// The settings of a process.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SettingsInForce {
-    /// All of them, defaults included, by the sections of the settings file; those of secrets are masked.
+    /// All settings, including defaults, grouped as in the settings file. Secrets are masked.
     settings: Map<String, Value>,
 }
 
-/// The settings that this process runs with, as `bowline config dump` prints them, but for credentials in addresses.
+/// Retrieve this process's effective settings, as printed by `bowline config dump` except for credentials in URLs.
 #[utoipa::path(get, path = "/health/settings", operation_id = "node_settings", tag = "operate", responses(
     (status = 200, description = "The settings", body = SettingsInForce)))]
 pub(super) async fn show(

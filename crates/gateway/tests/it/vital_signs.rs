@@ -16,7 +16,7 @@ async fn every_process_answers_its_vital_signs_and_some_nothing_else() {
     for path in ["/api/v1/ves/streams", "/api/v1/triggers", "/openapi.json", "/docs", "/health/detailed"] {
         let answer = gateway.get(path).await;
         assert_eq!(answer.status, 404, "{path}");
-        assert!(answer.text.contains("has not the role `gateway`"), "{answer:?}");
+        assert!(answer.text.contains("does not have the role `gateway`"), "{answer:?}");
     }
 }
 

@@ -104,8 +104,7 @@ impl Principal {
         if self.store_ids.is_empty() {
             return Ok(());
         }
-        let message = "the credential is for certain stores, and this counts in all of the tenant's; use one for the \
-                       whole tenant";
+        let message = "the credential is restricted to specific stores, but this operation affects all of them; use a credential for the whole tenant";
         Err(ApiError::auth(Code::InsufficientPermissions, "store_access_denied", message))
     }
 
@@ -245,7 +244,9 @@ impl Authenticator {
         if is_token(text) {
             return match &self.tokens {
                 Some(tokens) => tokens.verify(text, self.clock.now()),
-                None => Err(ApiError::auth(Code::InvalidToken, "invalid_jwt", "this node accepts no tokens")),
+                None => {
+                    Err(ApiError::auth(Code::InvalidToken, "invalid_jwt", "this node does not accept tokens"))
+                }
             };
         }
         if let Some(registry) = &self.registry {
@@ -269,7 +270,7 @@ impl Authenticator {
         }
         let credential = credential(headers).ok_or_else(|| {
             let message =
-                "a session begins with an API key or a token in a header, and not with another session";
+                "starting a session requires an API key or a token in a header, not another session";
             ApiError::new(Code::MissingRequiredField, message)
         })?;
         let is_token = !self.is_bootstrap(keys::hash(credential)) && is_token(credential);

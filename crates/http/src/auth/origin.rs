@@ -29,7 +29,7 @@ impl Networks {
         let words: Vec<&str> = words.map(str::trim).collect();
         // A list that is made of unset variables would admit every address.
         if words.len() > 1 && words.iter().all(|word| word.is_empty()) {
-            return Err("it has commas and no address; leave it out for no list".to_owned());
+            return Err("it contains only commas; omit it for an empty list".to_owned());
         }
         words.into_iter().filter(|word| !word.is_empty()).map(network).collect::<Result<_, _>>().map(Self)
     }
@@ -44,18 +44,18 @@ fn network(word: &str) -> Result<IpNet, String> {
     }
     let address = word.split_once('/').and_then(|(address, _)| address.parse::<IpAddr>().ok());
     let problem = match address {
-        Some(IpAddr::V4(_)) => "the number after the `/` of an IPv4 network is 0 to 32",
-        Some(IpAddr::V6(_)) => "the number after the `/` of an IPv6 network is 0 to 128",
-        None if word == "*" => "all addresses are `0.0.0.0/0,::/0`",
+        Some(IpAddr::V4(_)) => "an IPv4 prefix length must be 0 to 32",
+        Some(IpAddr::V6(_)) => "an IPv6 prefix length must be 0 to 128",
+        None if word == "*" => "to match all addresses, use `0.0.0.0/0,::/0`",
         None if word.parse::<SocketAddr>().is_ok() => "write the address without a port",
         None if word.chars().any(|char| char.is_ascii_alphabetic()) && !word.contains(':') => {
-            "names are not looked up; write the address"
+            "host names are not resolved; use an IP address"
         }
         None => {
-            "write addresses such as 10.0.0.7 and networks such as 10.0.0.0/8 or fd00::/8, with commas between them"
+            "use a comma-separated list of addresses such as 10.0.0.7 and networks such as 10.0.0.0/8 or fd00::/8"
         }
     };
-    Err(format!("`{word}` is no address and no network: {problem}"))
+    Err(format!("`{word}` is not an IP address or network: {problem}"))
 }
 
 impl Serialize for Networks {
@@ -100,8 +100,8 @@ impl Origins {
         }
         match self.client_of(extensions, headers) {
             Some(client) if self.administrators.contains(client) => None,
-            Some(client) => Some(format!("an administrator's credential is not taken from {client}")),
-            None => Some("an administrator's credential is not taken from an unknown address".to_owned()),
+            Some(client) => Some(format!("administrator credentials are not accepted from {client}")),
+            None => Some("administrator credentials are not accepted from an unknown address".to_owned()),
         }
     }
 
@@ -169,7 +169,7 @@ mod tests {
             ("fd00::/129", "0 to 128"),
             ("*", "0.0.0.0/0,::/0"),
             ("10.0.0.1:80", "without a port"),
-            ("office.example", "not looked up"),
+            ("office.example", "not resolved"),
             ("10.0.0", "such as 10.0.0.7"),
         ] {
             let error = serde_json::from_value::<Networks>(serde_json::json!(word)).unwrap_err().to_string();

@@ -22,7 +22,7 @@ const FORMS: [&str; 2] = ["text/plain", "multipart/form-data"];
 pub(super) fn refuse_foreign(headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(problem) = problem(headers) else { return Ok(()) };
     let message = format!(
-        "{problem}; without authentication the node answers programs and its own pages alone: set api.auth.mode \
+        "{problem}; without authentication the node serves only non-browser clients and its own pages: set api.auth.mode \
          (AUTH_MODE) to `required` and send an API key"
     );
     Err(ApiError::auth(Code::InsufficientPermissions, "foreign_page", message))
@@ -34,21 +34,23 @@ fn problem(headers: &HeaderMap) -> Option<String> {
     if let Some(host) = host
         && !is_this_machine(host)
     {
-        return Some(format!("the host `{host}` is no name of this machine, such as localhost"));
+        return Some(format!("the host `{host}` is not a local name such as localhost"));
     }
     if let Some(origin) = text(header::ORIGIN) {
         let site = origin.split_once("://").map(|(_, site)| site);
         if site.is_none() || !site.zip(host).is_some_and(|(site, host)| site.eq_ignore_ascii_case(host)) {
-            return Some(format!("the request comes from a page of `{origin}`"));
+            return Some(format!("the request comes from the origin `{origin}`"));
         }
     }
     if let Some(site @ ("cross-site" | "same-site")) = text(HeaderName::from_static("sec-fetch-site")) {
-        return Some(format!("the request comes from another page (Sec-Fetch-Site: {site})"));
+        return Some(format!("the request is cross-origin (Sec-Fetch-Site: {site})"));
     }
     let content_type = text(header::CONTENT_TYPE)?;
     let essence = content_type.split(';').next().unwrap_or_default().trim();
     let is_form = FORMS.iter().any(|form| essence.eq_ignore_ascii_case(form));
-    is_form.then(|| format!("a body of the type `{essence}` may be a page's form; send application/json"))
+    is_form.then(|| {
+        format!("a body of type `{essence}` could be a browser form submission; send application/json")
+    })
 }
 
 /// Whether the value of `Host` names this machine to itself.

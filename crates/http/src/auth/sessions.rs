@@ -71,7 +71,8 @@ impl Sessions {
     /// Begins a session with an admitted credential. Of an API key the cookie has nothing; a token is a part of it.
     pub(super) async fn begin(&self, credential: &str, is_token: bool) -> Result<BegunSession, ApiError> {
         if is_token && credential.len() > TOKEN_CHARS_MAX {
-            let problem = format!("has more than {TOKEN_CHARS_MAX} characters, which no browser keeps");
+            let problem =
+                format!("has more than {TOKEN_CHARS_MAX} characters, too many for a browser cookie");
             return Err(ApiError::field("token", problem));
         }
         let mut random = [0; 32];

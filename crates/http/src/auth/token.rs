@@ -188,7 +188,7 @@ impl Verifier {
             .map_err(|error| refuse(&format!("is not valid: {error}")))?;
         // RFC 7515, 4.1.11: a token that names extensions as critical is void for a receiver without them.
         if let Some(critical) = token.header.crit {
-            let problem = format!("needs extensions (`crit`: {critical:?}), and this node knows none");
+            let problem = format!("requires unsupported extensions (`crit`: {critical:?})");
             return Err(refuse(&problem));
         }
         let claims = token.claims;
@@ -199,8 +199,7 @@ impl Verifier {
         if claims.nbf.is_some_and(|nbf| now < nbf) {
             return Err(refuse("is not valid yet"));
         }
-        principal(&claims)
-            .ok_or_else(|| refuse("names a tenant, store, agent or permission that can't be read"))
+        principal(&claims).ok_or_else(|| refuse("contains an invalid tenant, store, agent or permission"))
     }
 }
 

@@ -156,7 +156,9 @@ impl Budget {
             }
             known = false;
         }
-        Err(StoreError::Unavailable(format!("too many processes change the rate budget {name} at once")))
+        Err(StoreError::Unavailable(format!(
+            "too many processes are updating the rate budget {name} at once"
+        )))
     }
 
     async fn look(&mut self, store: &dyn BudgetStore, name: &str, now: i64) -> Result<(), StoreError> {

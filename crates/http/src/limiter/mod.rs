@@ -120,7 +120,7 @@ impl Limiter {
                 return Ok(tightest);
             }
         }
-        let error = StoreError::Unavailable("rate budgets can't be leased in time".to_owned());
+        let error = StoreError::Unavailable("timed out leasing rate budgets".to_owned());
         Err(Refused { refusal: Refusal::Store(error), budget: None })
     }
 

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Transfers of the chain's own currency.
+/// Native currency transfers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TransferConfig {
@@ -14,22 +14,22 @@ pub struct TransferConfig {
     /// Accounts that send or receive; any if absent.
     #[serde(default)]
     pub accounts: Vec<String>,
-    /// The least value that counts, in wei, as a text of digits. Without accounts it must not be 0.
+    /// The minimum value in wei, as a decimal string. Must not be 0 if no accounts are given.
     #[serde(default)]
     pub min_wei: String,
 }
 
-/// An event each so many blocks.
+/// An event emitted at a fixed block interval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IntervalConfig {
     /// The value of `registry` in its events.
     pub name: String,
-    /// Each block whose number is a multiple of this one has an event.
+    /// An event is emitted for each block whose number is a multiple of this value.
     pub every_blocks: u64,
 }
 
-/// A function of a contract that is asked again and again, and changes nothing.
+/// A read-only contract function that is polled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReadConfig {
@@ -39,32 +39,32 @@ pub struct ReadConfig {
     pub address: String,
     /// The function with its types, such as `balanceOf(address) returns (uint256)`.
     pub function: String,
-    /// Its arguments as texts, such as an address, or a list as `[1,2]`.
+    /// The arguments as strings, such as an address or a list like `[1,2]`.
     #[serde(default)]
     pub arguments: Vec<String>,
-    /// Which of the returned values counts, from 0.
+    /// The zero-based index of the return value to use.
     #[serde(default)]
     pub output: usize,
-    /// Blocks between two questions.
+    /// Blocks between polls.
     pub every_blocks: u64,
-    /// A number, as a text of digits: there is an event when the value falls below it or is no longer below it. Without one there is
-    /// an event whenever the value changes.
+    /// A threshold, as a decimal string. An event is emitted when the value falls below it or stops being below it. If omitted, every
+    /// change emits an event.
     #[serde(default)]
     pub bound: Option<String>,
 }
 
-/// A contract that makes others, whose logs are followed too.
+/// A factory contract; logs of the contracts that it creates are also indexed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FactoryConfig {
-    /// The value of `registry` in the events of the contracts that are made.
+    /// The value of `registry` in events from the created contracts.
     pub name: String,
-    /// The name of the contract that makes them, as it stands in `contracts`.
+    /// The factory's name in `contracts`.
     pub contract: String,
-    /// Its event that tells of a new one.
+    /// The factory event that announces a new contract.
     pub event: String,
-    /// The event's field with the address of the new one.
+    /// The event field that contains the new contract's address.
     pub field: String,
-    /// The ABI of those that are made, as in `contracts`.
+    /// The ABI of the created contracts, in the same format as in `contracts`.
     pub abi: Value,
 }

@@ -40,28 +40,29 @@ const DEPTH_EVENTS_MAX: usize = 1_000;
 /// shift the page. A smaller cursor is a plain page number.
 const ANCHORS: u64 = 1 << 42;
 
-/// Which events.
+/// Event filters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EventsQuery {
-    /// `next` of the page before, or the number of the page, from 1; pages go 1,000 events deep. Also called `page`.
+    /// The `next` value from the previous page, or a page number starting at 1; pages are limited to the first 1,000 events. Alias:
+    /// `page`.
     #[serde(alias = "page")]
     cursor: Option<u64>,
-    /// So many at most: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// Only of that chain.
+    /// Filter by chain.
     chain_id: Option<u64>,
-    /// Only of that registry.
+    /// Filter by registry.
     registry: Option<String>,
-    /// Only of that type, such as `NewFeedback`; `Retracted` for what the chain took back.
+    /// Filter by event type, such as `NewFeedback`; use `Retracted` for reorged events.
     event_type: Option<String>,
-    /// Only of that agent.
+    /// Filter by agent.
     agent_id: Option<String>,
-    /// Only with that text in its payload, whatever the case of the letters.
+    /// Filter by text in the payload, case-insensitively.
     search: Option<String>,
-    /// Only where these conditions on fields of the payload hold, such as `value<50,tag1=quality`: `=`, `!=`, `<`, `<=`, `>`, `>=`,
-    /// and `~` for a part of a text.
+    /// Filter by conditions on payload fields, such as `value<50,tag1=quality`. The operators are `=`, `!=`, `<`, `<=`, `>`, `>=`,
+    /// and `~` for a substring match.
     #[serde(rename = "where")]
     filter: Option<String>,
 }
@@ -77,52 +78,52 @@ impl EventsQuery {
     }
 }
 
-/// An event of a chain: the members of its payload, such as `chain_id`, `block_number`, `registry`, `event_type`,
-/// `agent_id` and `timestamp`, with its id and its place.
+/// A chain event: its ID, position and payload fields, such as `chain_id`, `block_number`, `registry`, `event_type`, `agent_id` and
+/// `timestamp`.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ChainEvent {
     /// Its id.
     pub id: Uuid,
-    /// Its number in the chain's stream.
+    /// Its sequence number in the chain's stream.
     pub sequence_number: u64,
-    /// Whether the chain took it back, or it says so of the event that it names as `retracts`.
+    /// Whether the event was retracted by a reorg, or is itself the retraction of the event in `retracts`.
     pub retracted: bool,
     /// The members of its payload.
     #[serde(flatten)]
     pub payload: Map<String, Value>,
 }
 
-/// A page of events of chains, the newest first.
+/// A page of chain events, newest first.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ChainEventPage {
     /// The events.
     #[schema(value_type = Vec<ChainEvent>)]
     data: Vec<Value>,
-    /// The page's place.
+    /// Pagination details.
     pagination: ChainPagination,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<u64>,
 }
 
-/// The place of a page of events.
+/// Pagination details for events.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ChainPagination {
-    /// The page, from 1.
+    /// The page number, starting at 1.
     page: usize,
-    /// Events on a page.
+    /// Page size.
     limit: usize,
     /// Whether another page follows.
     has_more: bool,
-    /// Events that were looked at.
+    /// The number of events scanned.
     looked_at: u64,
     /// `false` if there may be older events than the pages show.
     is_complete: bool,
 }
 
-/// The events of the chains, the newest first.
+/// List chain events, newest first.
 #[utoipa::path(get, path = "/api/v1/events", operation_id = "chain_events", tag = "chains", params(EventsQuery), responses(
     (status = 200, description = "The page", body = ChainEventPage),
-    (status = 400, description = "`INVALID_FIELD_VALUE`: the page lies deeper than 1,000 events")))]
+    (status = 400, description = "`INVALID_FIELD_VALUE`: the page is beyond the first 1,000 events")))]
 pub(super) async fn events(
     State(state): State<IndexerRoutes>,
     access: Access,
@@ -141,8 +142,8 @@ pub(super) async fn events(
         return Err(ApiError::field(
             "page",
             format!(
-                "is {page}: with a limit of {limit} take 1 to {page_max}; for what is older name a chain, a registry, an \
-                 event type or an agent, or read the chain's stream (GET /api/v1/ves/events)"
+                "is {page}; must be 1 to {page_max} with a limit of {limit}; for older events, filter by chain, \
+                 registry, event type or agent, or read the chain's stream (GET /api/v1/ves/events)"
             ),
         ));
     }
@@ -198,7 +199,7 @@ fn anchor_of(event: &Value) -> u64 {
     Uuid::deserialize(&event["id"]).unwrap_or_default().as_u64_pair().1 % ANCHORS
 }
 
-/// The chains and what indexes them.
+/// The indexing status of all chains.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct IndexerState {
     /// Whether this process indexes.
@@ -207,13 +208,13 @@ pub(super) struct IndexerState {
     chains: Vec<IndexedChain>,
 }
 
-/// A chain, as far as this process knows it.
+/// A chain's status, as known to this process.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 enum IndexedChain {
     /// This process indexes it.
     Here(Box<ChainStatus>),
-    /// Another process does, or none.
+    /// Indexed by another process, or not being indexed.
     Elsewhere(ChainElsewhere),
 }
 
@@ -223,26 +224,26 @@ enum IndexedChain {
 struct ChainElsewhere {
     /// Its id.
     chain_id: u64,
-    /// The stream that its logs are on.
+    /// The stream that contains its logs.
     #[schema(value_type = schemas::Stream)]
     stream: StreamId,
     /// `elsewhere`.
     state: &'static str,
-    /// The last block whose logs are on the line.
+    /// The last indexed block.
     block: Option<u64>,
     /// That block's hash.
     #[schema(value_type = Option<String>)]
     block_hash: Option<EvmHash>,
-    /// How many reorganizations were written down.
+    /// The number of recorded reorgs.
     generation: u64,
     /// When the checkpoint last moved.
     #[schema(value_type = String, format = "date-time")]
     updated_at: Timestamp,
 }
 
-/// How far every chain is.
+/// Retrieve the indexing progress of every chain.
 #[utoipa::path(get, path = "/api/v1/indexer/status", operation_id = "indexer_status", tag = "chains", responses(
-    (status = 200, description = "Of a chain that another process indexes only what the store knows", body = Data<IndexerState>)))]
+    (status = 200, description = "The status; only stored state is returned for chains that another process indexes", body = Data<IndexerState>)))]
 pub(super) async fn status(
     State(state): State<IndexerRoutes>,
     principal: Principal,

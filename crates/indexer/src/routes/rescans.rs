@@ -15,19 +15,19 @@ use uuid::Uuid;
 use super::IndexerRoutes;
 use crate::checkpoint;
 
-/// Which blocks to compare again.
+/// The blocks to rescan.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RescanRequest {
-    /// The chain's id by EIP-155.
+    /// The EIP-155 chain ID.
     chain_id: u64,
     /// The first block.
     from: u64,
-    /// The last block; the last one that is on the line if absent.
+    /// The last block. Defaults to the last indexed block.
     to: Option<u64>,
 }
 
-/// Blocks of a chain that are compared with the line again.
+/// A rescan, which compares a chain's blocks with the indexed events.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Rescan {
     /// Its id.
@@ -38,25 +38,25 @@ pub(super) struct Rescan {
     from: u64,
     /// The last block.
     to: u64,
-    /// The block that comes next.
+    /// The next block to scan.
     next: u64,
-    /// Events that were missing and are added.
+    /// Missing events that were added.
     added: u64,
     /// Events that the chain no longer has.
     retracted: u64,
-    /// Whether all blocks are compared.
+    /// Whether the rescan is complete.
     is_done: bool,
-    /// Why it does not go on.
+    /// Why the rescan is stalled.
     problem: Option<String>,
     /// The time of the request.
     #[schema(value_type = String, format = "date-time")]
     asked_at: Timestamp,
 }
 
-/// Compare blocks of a chain with the line again. What an endpoint had left out is added, marked with `found_late`; what is
-/// there stays, and nothing is delivered twice. It takes the place of the chain's last rescan.
+/// Rescan a range of blocks. Events that an endpoint had omitted are added and marked with `found_late`; existing events are kept,
+/// and nothing is delivered twice. Replaces the chain's previous rescan.
 #[utoipa::path(post, path = "/api/v1/indexer/rescans", operation_id = "rescan_chain", tag = "chains", request_body = RescanRequest, responses(
-    (status = 202, description = "It is asked for", body = Data<Rescan>),
+    (status = 202, description = "The rescan was requested", body = Data<Rescan>),
     (status = 400, description = "`INVALID_FIELD_VALUE`: the chain is not indexed, or its blocks are not on the line yet")))]
 pub(super) async fn rescan(
     State(state): State<IndexerRoutes>,
@@ -67,10 +67,11 @@ pub(super) async fn rescan(
     let RescanRequest { chain_id, from, to } = request;
     let store = state.line.store.as_ref();
     let last = checkpoint::checkpoint(store, chain_id).await?.and_then(|checkpoint| checkpoint.block);
-    let last = last.ok_or_else(|| ApiError::field("chain_id", "nothing of that chain is on the line"))?;
+    let last =
+        last.ok_or_else(|| ApiError::field("chain_id", "no blocks of that chain have been indexed"))?;
     let to = to.unwrap_or(last.number);
     if to > last.number {
-        let problem = format!("is {to}, and the chain is on the line up to block {}", last.number);
+        let problem = format!("is {to}, but the chain is only indexed up to block {}", last.number);
         return Err(ApiError::field("to", problem));
     }
     if from > to {
@@ -92,7 +93,7 @@ pub(super) async fn rescan(
     Ok((StatusCode::ACCEPTED, data(shown)))
 }
 
-/// The last rescan of each chain, and how far it is.
+/// List each chain's latest rescan and its progress.
 #[utoipa::path(get, path = "/api/v1/indexer/rescans", operation_id = "rescans", tag = "chains", responses(
     (status = 200, description = "The rescans", body = List<Rescan>)))]
 pub(super) async fn rescans(

@@ -60,7 +60,7 @@ impl StatusListener {
     }
 }
 
-/// How far each chain of this process is, by its name.
+/// The indexing progress of each chain in this process, keyed by name.
 #[utoipa::path(get, path = "/status", tag = "chains", security(()), responses(
     (status = 200, description = "`{NAME:{\"id\",\"block\",\"state\",\"head\",\"lag_blocks\",\"percent\",\"eta_secs\",\
         \"updated_at\",\"answered_at\",\"last_error\",\"endpoints\"}}`", body = Object)))]
@@ -92,7 +92,7 @@ async fn ready(State(indexer): State<Handle>) -> Response {
     (status, Json(answer)).into_response()
 }
 
-/// Whether the process lives.
+/// Check whether the process is alive.
 #[utoipa::path(get, path = "/health", tag = "chains", security(()), responses(
     (status = 200, description = "`{\"status\":\"healthy\"}`", body = Object)))]
 async fn health() -> Json<Value> {

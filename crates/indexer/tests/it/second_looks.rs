@@ -101,7 +101,7 @@ async fn a_block_whose_logs_nobody_has_yet_is_waited_for() {
     .await;
     let running = start(&rig.over(endpoint.url()), &rig.store, 1);
     let waits = running.until(|status| status.last_error.is_some()).await;
-    assert!(waits.last_error.unwrap().contains("leaves out logs") && waits.block < Some(height));
+    assert!(waits.last_error.unwrap().contains("omits logs") && waits.block < Some(height));
     is_behind.store(false, Ordering::SeqCst);
     rig.settled(&running).await;
 }

@@ -19,18 +19,18 @@ pub use self::figures::{Figures, METRICS_READ};
 
 /// Every check of the line, in the order in which an operator would go.
 pub const CHECKS: &[Check<LineFacts>] = &[
-    Check { name: "health", about: "the process lives and answers", judge: node::health },
+    Check { name: "health", about: "the process is alive and responding", judge: node::health },
     Check { name: "ready", about: "requests can be served", judge: node::ready },
-    Check { name: "db_pool", about: "connections to the store are left", judge: node::db_pool },
+    Check { name: "db_pool", about: "store connections are available", judge: node::db_pool },
     Check {
         name: "ingest_latency",
-        about: "99 of 100 ingest requests take less than 500 ms",
+        about: "p99 ingest latency is below 500 ms",
         judge: node::ingest_latency,
     },
-    Check { name: "queue", about: "there is room for events that wait for their commit", judge: node::queue },
+    Check { name: "queue", about: "the commit queue has free capacity", judge: node::queue },
     Check {
         name: "rate_limits",
-        about: "requests refused by a rate limit, and the busiest writers",
+        about: "rate-limited requests and the busiest writers",
         judge: node::rate_limits,
     },
     Check {
@@ -38,11 +38,11 @@ pub const CHECKS: &[Check<LineFacts>] = &[
         about: "events rejected for their signature, key or hash",
         judge: node::signatures,
     },
-    Check { name: "store_errors", about: "calls that the store refused", judge: node::store_errors },
+    Check { name: "store_errors", about: "failed store operations", judge: node::store_errors },
     Check { name: "circuit_breakers", about: "no circuit breaker is open", judge: node::circuit_breakers },
-    Check { name: "followers", about: "what follows the line keeps up", judge: node::followers },
+    Check { name: "followers", about: "followers are keeping up with the line", judge: node::followers },
     Check { name: "memory", about: "memory, caches and open files", judge: node::memory },
-    Check { name: "disk_space", about: "the data folder's disk has room", judge: node::disk_space },
+    Check { name: "disk_space", about: "the data folder's disk has free space", judge: node::disk_space },
     Check {
         name: "clock_skew",
         about: "the clocks of node, database and this machine agree",
@@ -53,11 +53,15 @@ pub const CHECKS: &[Check<LineFacts>] = &[
         about: "addresses and credentials that can reach the node",
         judge: node::exposure,
     },
-    Check { name: "database_file", about: "the embedded store's file is whole", judge: store::database_file },
-    Check { name: "migrations", about: "the database's schema is this binary's", judge: store::migrations },
+    Check {
+        name: "database_file",
+        about: "the embedded store's file is intact",
+        judge: store::database_file,
+    },
+    Check { name: "migrations", about: "the database schema matches this binary", judge: store::migrations },
     Check {
         name: "lock_contention",
-        about: "statements that run or wait for long",
+        about: "long-running or blocked statements",
         judge: store::lock_contention,
     },
     Check {
@@ -66,17 +70,17 @@ pub const CHECKS: &[Check<LineFacts>] = &[
         judge: store::counter_locks,
     },
     Check { name: "db_connections", about: "the server's connections", judge: store::db_connections },
-    Check { name: "sequence_gaps", about: "numbers of streams are dense", judge: store::sequence_gaps },
+    Check { name: "sequence_gaps", about: "sequence numbers have no gaps", judge: store::sequence_gaps },
     Check {
         name: "commitments",
-        about: "commitments chain and their state roots are right",
+        about: "commitments are linked and their state roots are correct",
         judge: store::commitments,
     },
     Check { name: "commitment_lag", about: "events that no commitment covers", judge: store::commitment_lag },
-    Check { name: "dead_letters", about: "events that were refused and kept", judge: store::dead_letters },
+    Check { name: "dead_letters", about: "rejected events kept as dead letters", judge: store::dead_letters },
     Check { name: "tables", about: "vacuum and statistics of the tables", judge: store::tables },
     Check { name: "indexes", about: "indexes that are missing or never used", judge: store::indexes },
-    Check { name: "backups", about: "the newest backup is younger than 26 hours", judge: store::backups },
+    Check { name: "backups", about: "the newest backup is less than 26 hours old", judge: store::backups },
 ];
 
 /// The checks' thresholds, in one place, with the unit in the name.

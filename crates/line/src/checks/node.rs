@@ -29,11 +29,11 @@ fn span(facts: &LineFacts) -> String {
 pub(super) fn health(facts: &LineFacts) -> Finding {
     match &facts.health {
         Ok(answer) if answer.obstacle.is_none() => {
-            Finding::ok("the process answers").with("/health", format!("200 in {} ms", answer.took_ms))
+            Finding::ok("the process is responding").with("/health", format!("200 in {} ms", answer.took_ms))
         }
-        Ok(answer) => Finding::fail("what answers at this address is not a healthy node", "bowline serve")
+        Ok(answer) => Finding::fail("the service at this address is not a healthy node", "bowline serve")
             .held_against("/health", format!("{} {}", answer.status, answer.says), "200 healthy"),
-        Err(reason) => Finding::fail("nothing answers: the node does not run there", "bowline serve")
+        Err(reason) => Finding::fail("no response: the node is not running at this address", "bowline serve")
             .held_against("/health", reason, "200 healthy"),
     }
 }
@@ -47,34 +47,34 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                     return Finding::ok("requests are served").with("/ready", took);
                 }
                 Some(Obstacle::WorkStopped) => {
-                    let fix = "mend the cause that `stopped` names; the node's log has it, too";
-                    return Finding::warn("requests are served, and other work stands still", fix)
+                    let fix = "fix the cause shown in `stopped` and in the node's log";
+                    return Finding::warn("requests are served, but other work is stalled", fix)
                         .held_against("stopped", &answer.says, "nothing");
                 }
                 Some(Obstacle::DatabaseReadOnly) => (
-                    "the node's database answers and takes no writes: it is a standby, was made read-only, or had a disk error",
-                    "connect the node to the primary (DATABASE_URL), or end `default_transaction_read_only`; \
-                     after `Disk error` in the log, repair the disk, and the node recovers by itself",
+                    "the node's database responds but rejects writes: it is a standby, was made read-only, or had a disk error",
+                    "connect the node to the primary (DATABASE_URL), or turn off `default_transaction_read_only`; if the \
+                     log shows `Disk error`, repair the disk and the node recovers automatically",
                 ),
                 Some(Obstacle::IncompatibleSchema) => (
                     "the database's schema has changed, and the node cannot use it",
                     "run the release that matches the schema on this node; see docs/upgrading.md",
                 ),
                 Some(Obstacle::DatabaseUnavailable) => (
-                    "the node's database does not answer; the node refuses with 503 and recovers by itself",
-                    "start the database, and check DATABASE_URL with `bowline config check`; \
-                     the log's last `Database does not answer` has the cause, such as a certificate; \
-                     for `too many connections` see the check db_connections",
+                    "the node's database does not respond; the node returns 503 and recovers automatically",
+                    "start the database, and check DATABASE_URL with `bowline config check`; the last `Database does not \
+                     answer` log entry shows the cause, such as a certificate error; for `too many connections` see the \
+                     check db_connections",
                 ),
                 Some(Obstacle::DiskFull) => (
-                    "the data folder's disk is nearly full: events are refused with 507, and reads go on",
-                    "make room, see `bowline doctor --check disk_space`; no restart is needed",
+                    "the data folder's disk is nearly full: events are rejected with 507, but reads still work",
+                    "free disk space (see `bowline doctor --check disk_space`); no restart is needed",
                 ),
                 Some(Obstacle::Draining) => {
-                    ("the node is stopping and takes no more requests", "bowline serve")
+                    ("the node is stopping and no longer accepts requests", "bowline serve")
                 }
                 Some(Obstacle::NotANode) => {
-                    ("what answers at this address does not say what it lacks", "bowline serve")
+                    ("the service at this address does not report why it is not ready", "bowline serve")
                 }
             };
             Finding::fail(cause, fix).held_against(
@@ -83,7 +83,7 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                 "200 ready",
             )
         }
-        Err(reason) => Finding::fail("nothing answers: the node does not run there", "bowline serve")
+        Err(reason) => Finding::fail("no response: the node is not running at this address", "bowline serve")
             .held_against("/ready", reason, "200 ready"),
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn db_pool(facts: &LineFacts) -> Finding {
             ),
         )
     } else {
-        Finding::ok("connections are left")
+        Finding::ok("connections are available")
     };
     finding
         .held_against(
@@ -128,8 +128,8 @@ pub(super) fn ingest_latency(facts: &LineFacts) -> Finding {
     let finding = match p99 > threshold::INGEST_P99_MS {
         true => Finding::warn(
             "ingest is slow",
-            "bowline doctor --check db_pool --check lock_contention --check counter_locks --check indexes; \
-             then larger batches, or hot streams divided into several stores",
+            "bowline doctor --check db_pool --check lock_contention --check counter_locks --check indexes; then use \
+             larger batches, or split hot streams across several stores",
         ),
         false => Finding::ok("ingest is fast enough"),
     };
@@ -154,10 +154,10 @@ pub(super) fn queue(facts: &LineFacts) -> Finding {
     let used = percent(queue.pending_events, queue.pending_events_max);
     let finding = match used >= threshold::QUEUE_PERCENT {
         true => Finding::warn(
-            "more events arrive than the store writes; further ones get 503 with Retry-After",
+            "events arrive faster than the store can write them; excess requests get 503 with Retry-After",
             "bowline doctor --check ingest_latency --check lock_contention; or raise line.limits.pending_events_max",
         ),
-        false => Finding::ok("events are written as they come"),
+        false => Finding::ok("events are written as they arrive"),
     };
     finding
         .held_against(
@@ -176,12 +176,12 @@ pub(super) fn rate_limits(facts: &LineFacts) -> Finding {
     let refused = figures.rate_limited;
     let finding = match refused > 0 {
         true => Finding::warn(
-            "requests were refused by a rate limit",
+            "requests were rejected by a rate limit",
             "raise RATE_LIMIT_PER_MINUTE or the limit of the tenant's API key, or have the tenant send larger batches",
         ),
-        false => Finding::ok("no request was refused by a rate limit"),
+        false => Finding::ok("no request was rejected by a rate limit"),
     };
-    let mut finding = finding.held_against(format!("429 answers {}", span(facts)), refused, 1);
+    let mut finding = finding.held_against(format!("429 responses {}", span(facts)), refused, 1);
     if let Ok(tenants) = facts.store.as_ref().map_err(String::clone).and_then(|s| s.busiest_tenants.clone()) {
         for load in tenants {
             finding = finding.with(
@@ -206,11 +206,11 @@ pub(super) fn signatures(facts: &LineFacts) -> Finding {
     let share = if received > 0 { rejected as f64 * 100.0 / received as f64 } else { 0.0 };
     let mut finding = match share > threshold::REJECTED_PERCENT {
         true => Finding::warn(
-            "many events fail verification: a wrong or unregistered key, a clock, or an agent that computes its \
+            "many events fail verification: a wrong or unregistered key, clock skew, or an agent that computes its \
              signing hash differently",
-            "bowline keys list --tenant TENANT; the rejections in the agents' answers name event, reason and field",
+            "bowline keys list --tenant TENANT; each rejection in an ingest response identifies the event, reason and field",
         ),
-        false => Finding::ok("events verify"),
+        false => Finding::ok("events pass verification"),
     };
     finding = finding.held_against(
         format!("rejected {}", span(facts)),
@@ -237,19 +237,19 @@ pub(super) fn store_errors(facts: &LineFacts) -> Finding {
             "search the node's log for `damaged`, run `bowline verify store`, then restore a backup",
         )
     } else if full > 0 {
-        Finding::fail("the store had no room", "make room on the database's disk, see the check disk_space")
-    } else if internal > 0 {
-        Finding::warn(
-            "the store failed in a way that it should not",
-            "read the node's log for `the store failed`",
+        Finding::fail(
+            "the store ran out of space",
+            "free disk space for the database; see the check disk_space",
         )
+    } else if internal > 0 {
+        Finding::warn("the store failed unexpectedly", "search the node's log for `the store failed`")
     } else if away + unknown > 0 {
         Finding::warn(
             "the store was unavailable, or a statement waited too long for a lock",
-            "bowline doctor --check ready --check lock_contention; the node's log has the database's own words",
+            "bowline doctor --check ready --check lock_contention; see the node's log for the database error",
         )
     } else {
-        Finding::ok("the store refused nothing")
+        Finding::ok("the store reported no errors")
     };
     let kinds = [
         ("unavailable", away),
@@ -273,18 +273,17 @@ pub(super) fn circuit_breakers(facts: &LineFacts) -> Finding {
     let open = breakers.iter().find(|breaker| breaker.state != BreakerState::Closed);
     let finding = match open {
         Some(breaker) => Finding::fail(
-            format!(
-                "{} is unavailable; calls to it are refused at once until a probe succeeds",
-                breaker.name
-            ),
+            format!("{} is unavailable; calls to it fail immediately until a probe succeeds", breaker.name),
             match breaker.name.as_str() {
                 "store" => {
                     "start the database, and check DATABASE_URL with `bowline config check`".to_owned()
                 }
-                name => format!("see that what {name} talks to answers; the breaker closes by itself then"),
+                name => format!(
+                    "make sure that the service behind {name} responds; the breaker then closes automatically"
+                ),
             },
         ),
-        None => Finding::ok("nothing is cut off"),
+        None => Finding::ok("no circuit breaker is open"),
     };
     breakers.iter().fold(finding, |finding, breaker| {
         let value = format!("{}, opened {} times", breaker.state.as_str(), breaker.opened_total);
@@ -309,14 +308,14 @@ pub(super) fn followers(facts: &LineFacts) -> Finding {
     let followers: Vec<_> =
         followers.iter().filter(|follower| follower.name != committer::FOLLOWER).collect();
     let Some(slowest) = followers.iter().max_by_key(|follower| follower.lag_events) else {
-        return Finding::nothing("nothing follows the line but the commitments, see commitment_lag");
+        return Finding::nothing("the line has no followers other than commitments; see commitment_lag");
     };
     let finding = match slowest.lag_events >= threshold::FOLLOWER_LAG_EVENTS {
         true => Finding::warn(
-            format!("{} falls behind", slowest.name),
-            "read the node's log for `Follower fell back`",
+            format!("{} is falling behind", slowest.name),
+            "search the node's log for `Follower fell back`",
         ),
-        false => Finding::ok("followers keep up"),
+        false => Finding::ok("followers are keeping up"),
     };
     followers.iter().fold(finding, |finding, follower| {
         let value = format!("{} events behind, {} errors", follower.lag_events, follower.errors);
@@ -333,7 +332,7 @@ pub(super) fn memory(facts: &LineFacts) -> Finding {
     let files_max = process.open_files_max.unwrap_or(u64::MAX);
     let finding = if process.resident_bytes >= threshold::RESIDENT_BYTES {
         Finding::warn(
-            "the process takes much memory",
+            "the process's memory usage is high",
             "lower MAX_DB_CONNECTIONS, CACHE_AGENT_KEY_MAX or line.limits.pending_events_max, and restart the node",
         )
     } else if percent(process.open_files, files_max) >= threshold::OPEN_FILES_PERCENT {
@@ -367,17 +366,17 @@ pub(super) fn disk_space(facts: &LineFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     if disk.total_bytes == 0 {
-        return Finding::skipped("the node can't tell the size of its disk");
+        return Finding::skipped("the node cannot determine the size of its disk");
     }
     let free = percent(disk.free_bytes, disk.total_bytes);
-    let fix = "make room: delete old backups and exports, or move the data folder to a larger disk and start with --data";
+    let fix = "free disk space: delete old backups and exports, or move the data folder to a larger disk and start with --data";
     let below = |percent: u64, bytes: u64| free < percent && disk.free_bytes < bytes;
     let finding = if below(threshold::DISK_FREE_FAIL_PERCENT, threshold::DISK_FREE_FAIL_BYTES) {
-        Finding::fail("the disk is almost full; a full one refuses every event", fix)
+        Finding::fail("the disk is almost full; once it is full, all events are rejected", fix)
     } else if below(threshold::DISK_FREE_WARN_PERCENT, threshold::DISK_FREE_WARN_BYTES) {
-        Finding::warn("the disk fills up", fix)
+        Finding::warn("the disk is filling up", fix)
     } else {
-        Finding::ok("the disk has room")
+        Finding::ok("the disk has enough free space")
     };
     finding.held_against(
         "free",
@@ -403,7 +402,7 @@ pub(super) fn clock_skew(facts: &LineFacts) -> Finding {
     };
     let off = beyond_doubt(clock.ahead_ms, clock.give_or_take_ms);
     let cause = format!("the {name}'s clock and this machine's differ");
-    let fix = "set the clocks by NTP (`timedatectl set-ntp true`); receipts and the keys' validity go by the node's clock";
+    let fix = "synchronize the clocks with NTP (`timedatectl set-ntp true`); receipts and key validity depend on the node's clock";
     let finding = if off >= threshold::SKEW_FAIL_MS {
         Finding::fail(cause, fix)
     } else if off >= threshold::SKEW_WARN_MS {
@@ -433,21 +432,21 @@ pub(super) fn exposure(facts: &LineFacts) -> Finding {
     };
     let finding = if listen.auth == Authentication::Disabled && !listen.loopback {
         Finding::fail(
-            "anyone who reaches the node may do anything",
+            "anyone who can reach the node has full access",
             "set AUTH_MODE=required and restart the node",
         )
     } else if !listen.loopback {
         Finding::warn(
-            "the node is reachable from other machines, and it speaks no TLS: keys and events cross the network in the clear",
-            "set HOST=127.0.0.1 and let a proxy with TLS speak for the node",
+            "the node is reachable from other machines; unless api.tls is set, keys and events cross the network without TLS",
+            "set HOST=127.0.0.1 and put the node behind a TLS proxy",
         )
     } else if listen.auth == Authentication::Disabled {
         Finding::warn(
-            "everyone on this machine may do anything",
+            "everyone on this machine has full access",
             "set AUTH_MODE=required and restart the node",
         )
     } else {
-        Finding::ok("only this machine reaches the node, with a credential")
+        Finding::ok("the node is reachable only from this machine and requires a credential")
     };
     finding.with("listens on", &listen.address).with("authentication", listen.auth.as_str())
 }

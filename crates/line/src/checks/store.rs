@@ -22,9 +22,9 @@ fn fact<T>(facts: &LineFacts, pick: impl FnOnce(&StoreFacts) -> &Fact<T>) -> Res
 
 pub(super) fn database_file(facts: &LineFacts) -> Finding {
     match fact(facts, |store| &store.damage) {
-        Ok(None) => Finding::ok("every page of the file is sound").with("quick_check", "ok"),
+        Ok(None) => Finding::ok("every page of the file is intact").with("quick_check", "ok"),
         Ok(Some(damage)) => Finding::fail(
-            "the database's file is damaged: events may be missing, and no backup is made of it",
+            "the database's file is damaged: events may be missing, and it cannot be backed up",
             "stop the node, keep a copy of the file, then `bowline backup list` and `bowline backup restore --replace`",
         )
         .held_against("quick_check", damage, "ok"),
@@ -38,9 +38,9 @@ pub(super) fn migrations(facts: &LineFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     let finding = match schema.found.cmp(&schema.known) {
-        std::cmp::Ordering::Equal if schema.is_usable => Finding::ok("the schema is this binary's"),
+        std::cmp::Ordering::Equal if schema.is_usable => Finding::ok("the schema matches this binary"),
         std::cmp::Ordering::Equal | std::cmp::Ordering::Less => {
-            Finding::fail("the database lacks migrations", "bowline migrate")
+            Finding::fail("the database has pending migrations", "bowline migrate")
         }
         std::cmp::Ordering::Greater if schema.is_usable => Finding::warn(
             "a newer release has migrated the database; this one can use it, but cannot back it up",
@@ -67,7 +67,7 @@ pub(super) fn lock_contention(facts: &LineFacts) -> Finding {
     let finding = if longest >= threshold::BLOCKING_FAIL_SECS {
         let who = blocker.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
         Finding::fail(
-            format!("{} statements wait for a lock that another transaction holds", waiting.len()),
+            format!("{} statements are waiting for a lock that another transaction holds", waiting.len()),
             format!(
                 "psql \"$DATABASE_URL\" -c 'SELECT pg_terminate_backend({who})'; then batch events, or divide hot streams"
             ),
@@ -75,11 +75,11 @@ pub(super) fn lock_contention(facts: &LineFacts) -> Finding {
     } else if oldest >= threshold::TRANSACTION_WARN_SECS {
         let pid = activity.first().map_or(0, |first| first.pid);
         Finding::warn(
-            "a transaction has run for long; vacuum can't clean up behind it",
+            "a long-running transaction is blocking vacuum",
             format!("psql \"$DATABASE_URL\" -c 'SELECT pg_cancel_backend({pid})' if it is not wanted"),
         )
     } else {
-        Finding::ok("nothing runs or waits for long")
+        Finding::ok("no long-running or blocked statements")
     };
     let finding = finding
         .held_against(
@@ -113,14 +113,14 @@ pub(super) fn counter_locks(facts: &LineFacts) -> Finding {
     let finding = match worst {
         Some(lock) if lock.secs >= threshold::BLOCKING_FAIL_SECS && lock.blocks > 0 => Finding::fail(
             format!(
-                "process {} holds streams' counters while {} others wait: these streams stand still",
+                "process {} holds stream counter locks while {} others wait: these streams are stalled",
                 lock.pid, lock.blocks
             ),
             fix(lock.pid),
         ),
         Some(lock) if lock.secs >= threshold::TRANSACTION_WARN_SECS => Finding::warn(
             format!(
-                "process {} holds streams' counters for long: no process can append to these streams",
+                "process {} has held stream counter locks for a long time: no process can append to these streams",
                 lock.pid
             ),
             fix(lock.pid),
@@ -155,9 +155,9 @@ pub(super) fn db_connections(facts: &LineFacts) -> Finding {
     let finding = if used >= threshold::CONNECTIONS_FAIL_PERCENT {
         Finding::fail("the server is about to refuse connections", fix)
     } else if used >= threshold::CONNECTIONS_WARN_PERCENT {
-        Finding::warn("the server's connections run short", fix)
+        Finding::warn("the server is running low on connections", fix)
     } else {
-        Finding::ok("the server has connections left")
+        Finding::ok("the server has connections available")
     };
     finding
         .held_against(
@@ -178,14 +178,14 @@ pub(super) fn sequence_gaps(facts: &LineFacts) -> Finding {
         streams.iter().filter(|stream| !stream.gaps.is_empty() || stream.last > stream.head).collect();
     let finding = match sick.first() {
         Some(first) => Finding::fail(
-            "numbers of a stream are missing, or lie beyond its counter: rows were changed past the line",
+            "a stream's sequence numbers are missing or exceed its counter: rows were modified outside Bowline",
             format!(
-                "stop appending to stream {}, keep the database as it is, restore it beside from the last backup and \
-                 compare with `bowline export`",
+                "stop appending to stream {}, leave the database unchanged, restore the last backup to a separate \
+                 location and compare with `bowline export`",
                 first.stream
             ),
         ),
-        None => Finding::ok("numbers are dense"),
+        None => Finding::ok("sequence numbers have no gaps"),
     };
     let finding =
         finding.held_against("events looked at", format!("{looked} in {} streams", streams.len()), "any gap");
@@ -234,19 +234,19 @@ pub(super) fn commitments(facts: &LineFacts) -> Finding {
     }
     let finding = match broken.first() {
         Some((commitment, _)) => Finding::fail(
-            "a stored commitment does not fit: its row was changed past the line. Never delete it, that would break \
-             the chain for everyone who has its successors",
+            "a stored commitment is inconsistent: its row was modified outside Bowline. Never delete it: that would \
+             break the chain for everyone who has its successors",
             format!(
                 "bowline commitments check --tenant {} --store {}; then bowline commitments correct {} --reason TEXT",
                 commitment.stream.tenant_id, commitment.stream.store_id, commitment.batch_id
             ),
         ),
-        None => Finding::ok("commitments chain, and their state roots are right"),
+        None => Finding::ok("commitments are linked and their state roots are correct"),
     };
     let finding = finding.held_against(
         "commitments looked at",
         format!("{count} in {} streams", chains.len()),
-        "any that does not fit",
+        "any inconsistency",
     );
     broken.iter().take(NAMED_MAX).fold(finding, |finding, (commitment, problem)| {
         let (start, end) = (commitment.sequence_start, commitment.sequence_end);
@@ -274,11 +274,11 @@ pub(super) fn commitment_lag(facts: &LineFacts) -> Finding {
         worst.stream.tenant_id, worst.stream.store_id
     );
     let finding = if uncommitted >= threshold::UNCOMMITTED_EVENTS {
-        Finding::warn("many events wait for one commitment, which will be slow", create)
+        Finding::warn("many events are uncommitted, so the next commitment will be slow", create)
     } else if secs >= threshold::UNCOMMITTED_SECS {
-        Finding::warn("events have waited for long for a commitment", create)
+        Finding::warn("events have been uncommitted for a long time", create)
     } else {
-        Finding::ok("commitments keep up")
+        Finding::ok("commitments are keeping up")
     };
     finding
         .held_against(
@@ -288,7 +288,7 @@ pub(super) fn commitment_lag(facts: &LineFacts) -> Finding {
         )
         .held_against("its oldest", format!("{secs} s"), format!("{} s", threshold::UNCOMMITTED_SECS))
         .with("stream", worst.stream)
-        .with("p99 of making one", commit_time(facts))
+        .with("p99 of commitment creation", commit_time(facts))
 }
 
 /// How long commitments take, if the node tells.
@@ -306,14 +306,14 @@ pub(super) fn dead_letters(facts: &LineFacts) -> Finding {
     let count: u64 = open.map(|letter| letter.count).sum();
     let finding = match count > 0 {
         true => Finding::warn(
-            "refused events wait for a decision",
+            "rejected events are awaiting review",
             "bowline dead-letters list; fix the cause; bowline dead-letters retry --all",
         ),
-        false => Finding::ok("no refused event waits"),
+        false => Finding::ok("no rejected events are awaiting review"),
     };
     let finding = finding.held_against("unresolved", count, 1);
     letters.iter().fold(finding, |finding, letter| {
-        let oldest = letter.oldest.map(|oldest| format!(", the oldest of {oldest}")).unwrap_or_default();
+        let oldest = letter.oldest.map(|oldest| format!(", the oldest from {oldest}")).unwrap_or_default();
         finding.with(letter.status.as_str(), format!("{}{oldest}", letter.count))
     })
 }
@@ -336,7 +336,7 @@ pub(super) fn tables(facts: &LineFacts) -> Finding {
     });
     let finding = if let Some(table) = bloated {
         Finding::warn(
-            format!("{} holds much room that nothing uses", table.name),
+            format!("{} has a large amount of unused space", table.name),
             match embedded {
                 true => "stop the node, then: sqlite3 DATA/bowline.db VACUUM".to_owned(),
                 false => format!("psql \"$DATABASE_URL\" -c 'VACUUM ANALYZE {};'", table.name),
@@ -344,7 +344,7 @@ pub(super) fn tables(facts: &LineFacts) -> Finding {
         )
     } else if let Some(table) = stale {
         let fix = format!("psql \"$DATABASE_URL\" -c 'ANALYZE {};'", table.name);
-        Finding::warn(format!("the planner does not know what {} looks like", table.name), fix)
+        Finding::warn(format!("the planner lacks current statistics for {}", table.name), fix)
     } else {
         Finding::ok("tables are clean")
     };
@@ -377,7 +377,7 @@ pub(super) fn indexes(facts: &LineFacts) -> Finding {
         .collect();
     let finding = if !missing.is_empty() {
         Finding::fail(
-            "indexes of the schema are missing or unusable: reads walk through whole tables",
+            "indexes are missing or unusable: reads scan whole tables",
             format!(
                 "CREATE INDEX as the migrations have it, or for one that is there and unusable: \
                  psql \"$DATABASE_URL\" -c 'REINDEX INDEX CONCURRENTLY {}'",
@@ -386,11 +386,11 @@ pub(super) fn indexes(facts: &LineFacts) -> Finding {
         )
     } else if let Some(index) = unused.first() {
         Finding::warn(
-            format!("{} is large and was never used since the statistics began", index.name),
-            "none needed; an index that no query of yours uses may be dropped after a month of this",
+            format!("{} is large and has not been used since statistics collection began", index.name),
+            "none needed; an index that your queries do not use can be dropped after a month without scans",
         )
     } else {
-        Finding::ok("every index of the schema is there")
+        Finding::ok("all of the schema's indexes are present")
     };
     let finding = finding
         .held_against(
@@ -423,7 +423,7 @@ pub(super) fn backups(facts: &LineFacts) -> Finding {
     } else if age >= threshold::BACKUP_WARN_SECS {
         Finding::warn("the newest backup is older than a day", fix)
     } else {
-        Finding::ok("there is a backup of the last day")
+        Finding::ok("the newest backup is less than a day old")
     };
     finding
         .held_against(

@@ -118,7 +118,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
             "store_errors",
             with_figures(|figures| *figures.store_errors.get_mut("full").unwrap() = 1),
             Status::Fail,
-            "make room",
+            "free disk space",
         ),
         (
             "circuit_breakers",
@@ -140,8 +140,8 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
             "CACHE_AGENT_KEY_MAX",
         ),
         ("memory", on_node(|node| node.process.open_files = 1_000), Status::Warn, "LimitNOFILE"),
-        ("disk_space", on_node(|node| node.disk.free_bytes = 10 << 30), Status::Warn, "make room"),
-        ("disk_space", on_node(|node| node.disk.free_bytes = 1 << 30), Status::Fail, "make room"),
+        ("disk_space", on_node(|node| node.disk.free_bytes = 10 << 30), Status::Warn, "free disk space"),
+        ("disk_space", on_node(|node| node.disk.free_bytes = 1 << 30), Status::Fail, "free disk space"),
         (
             "clock_skew",
             LineFacts { node_clock: Ok(ClockOffset { ahead_ms: -1_500, give_or_take_ms: 100 }), ..healthy() },

@@ -84,14 +84,10 @@ async fn a_range_that_does_not_fit_says_why() {
             None,
             "non-contiguous sequence: the next commitment begins at 9, not at 18446744073709551615",
         ),
-        (Some(1), Some(7), "a commitment of 1 to 8 exists already"),
-        (Some(9), Some(21), "the range 9 to 21 is not all there: the stream's head is 20"),
-        (
-            None,
-            Some(u64::MAX),
-            "the range 9 to 18446744073709551615 is not all there: the stream's head is 20",
-        ),
-        (None, Some(8), "the range 9 to 8 is not all there: the stream's head is 20"),
+        (Some(1), Some(7), "a commitment of 1 to 8 already exists"),
+        (Some(9), Some(21), "the range 9 to 21 is incomplete: the stream's head is 20"),
+        (None, Some(u64::MAX), "the range 9 to 18446744073709551615 is incomplete: the stream's head is 20"),
+        (None, Some(8), "the range 9 to 8 is incomplete: the stream's head is 20"),
     ];
     for (start, end, wanted) in cases {
         let error = refused(&line, stream, start, end).await;

@@ -69,7 +69,7 @@ async fn revoke(line: &Line, stream: StreamId) {
 async fn what_was_made_in_time_may_arrive_within_the_grace() {
     let (line, stream) = start().await;
     let end = at(100);
-    let over = format!("not valid any more since {end}");
+    let over = format!("not valid after {end}");
     let late = format!("{over}, and created_at is not before that");
     for (now, made, wanted) in [
         (100, 999, "ok"),
@@ -141,7 +141,7 @@ async fn a_rotation_lets_both_keys_sign_for_its_overlap() {
     }
     line.clock.set(at(31));
     assert_eq!(verdict(&line, made_at(stream, at(30))).await, "ok");
-    assert!(verdict(&line, made_at(stream, at(31))).await.starts_with("not valid any more"));
+    assert!(verdict(&line, made_at(stream, at(31))).await.starts_with("not valid after"));
     assert_eq!(verdict(&line, by_next()).await, "ok");
 }
 

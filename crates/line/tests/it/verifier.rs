@@ -137,8 +137,8 @@ async fn a_key_is_valid_from_its_first_moment_to_its_last() {
     let key = AgentKeyRecord { valid_from: Some(at(10)), valid_to: Some(at(20)), ..record(stream, 9) };
     register(&line, key).await;
     let refused = |why: &str| format!("agent_key_invalid: key 9 of agent {} is not valid {why}", agent());
-    let early = refused(&format!("yet, but from {}", at(10)));
-    let late = refused(&format!("any more since {}, and created_at is not before that", at(20)));
+    let early = refused(&format!("yet; it becomes valid at {}", at(10)));
+    let late = refused(&format!("after {}, and created_at is not before that", at(20)));
     // The clock may also go back.
     for (seconds, wanted) in [(9, &*early), (10, "ok"), (20, "ok"), (21, &late), (15, "ok"), (0, &early)] {
         line.clock.set(at(seconds));

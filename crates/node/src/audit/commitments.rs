@@ -88,8 +88,8 @@ impl Chain {
                     return fault(format!("a correction over {start} to {end}"), "another range".to_owned());
                 }
                 None => {
-                    let expected = "a correction of a commitment before it".to_owned();
-                    return fault(expected, format!("one of {wrong}, which is not there"));
+                    let expected = "a correction of an earlier commitment".to_owned();
+                    return fault(expected, format!("a correction of {wrong}, which does not exist"));
                 }
             }
         }

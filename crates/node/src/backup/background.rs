@@ -57,7 +57,7 @@ impl BackgroundBackups {
     /// Does the work, and notes its outcome.
     fn run(&self, verified: Option<BackupId>) {
         let done = catch_unwind(AssertUnwindSafe(|| self.work_through(verified)));
-        let done = done.unwrap_or_else(|_| Err("a defect of this node: its log has more".to_owned()));
+        let done = done.unwrap_or_else(|_| Err("internal error; see the node's log".to_owned()));
         let ended_at = Some(self.clock.now());
         if let Err(problem) = &done {
             tracing::error!(component = "backup", problem, "Backup failed");
@@ -113,7 +113,7 @@ impl BackgroundBackups {
             }
             match read.files.total() {
                 0 => judged(read.audit.as_ref()).map(|told| (id.to_string(), told)),
-                faults => Err(format!("the files of parts in it have {faults} faults")),
+                faults => Err(format!("its subsystem files have {faults} faults")),
             }
         })
     }
@@ -123,12 +123,11 @@ impl BackgroundBackups {
 fn judged(audit: Option<&AuditReport>) -> Result<String, String> {
     match audit {
         Some(report) if report.is_clean() => {
-            Ok(format!("the store in it is sound: {} events", report.events))
+            Ok(format!("the store in it is intact: {} events", report.events))
         }
         Some(report) => Err(format!("the store in it has {} faults", report.findings.total())),
         None => Ok(
-            "its files are whole and their rows are counted; `bowline backup verify --scratch-database-url` \
-                    also checks the store in them"
+            "its files and row counts are verified; `bowline backup verify --scratch-database-url` also checks the store they contain"
                 .to_owned(),
         ),
     }

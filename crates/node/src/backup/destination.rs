@@ -72,14 +72,16 @@ impl Destination {
         let refuse = |problem: String| BackupError::Destination { given: location.to_owned(), problem };
         let Some(rest) = location.strip_prefix("s3://") else {
             return match location {
-                "" => Err(refuse("name a folder or s3://BUCKET/PREFIX".to_owned())),
-                _ if location.contains("://") => Err(refuse("only s3:// and folders are known".to_owned())),
+                "" => Err(refuse("specify a folder or s3://BUCKET/PREFIX".to_owned())),
+                _ if location.contains("://") => {
+                    Err(refuse("only s3:// URLs and folders are supported".to_owned()))
+                }
                 folder => Ok(Self::Folder(PathBuf::from(folder))),
             };
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if name.is_empty() {
-            return Err(refuse("it names no bucket".to_owned()));
+            return Err(refuse("the bucket name is missing".to_owned()));
         }
         let idle = match options.idle_timeout_secs.unwrap_or(IDLE_TIMEOUT_SECS) {
             secs @ 1..=IDLE_TIMEOUT_SECS_MAX => Duration::from_secs(secs),

@@ -44,7 +44,7 @@ pub enum BackupError {
         problem: String,
     },
     /// The database has tables of a part that this binary was built without, and would be backed up without them.
-    #[error("the database has tables of `{part}`, which this build of bowline has not")]
+    #[error("the database has tables of `{part}`, which this build of bowline does not include")]
     NotBuilt {
         /// The part.
         part: &'static str,
@@ -97,7 +97,7 @@ pub enum BackupError {
         wanted: &'static str,
     },
     /// A store is there already.
-    #[error("there is a store already: {0}")]
+    #[error("a store already exists: {0}")]
     Occupied(String),
     /// Nodes use the target.
     #[error(transparent)]
@@ -109,7 +109,7 @@ pub enum BackupError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The caller ended the restore.
-    #[error("the restore was ended at step {0}")]
+    #[error("the restore was aborted at step {0}")]
     Ended(String),
 }
 

@@ -123,7 +123,7 @@ pub(super) async fn copy_into(
     }
     let left_out = optional::left_out().filter(|part| part.has_files && data.join(part.name).exists());
     marks.extend(left_out.map(|part| {
-        let absent = format!("this build of bowline has no `{}`, and can't copy them", part.name);
+        let absent = format!("this build of bowline does not include `{}` and cannot copy them", part.name);
         PartMark { part: part.name.to_owned(), absent: Some(absent) }
     }));
     marks.sort_by(|one, other| one.part.cmp(&other.part));

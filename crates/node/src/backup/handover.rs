@@ -73,7 +73,7 @@ impl HandOver {
                         copying.push(Box::pin(self.hand_over(stream)));
                     }
                     Ok((mut stream, _)) => {
-                        let busy = "another copy is in use, try again when it is not".to_owned();
+                        let busy = "another copy is in use; try again later".to_owned();
                         say(&mut stream, &Answer::Refused(busy)).await;
                     }
                     Err(error) => {
@@ -99,7 +99,7 @@ impl HandOver {
                 Ok(listener) => return Some(listener),
                 Err(error) if !is_said => {
                     is_said = true;
-                    let problem = "`bowline backup` can't ask this node for files of its parts";
+                    let problem = "`bowline backup` cannot request subsystem files from this node";
                     tracing::warn!(component = "backup", %error, "{problem}");
                 }
                 Err(_) => {}
@@ -149,8 +149,10 @@ impl HandOver {
         if free >= needed.saturating_add(self.free_min) {
             return Ok(());
         }
-        let problem =
-            format!("{free} bytes are free, and a copy takes {needed} while {} stay", self.free_min);
+        let problem = format!(
+            "{free} bytes are free, but a copy needs {needed} and {} must remain free",
+            self.free_min
+        );
         Err(BackupError::io(&self.data)(io::Error::new(ErrorKind::StorageFull, problem)))
     }
 }
@@ -166,7 +168,7 @@ pub(super) async fn ask(data: &Path) -> Result<Fetched, BackupError> {
     let mut line = String::new();
     stream.read_line(&mut line).await.map_err(|error| refuse(error.to_string()))?;
     if line.is_empty() {
-        return Err(refuse("it ended before it had a copy".to_owned()));
+        return Err(refuse("it exited before the copy was complete".to_owned()));
     }
     let answer: Answer = serde_json::from_str(&line).map_err(|error| refuse(error.to_string()))?;
     match answer {

@@ -60,9 +60,7 @@ impl FromStr for BackupId {
         let random = text.split_once('-').map(|(_, random)| random);
         let is_id = id.begun_at().is_some()
             && random.is_some_and(|r| r.len() == 8 && r.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        is_id
-            .then_some(id)
-            .ok_or_else(|| format!("`{text}` is no backup's id; `bowline backup list` has them"))
+        is_id.then_some(id).ok_or_else(|| format!("`{text}` is not a backup ID; see `bowline backup list`"))
     }
 }
 
@@ -229,7 +227,7 @@ impl Manifest {
         let Version { format_version } = serde_json::from_slice(bytes).map_err(|e| refuse(e.to_string()))?;
         if format_version > FORMAT_WITH_CHAIN {
             return Err(BackupError::Newer(format!(
-                "{id} has format version {format_version}; this bowline knows up to {FORMAT_WITH_CHAIN}"
+                "{id} has format version {format_version}; this bowline supports up to {FORMAT_WITH_CHAIN}"
             )));
         }
         if format_version < FORMAT_VERSION {
@@ -237,17 +235,17 @@ impl Manifest {
         }
         let manifest: Self = serde_json::from_slice(bytes).map_err(|e| refuse(e.to_string()))?;
         if manifest.id != *id {
-            return Err(refuse(format!("it is of backup {}", manifest.id)));
+            return Err(refuse(format!("it belongs to backup {}", manifest.id)));
         }
         let plain = |name: &str| !name.is_empty() && !name.contains(['/', '\\']) && !name.starts_with('.');
         if let Some(file) = manifest.files.iter().find(|file| !plain(&file.name)) {
-            return Err(refuse(format!("`{}` is no file's name", file.name)));
+            return Err(refuse(format!("`{}` is not a valid file name", file.name)));
         }
         for file in &manifest.files {
             if let FileRole::Part { part, path } = &file.role
                 && !(files::keeps_files(part) && path.split('/').all(plain))
             {
-                return Err(refuse(format!("`{part}` has no file `{path}` that this bowline knows")));
+                return Err(refuse(format!("this bowline does not recognize the file `{path}` of `{part}`")));
             }
         }
         Ok(manifest)
@@ -323,10 +321,13 @@ mod tests {
             [("agents", "../admin.key"), ("agents", "/x"), ("agents", ""), ("bowline.db", "x")]
         {
             manifest.files = vec![of_part(part, path)];
-            assert!(parse(&manifest).unwrap_err().to_string().contains("has no file"), "{part} {path}");
+            assert!(
+                parse(&manifest).unwrap_err().to_string().contains("does not recognize the file"),
+                "{part} {path}"
+            );
         }
         manifest.files = vec![file("../bowline.db", FileRole::Database)];
-        assert!(parse(&manifest).unwrap_err().to_string().contains("no file's name"));
+        assert!(parse(&manifest).unwrap_err().to_string().contains("not a valid file name"));
         let newer = Manifest::parse(&id, b"{\"format_version\":4}").unwrap_err();
         assert!(newer.to_string().contains("upgrade bowline"), "{newer}");
     }

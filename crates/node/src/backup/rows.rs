@@ -63,7 +63,7 @@ impl RowCounter {
     pub(super) fn finish(self) -> Result<u64, String> {
         match self.state {
             State::End => Ok(self.rows),
-            _ => Err(format!("the rows break off after {}", self.rows)),
+            _ => Err(format!("the data is truncated after row {}", self.rows)),
         }
     }
 
@@ -73,7 +73,7 @@ impl RowCounter {
             State::Signature => Ok(SIGNATURE.len()),
             State::Flags | State::Extension | State::FieldLength { .. } => Ok(4),
             State::FieldCount => Ok(2),
-            State::Skip { .. } | State::End => Err("it goes on after the last row".to_owned()),
+            State::Skip { .. } | State::End => Err("unexpected data after the last row".to_owned()),
         }
     }
 
@@ -89,13 +89,13 @@ impl RowCounter {
         let number = || gathered.iter().fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
         match self.state {
             State::Signature if gathered == SIGNATURE => self.state = State::Flags,
-            State::Signature => return Err("it does not begin as COPY's binary form does".to_owned()),
+            State::Signature => return Err("the binary COPY header is missing".to_owned()),
             State::Flags => self.state = State::Extension,
             State::Extension => self.skip(number() as usize, After::Row),
             State::FieldCount if number() == 0xffff => self.state = State::End,
             State::FieldCount if number() as usize != self.fields => {
                 let (row, expected) = (self.rows + 1, self.fields);
-                return Err(format!("row {row} has {} fields and not {expected}", number()));
+                return Err(format!("row {row} has {} fields, expected {expected}", number()));
             }
             State::FieldCount => {
                 self.rows += 1;

@@ -115,7 +115,7 @@ pub(super) async fn read_file(
 ) -> Result<(), BackupError> {
     let damaged = |problem: String| BackupError::Damaged { file: file.name.clone(), problem };
     let pieces = destination.read(id, &file.name).await?;
-    let mut pieces = pieces.ok_or_else(|| damaged("it is not there".to_owned()))?;
+    let mut pieces = pieces.ok_or_else(|| damaged("it is missing".to_owned()))?;
     let (mut digest, mut size, mut unpacked_size) = (Sha256::new(), 0_u64, 0_u64);
     let mut decoder = GzDecoder::new(Vec::new());
     while let Some(piece) = pieces.try_next().await? {
@@ -126,7 +126,9 @@ pub(super) async fn read_file(
             return Err(damaged(format!("expected {} bytes, found more", file.size)));
         }
         for part in piece.chunks(UNPACK_BYTES) {
-            decoder.write_all(part).map_err(|error| damaged(format!("it can't be unpacked: {error}")))?;
+            decoder
+                .write_all(part)
+                .map_err(|error| damaged(format!("it cannot be decompressed: {error}")))?;
             let unpacked = std::mem::take(decoder.get_mut());
             unpacked_size += unpacked.len() as u64;
             each(&unpacked).await?;
@@ -139,7 +141,7 @@ pub(super) async fn read_file(
             file.size, file.sha256
         )));
     }
-    let rest = decoder.finish().map_err(|error| damaged(format!("it can't be unpacked: {error}")))?;
+    let rest = decoder.finish().map_err(|error| damaged(format!("it cannot be decompressed: {error}")))?;
     unpacked_size += rest.len() as u64;
     if unpacked_size != file.unpacked_size {
         return Err(damaged(format!(

@@ -123,7 +123,7 @@ pub(super) async fn unpack(
     let database = manifest.files.iter().find(|file| file.role == FileRole::Database);
     let database = database.ok_or_else(|| BackupError::Manifest {
         id: manifest.id.to_string(),
-        problem: "it names no database file".to_owned(),
+        problem: "it lists no database file".to_owned(),
     })?;
     unpack_file(destination, manifest, database, to, meter).await
 }
@@ -173,7 +173,7 @@ pub(super) async fn compare_streams(
     let found = marks(snapshot).await?;
     if found != manifest.streams {
         let differing = manifest.streams.iter().find(|mark| !found.contains(mark)).map_or_else(
-            || "there are more streams than the manifest names".to_owned(),
+            || "there are more streams than the manifest lists".to_owned(),
             |mark| format!("stream {} is not at {} as the manifest says", mark.stream(), mark.head),
         );
         return Err(BackupError::Faulty(differing));
@@ -219,7 +219,7 @@ pub(super) async fn load(
         let damaged = |problem: String| BackupError::Damaged { file: file.name.clone(), problem };
         if !layouts.contains(&layout) {
             let version = manifest.schema_version;
-            let problem = format!("table {} has other columns in schema version {version}", layout.name);
+            let problem = format!("table {} has different columns in schema version {version}", layout.name);
             return Err(damaged(problem));
         }
         let mut table = restore.load(&layout).await?;
@@ -232,7 +232,7 @@ pub(super) async fn load(
     if let Some(missing) =
         layouts.iter().find(|layout| !tables(manifest).any(|(_, found, _)| found == **layout))
     {
-        let problem = format!("it names no rows of table {}", missing.name);
+        let problem = format!("it lists no data for table {}", missing.name);
         return Err(BackupError::Manifest { id: manifest.id.to_string(), problem });
     }
     Ok(restore.complete().await?)

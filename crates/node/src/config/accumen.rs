@@ -85,7 +85,7 @@ impl Config {
         if config.chain.mode == Mode::Follower && config.chain.peers.is_empty() {
             let sequencer = Process.get(SEQUENCER).ok_or_else(|| {
                 ConfigError::Problems(vec![format!(
-                    "a follower needs a node to follow: name its URL in `peers` of {}, or in {SEQUENCER}",
+                    "a follower needs a node to follow: set its URL in `peers` of {}, or in {SEQUENCER}",
                     file.display()
                 )])
             })?;

@@ -12,11 +12,11 @@ use crate::backup::{DestinationOptions, IDLE_TIMEOUT_SECS};
 pub struct BackupConfig {
     /// A folder, or `s3://BUCKET/PREFIX`; credentials come from the `AWS_…` variables.
     pub destination: Option<String>,
-    /// The address of an S3-compatible server that is not Amazon's.
+    /// The URL of an S3-compatible server other than Amazon S3.
     pub endpoint: Option<String>,
     /// The bucket's region.
     pub region: Option<String>,
-    /// Hours that the newest backup may be old.
+    /// Maximum age of the newest backup, in hours.
     pub age_hours_max: u64,
     /// Seconds without progress after which a transfer to or from a bucket is retried; 1 to 3600.
     pub idle_timeout_secs: u64,

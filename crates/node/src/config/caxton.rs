@@ -132,7 +132,7 @@ impl Config {
             let refuse = |problem: String| ConfigError::Problems(vec![format!("--api-addr: {problem}")]);
             let (host, port) =
                 address.rsplit_once(':').ok_or_else(|| refuse(format!("`{address}` has no port")))?;
-            self.api.port = port.parse().map_err(|_| refuse(format!("`{port}` is no port")))?;
+            self.api.port = port.parse().map_err(|_| refuse(format!("`{port}` is not a valid port")))?;
             self.api.host = match host {
                 "" => Ipv4Addr::UNSPECIFIED.into(),
                 host => listen_address(host).map_err(refuse)?,
@@ -211,7 +211,7 @@ fn take(draft: &mut Draft, name: &str, value: &Value) -> Option<String> {
     }
     let refused = REFUSED.iter().find(|(section, _)| name.strip_prefix(*section).is_some_and(is_end));
     if let Some((_, why)) = refused {
-        return Some(format!("`{name}` is not for this build: {why}"));
+        return Some(format!("`{name}` is not supported by this build: {why}"));
     }
     let scored = KEYS.iter().map(|key| (strsim::jaro_winkler(name, key.name), key.name));
     let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);

@@ -201,12 +201,12 @@ pub(super) fn remarks(source: &dyn Source) -> Vec<String> {
         let text = source.get(&name)?;
         match cleaned(&name, &text) {
             Some(cleaned) if !is_for_us(&name, cleaned) => Some(format!(
-                "{name} is a machine's name, as shells set it, and not read: SERVER_HOST and --host take names"
+                "{name} is ignored because it is a host name, which shells set automatically: use SERVER_HOST or --host for names"
             )),
             Some(cleaned) if cleaned.len() == text.len() => None,
-            Some(_) => Some(format!("{name} ends with a line break, which is not taken as a part of it")),
+            Some(_) => Some(format!("{name} ends with a line break, which is ignored")),
             None if text.contains("://") => {
-                Some(format!("{name} is a Kubernetes service's address and not read"))
+                Some(format!("{name} is ignored because it is a Kubernetes service address"))
             }
             None => None,
         }

@@ -64,7 +64,7 @@ pub enum ConfigError {
         problem: String,
     },
     /// A variable of that name whose bytes are no text. To take it for unset would turn an allow-list off, or choose another store.
-    #[error("{0} is not UTF-8: look for a byte that came with copying it, such as a no-break space")]
+    #[error("{0} is not UTF-8: check for a stray pasted character, such as a no-break space")]
     Garbled(String),
     /// Several of these at once.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
@@ -282,7 +282,8 @@ fn fit(
                 None if let Some((section, rest)) = key.split_once('.')
                     && known.contains_key(section) =>
                 {
-                    let problem = format!("a file nests its settings: write `{section}: {{{rest}: …}}`");
+                    let problem =
+                        format!("settings in a file must be nested: write `{section}: {{{rest}: …}}`");
                     ConfigError::Value { path, from: String::new(), problem }
                 }
                 None => ConfigError::Unknown { near: nearest(key, known, &path), path },

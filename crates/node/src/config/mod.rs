@@ -34,17 +34,17 @@ pub use self::load::ConfigError;
 pub use self::roles::Roles;
 pub(crate) use self::roles::application_names;
 
-/// Everything that an operator may set.
+/// All node settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The data folder: the embedded database, keys, the lock.
+    /// The data folder, which contains the embedded database, keys and lock file.
     pub data: PathBuf,
-    /// Which of a node's parts run in this process.
+    /// The roles that this process runs.
     pub roles: Roles,
-    /// Where the line is kept.
+    /// The database that stores the line.
     pub store: StoreConfig,
-    /// Where Redis is, if there is one.
+    /// The optional Redis connection.
     #[cfg(feature = "triggers")]
     pub redis: bowline_deliveries::RedisSettings,
     /// The data folder's disk.
@@ -56,13 +56,13 @@ pub struct Config {
     /// Workflows with signed steps.
     #[cfg(feature = "approvals")]
     pub approvals: bowline_approvals::Config,
-    /// Anchors on an outside chain.
+    /// Anchoring on an external chain.
     #[cfg(feature = "anchor")]
     pub anchor: bowline_anchor::Config,
-    /// Chains on the line.
+    /// Chain indexing.
     #[cfg(feature = "triggers")]
     pub indexer: bowline_indexer::Config,
-    /// Rules over the line, and what they set off.
+    /// Triggers and their actions.
     #[cfg(feature = "triggers")]
     pub triggers: bowline_triggers::Config,
     /// The sidecar of a Casper network.
@@ -82,7 +82,7 @@ pub struct Config {
     /// Named cursors over HTTP.
     #[cfg(feature = "consumers")]
     pub consumers: bowline_consumers::Config,
-    /// The payloads' schemas.
+    /// Payload schemas.
     pub schemas: bowline_schemas::Config,
     /// The gateway.
     pub api: bowline_gateway::Config,
@@ -90,7 +90,7 @@ pub struct Config {
     pub log: LogConfig,
     /// Backups of the store.
     pub backup: BackupConfig,
-    /// Seconds that a stopping node takes at most to answer what it has begun.
+    /// Maximum seconds to wait for in-flight requests at shutdown.
     pub drain_secs_max: u64,
 }
 
@@ -133,29 +133,29 @@ impl Default for Config {
     }
 }
 
-/// Where the line is kept.
+/// The database that stores the line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
     /// `postgres://…`; without it the line is kept in `bowline.db` in the data folder.
     pub url: Option<Secret>,
-    /// Connections to PostgreSQL at most.
+    /// Maximum number of PostgreSQL connections.
     pub connections_max: u32,
-    /// Connections that read the embedded database.
+    /// Number of read connections to the embedded database.
     pub readers: usize,
     /// Milliseconds to wait for a free connection before the database counts as unavailable.
     pub acquire_ms_max: u64,
-    /// Milliseconds that one statement may run; 0 for no limit. Migrations have none.
+    /// Statement timeout in milliseconds; 0 for no limit. Does not apply to migrations.
     pub statement_ms_max: u64,
-    /// Milliseconds that one statement may wait for a lock; 0 for no limit.
+    /// Lock wait timeout in milliseconds; 0 for no limit.
     pub lock_ms_max: u64,
-    /// The name in `pg_stat_activity`; made of the process's roles if absent.
+    /// The name shown in `pg_stat_activity`; derived from the process's roles by default.
     pub application_name: Option<String>,
     /// Whether missing migrations are applied when the node starts.
     pub migrate_on_startup: bool,
-    /// Tries to reach the database when the node starts.
+    /// Number of database connection attempts at startup.
     pub startup_tries_max: u32,
-    /// Seconds between two of them.
+    /// Seconds between connection attempts.
     pub startup_retry_secs: u64,
 }
 
@@ -176,15 +176,14 @@ impl Default for StoreConfig {
     }
 }
 
-/// The free room to keep on the data folder's disk, for the embedded database.
+/// Free space to keep on the data folder's disk for the embedded database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DiskConfig {
-    /// MiB that are free at least; with less the node takes no events until there is more. 0: only when the disk
-    /// is full.
+    /// Minimum free space in MiB; below it the node rejects events. With 0, events are rejected only when the disk is full.
     pub free_mib_min: u64,
-    /// MiB of a file that only takes room, and is given up when the disk is full, so that what must be finished
-    /// then can be: folding in the database's log, a revocation, a restart. 0: no such file.
+    /// Size in MiB of a reserve file that is released when the disk is full, so that a write-ahead log checkpoint, revocation or
+    /// restart can complete. 0 disables it.
     pub ballast_mib: u64,
 }
 
@@ -195,7 +194,7 @@ impl Default for DiskConfig {
     }
 }
 
-/// The signer of receipts. Absent values are made on the first start and kept in the data folder.
+/// The signer of receipts. Omitted values are generated on first start and stored in the data folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SequencerConfig {
@@ -205,14 +204,14 @@ pub struct SequencerConfig {
     pub signing_key: Option<Secret>,
 }
 
-/// How a log line looks.
+/// The log format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogStyle {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -222,10 +221,10 @@ pub enum LogStyle {
 pub struct LogConfig {
     /// A filter such as `info` or `bowline_line=debug,info`.
     pub filter: String,
-    /// How a line looks.
+    /// The log format.
     pub format: LogStyle,
-    /// The address of a collector that takes traces by OTLP over HTTP, such as `http://127.0.0.1:4318`. With it each request
-    /// is a trace, and an ingest writes once more.
+    /// The URL of an OTLP/HTTP trace collector, such as `http://127.0.0.1:4318`. When set, every request is traced and each ingest
+    /// performs one extra write.
     pub otlp_endpoint: Option<String>,
 }
 
@@ -257,12 +256,12 @@ impl Config {
             problems.push("line.attestation_version must be 2 or 3".to_owned());
         }
         if self.line.bulky_share_percent > 100 {
-            problems.push("line.bulky_share_percent is more than the whole: take 1 to 100".to_owned());
+            problems.push("line.bulky_share_percent must be 1 to 100".to_owned());
         }
         if self.store.url.is_none() && !self.roles.has_entrance() {
             problems.push(format!(
-                "roles is `{}`, and store.url (DATABASE_URL) is not set: such a process works on the PostgreSQL database of the \
-                 others, and finds nothing in a store of its own",
+                "roles is `{}`, but store.url (DATABASE_URL) is not set: a process with these roles must share a \
+                 PostgreSQL database with the other processes",
                 self.roles
             ));
         }

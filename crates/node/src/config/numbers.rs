@@ -81,9 +81,9 @@ fn walk(value: &Value, default: &Value, path: &str, found: &mut Vec<(String, Str
     let may_be_zero = *default == 0 || MAY_BE_ZERO.iter().any(|known| path.starts_with(known));
     let is_time = ["_ms", "_secs", "_hours", "_days"].iter().any(|unit| path.contains(unit));
     if number == 0 && !may_be_zero {
-        found.push((path.to_owned(), "is 0, with which nothing would work: take 1 or more".to_owned()));
+        found.push((path.to_owned(), "is 0; must be at least 1".to_owned()));
     } else if is_time && number > TIME_MAX {
-        found.push((path.to_owned(), format!("is {number}: take {TIME_MAX} at most")));
+        found.push((path.to_owned(), format!("is {number}; must be at most {TIME_MAX}")));
     }
 }
 

@@ -85,7 +85,7 @@ impl Roles {
         }
         let all = (0..parts::roles().len()).fold(0, |bits, at| bits | bit(at));
         match bits {
-            0 => Err(format!("name at least one role: {}", known())),
+            0 => Err(format!("specify at least one role: {}", known())),
             bits if bits & all == all => Ok(Self::default()),
             bits => Ok(Self(bits)),
         }
@@ -110,7 +110,7 @@ fn bits_of(word: &str) -> Result<u32, String> {
         let scored = candidates.map(|candidate| (strsim::jaro_winkler(word, candidate), candidate));
         let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);
         let near = near.map(|(_, near)| format!("; did you mean `{near}`?")).unwrap_or_default();
-        format!("there is no role `{word}`{near} (there are {})", known())
+        format!("unknown role `{word}`{near} (available roles: {})", known())
     })
 }
 
@@ -155,7 +155,7 @@ impl<'de> Visitor<'de> for RoleNames {
     type Value = Roles;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "roles, one or a list: {}", known())
+        write!(f, "a role or a list of roles: {}", known())
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Roles, E> {

@@ -247,7 +247,7 @@ impl PayloadCheck for ClientCheck {
         let judged = self.schemas.judge(events).await?;
         let is_reserved = |event: &VerifiedEvent| self.reserved.contains(&event.envelope.stream.store_id);
         let refuse = |event: VerifiedEvent| {
-            let problem = "only the node itself writes events of this store".to_owned();
+            let problem = "only the node itself can write events to this store".to_owned();
             let rejection = Rejection::MalformedEvent { field: "store_id", problem };
             Err(Box::new(Rejected { envelope: event.envelope, rejection }))
         };
@@ -272,8 +272,8 @@ async fn signer(
             component = "node",
             %sequencer_id,
             known = known.len(),
-            "Receipts are signed with a new key: if the former one was left out, set VES_SEQUENCER_SIGNING_KEY or bring \
-             sequencer.key back"
+            "Receipts are signed with a new key: if the previous key was omitted by mistake, set \
+             VES_SEQUENCER_SIGNING_KEY or restore sequencer.key"
         );
     }
     let record = store.register_sequencer_key(sequencer_id, key.public().to_bytes(), clock.now()).await?;

@@ -30,7 +30,7 @@ pub enum Error {
     #[error(transparent)]
     Http(#[from] bowline_http::Error),
     /// The list of parts is in the wrong order, which is a defect.
-    #[error("a part of this node is built before {giver}, which it needs")]
+    #[error("a subsystem was initialized before {giver}, which it depends on")]
     Order {
         /// The part that was to be built first.
         giver: &'static str,

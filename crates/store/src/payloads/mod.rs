@@ -113,7 +113,9 @@ pub(crate) fn check_payload(event: &crate::StoredEvent) -> Result<(), String> {
 fn check_stream(stream: StreamId) -> Result<(), StoreError> {
     match stream.tenant_id == public_tenant() {
         true => Ok(()),
-        false => Err(StoreError::Internal(format!("stream {stream} is no chain's, and keeps its payloads"))),
+        false => Err(StoreError::Internal(format!(
+            "stream {stream} is not a chain stream, so its payloads cannot be removed"
+        ))),
     }
 }
 

@@ -346,7 +346,7 @@ pub enum RestoreObstacle {
     #[error("{0} sessions of nodes are connected to the database")]
     NodesConnected(u64),
     /// There is a store.
-    #[error("the database holds a store already")]
+    #[error("the database already contains a store")]
     NotEmpty,
 }
 

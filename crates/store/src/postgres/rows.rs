@@ -107,7 +107,7 @@ pub(crate) fn stored_event(row: &PgRow) -> sqlx::Result<StoredEvent> {
         false => {
             let columns = (row.try_get("sequencer_signature")?, row.try_get("receipt_attestation")?);
             let signatures = ReceiptSignatures::of_columns(columns.0, columns.1);
-            Some(signatures.ok_or_else(|| corrupt("receipt_attestation", "not the length of a signature"))?)
+            Some(signatures.ok_or_else(|| corrupt("receipt_attestation", "invalid signature length"))?)
         }
     };
     let receipt = StoredReceipt {

@@ -24,8 +24,7 @@ const CONNECTION_ROUND_TRIPS: u32 = 16;
 const CERTIFICATES_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// What is wrong with a pooler that gives a connection another session of the server from time to time.
-pub(crate) const SESSIONS_LENT: &str = "a pooler lends its sessions out between transactions: set pool_mode = session for this \
-     database in PgBouncer, or give the server's own address";
+pub(crate) const SESSIONS_LENT: &str = "transaction pooling is not supported: set pool_mode = session for this database in PgBouncer, or connect directly to the server";
 
 /// Reads the URL of a database.
 ///
@@ -37,8 +36,7 @@ pub(crate) fn parse_url(url: &str) -> Result<PgConnectOptions, StoreError> {
     let authority = address.split(['/', '?', '#']).next().unwrap_or_default();
     let hosts = authority.rsplit_once('@').map_or(authority, |(_, hosts)| hosts);
     if hosts.contains(',') {
-        let problem = "names several hosts: name one, which leads to the server that takes writes (a virtual address, \
-                       HAProxy, or PgBouncer with pool_mode = session)";
+        let problem = "lists several hosts: specify one that routes to the primary (a virtual address, HAProxy, or PgBouncer with pool_mode = session)";
         return refused(problem.to_owned());
     }
     match url.parse::<PgConnectOptions>() {
@@ -161,7 +159,7 @@ impl Sessions {
         };
         let second = tokio::time::timeout(time_max + self.network_allowance(), second).await;
         let second = second.map_err(|_| {
-            StoreError::Unavailable("it gives no second connection in time: a node needs several".to_owned())
+            StoreError::Unavailable("opening a second connection timed out: a node needs several".to_owned())
         })?;
         let is_shared = second.map_err(|e: sqlx::Error| refuse(&e))? == session;
         drop(first.close().await);

@@ -87,7 +87,7 @@ impl RescanStore for PostgresStore {
 fn rescan_row(row: &PgRow) -> sqlx::Result<SourceRescan> {
     let name: &str = row.try_get("name")?;
     Ok(SourceRescan {
-        source: name.parse().map_err(|_| corrupt("name", "no name of a source"))?,
+        source: name.parse().map_err(|_| corrupt("name", "invalid source name"))?,
         rescan_id: row.try_get("rescan_id")?,
         from: unsigned(row, "first_height")?,
         to: unsigned(row, "last_height")?,

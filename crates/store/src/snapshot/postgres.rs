@@ -51,7 +51,7 @@ impl PostgresSnapshot {
             .map_err(|e| refuse(&e))?;
         let applied = applied_versions(&mut connection).await.map_err(|e| refuse(&e))?;
         match schema.found(&applied) {
-            0 => Err(StoreError::Internal("the database holds no store of an event line".to_owned())),
+            0 => Err(StoreError::Internal("the database contains no event store".to_owned())),
             found => {
                 schema.refuse_newer(&applied)?;
                 Ok(Self::of(connection, found))
@@ -351,7 +351,7 @@ async fn check_indexes(connection: &mut PgConnection, schema: &str) -> sqlx::Res
         let checked = sqlx::query(AssertSqlSafe(sql)).bind(&index).execute(&mut *connection).await;
         if let Err(sqlx::Error::Database(error)) = checked {
             sqlx::raw_sql("ROLLBACK TO SAVEPOINT index_check").execute(&mut *connection).await?;
-            let expected = format!("index {index} holds what its table holds");
+            let expected = format!("index {index} matches its table");
             let found = error.message().to_owned();
             problems.push(EngineProblem { stream: None, check: "amcheck", expected, found });
         } else {

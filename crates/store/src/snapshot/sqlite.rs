@@ -50,7 +50,7 @@ impl SqliteSnapshot {
         });
         let (connection, applied) = opened.await.map_err(|e| StoreError::Internal(e.to_string()))??;
         match schema.found(&applied) {
-            0 => Err(StoreError::Internal("the file holds no store of an event line".to_owned())),
+            0 => Err(StoreError::Internal("the file contains no event store".to_owned())),
             found => {
                 schema.refuse_newer(&applied)?;
                 Ok(Self { connection: Arc::new(Mutex::new(connection)), schema_version: found })
@@ -264,7 +264,7 @@ fn engine_problems(connection: &Connection, limit: usize) -> Result<Vec<EnginePr
     let mut rows = statement.query(())?;
     while let Some(row) = rows.next()? {
         let (table, row_id, parent): (String, Option<i64>, String) = (row.get(0)?, row.get(1)?, row.get(2)?);
-        let found = format!("row {} of {table} refers to none", row_id.unwrap_or_default());
+        let found = format!("row {} of {table} refers to a missing row", row_id.unwrap_or_default());
         add("foreign_key_check", &format!("a row of {parent}"), found);
     }
     for table in ["ves_events"].iter().chain(leaf_tables(connection)?) {

@@ -131,7 +131,7 @@ fn checkpoint_row(row: &PgRow) -> sqlx::Result<SourceCheckpoint> {
     });
     let name: &str = row.try_get("name")?;
     Ok(SourceCheckpoint {
-        source: name.parse().map_err(|_| corrupt("name", "no name of a source"))?,
+        source: name.parse().map_err(|_| corrupt("name", "invalid source name"))?,
         stream: stream(row)?,
         block: block.transpose()?,
         generation: unsigned(row, "generation")?,

@@ -149,7 +149,7 @@ pub(crate) fn check_step(advance: &SourceAdvance, batch: &VerifiedBatch) -> Resu
     let refuse = |problem: &str| Err(StoreError::Internal(format!("source {}: {problem}", advance.source)));
     let count = batch.events.len() as u64;
     if batch.events.iter().any(|event| event.envelope.stream != advance.stream) {
-        return refuse("an event of the step is of another stream");
+        return refuse("an event in the step belongs to a different stream");
     }
     let blocks = &advance.blocks;
     if !blocks.is_sorted_by(|a, b| a.0 < b.0 && a.2 <= b.2) || blocks.iter().any(|block| block.2 > count) {

@@ -80,7 +80,7 @@ pub fn fold_sqlite_log(path: &Path) -> Result<(), StoreError> {
     connection.close().map_err(|(_, e)| refuse(&e))?;
     match busy {
         0 => Ok(()),
-        _ => Err(StoreError::Unavailable("another process reads the file".to_owned())),
+        _ => Err(StoreError::Unavailable("another process is reading the file".to_owned())),
     }
 }
 

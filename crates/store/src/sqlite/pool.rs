@@ -95,9 +95,9 @@ pub(crate) fn refuse(error: &rusqlite::Error) -> StoreError {
         Some(ErrorCode::DiskFull) => StoreError::Full(error.to_string()),
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
             count_damage();
-            StoreError::Unfit(format!("its file is damaged, or was never one of a database: {error}"))
+            StoreError::Unfit(format!("its file is damaged or is not a database: {error}"))
         }
-        Some(ErrorCode::ReadOnly) => StoreError::Unfit(format!("its file may not be written: {error}")),
+        Some(ErrorCode::ReadOnly) => StoreError::Unfit(format!("its file is not writable: {error}")),
         Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked | ErrorCode::CannotOpen) => {
             StoreError::Unavailable(error.to_string())
         }
@@ -130,8 +130,7 @@ fn call<T: Send + 'static>(
 }
 
 pub(crate) fn typed<T: 'static>(answer: Answer) -> Result<T, StoreError> {
-    let answer =
-        answer.downcast().map_err(|_| StoreError::Internal("an answer of another type".to_owned()))?;
+    let answer = answer.downcast().map_err(|_| StoreError::Internal("unexpected result type".to_owned()))?;
     Ok(*answer)
 }
 
@@ -380,7 +379,7 @@ impl Readers {
         let read = move || {
             let _shared = access.read().unwrap_or_else(PoisonError::into_inner);
             if has_gone.load(Ordering::Relaxed) {
-                return Err(StoreError::Unavailable("its caller has gone".to_owned()));
+                return Err(StoreError::Unavailable("the caller cancelled the request".to_owned()));
             }
             let taken = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
             let mut connection = match taken {

@@ -15,16 +15,16 @@ pub(super) fn endpoints(facts: &TriggerFacts) -> Finding {
         Err(reason) => return Finding::skipped(format!("no store: {reason}")),
     };
     let mut finding = match disabled.is_empty() {
-        true => Finding::ok("no endpoint was disabled in the last week because its receiver fails"),
+        true => Finding::ok("no endpoint was disabled for receiver failures in the last week"),
         false => Finding::warn(
-            "endpoints were disabled, since their receivers fail; what waits for them is parked",
-            "once a receiver works again: bowline endpoints enable ID, which also sends what is parked",
+            "endpoints were disabled because their receivers are failing; their deliveries are parked",
+            "once a receiver works again: bowline endpoints enable ID, which also sends the parked deliveries",
         ),
     };
     finding = finding.held_against("disabled in the last week", disabled.len() as u64, 1);
     for endpoint in disabled.iter().take(NAMED_MAX) {
         let why = match (endpoint.reason, endpoint.failing_since) {
-            (OutageReason::Gone, _) => "the receiver answered 410".to_owned(),
+            (OutageReason::Gone, _) => "the receiver returned 410".to_owned(),
             (OutageReason::Failing, Some(since)) => format!("every attempt has failed since {since}"),
             (OutageReason::Failing, None) => "every attempt failed".to_owned(),
         };

@@ -5,8 +5,7 @@ use bowline_runtime::Finding;
 
 use super::{TriggerFacts, matching_facts, secs_since, threshold};
 
-const RESTART: &str = "docker compose restart event-processor (systemctl restart bowline-event-processor); what waits is \
-                       matched then, and nothing twice";
+const RESTART: &str = "docker compose restart event-processor (systemctl restart bowline-event-processor); pending events are then matched exactly once";
 
 pub(super) fn matching(facts: &TriggerFacts) -> Finding {
     let matching = match matching_facts(facts) {
@@ -21,18 +20,18 @@ pub(super) fn matching(facts: &TriggerFacts) -> Finding {
     let behind = matching.behind_events;
     let finding = if behind > 0 && waiting >= QUEUE_FULL_JOBS {
         Finding::warn(
-            "matching is held until the queue of jobs drains; events wait on the line and none is lost",
+            "matching is paused until the job queue drains; events remain on the line and none is lost",
             "see the check queue_depth",
         )
     } else if behind > 0 && still.is_none_or(|secs| secs >= threshold::STILL_SECS) {
-        Finding::fail("events wait and none is matched", RESTART)
+        Finding::fail("events are pending, but none are being matched", RESTART)
     } else if behind >= threshold::BEHIND_EVENTS {
         Finding::warn(
             "matching is behind",
-            "wait if many events came at once; else look for slow statements with bowline doctor --check lock_contention",
+            "after a burst of events, wait; otherwise look for slow statements with bowline doctor --check lock_contention",
         )
     } else {
-        Finding::ok("events are matched as they come")
+        Finding::ok("events are matched as they arrive")
     };
     let finding = finding
         .held_against("events that wait", behind, threshold::BEHIND_EVENTS)
@@ -40,7 +39,7 @@ pub(super) fn matching(facts: &TriggerFacts) -> Finding {
         .with("triggers", matching.triggers);
     match (still, matching.last_at) {
         (Some(secs), Some(at)) => finding
-            .held_against("seconds since the last", secs, threshold::STILL_SECS)
+            .held_against("seconds since the last match", secs, threshold::STILL_SECS)
             .with("last matched", at),
         _ => finding,
     }
@@ -54,7 +53,7 @@ pub(super) fn set_aside(facts: &TriggerFacts) -> Finding {
     let finding = match matching.set_aside {
         0 => Finding::ok("every event of the last hour could be matched"),
         _ => Finding::warn(
-            "events could not be matched and were set aside; the others went on",
+            "events could not be matched and were set aside; matching continued with the others",
             "SELECT event_id, problem FROM processed_events WHERE problem IS NOT NULL names them and why",
         ),
     };

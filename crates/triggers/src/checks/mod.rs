@@ -31,14 +31,14 @@ pub struct TriggerFacts {
 
 /// Every check, in the order in which an operator would go.
 pub const CHECKS: &[Check<TriggerFacts>] = &[
-    Check { name: "matching", about: "events are matched as they come", judge: matching::matching },
+    Check { name: "matching", about: "events are matched as they arrive", judge: matching::matching },
     Check { name: "set_aside", about: "every event could be matched", judge: matching::set_aside },
     Check {
         name: "endpoints",
-        about: "no endpoint was disabled because its receiver fails",
+        about: "no endpoint was disabled for receiver failures",
         judge: endpoints::endpoints,
     },
-    Check { name: "db_active", about: "few statements run at a time", judge: servers::active },
+    Check { name: "db_active", about: "few statements are running concurrently", judge: servers::active },
 ];
 
 /// The checks' thresholds, in one place, with the unit in the name. They are the runbook's.

@@ -10,14 +10,14 @@ pub(super) fn active(facts: &TriggerFacts) -> Finding {
         Ok(connections) => connections,
         Err(skipped) => return skipped,
     };
-    let fix = "bowline doctor --check lock_contention names what holds them up; then lower DB_MAX_CONNECTIONS, or end statements \
-               that run for minutes with pg_terminate_backend";
+    let fix = "find what is blocking them with bowline doctor --check lock_contention; then lower DB_MAX_CONNECTIONS, or use \
+     pg_terminate_backend to end statements that have run for minutes";
     let finding = if connections.active >= threshold::ACTIVE_FAIL {
-        Finding::fail("the database runs far too many statements at a time", fix)
+        Finding::fail("the database is running far too many concurrent statements", fix)
     } else if connections.active >= threshold::ACTIVE_WARN {
-        Finding::warn("the database runs many statements at a time", fix)
+        Finding::warn("the database is running many concurrent statements", fix)
     } else {
-        Finding::ok("few statements run at a time")
+        Finding::ok("few statements are running concurrently")
     };
     finding
         .held_against("statements that run", connections.active, threshold::ACTIVE_WARN)

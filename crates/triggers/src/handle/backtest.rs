@@ -24,51 +24,51 @@ use crate::streams::{stream_time, streams_of};
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BacktestQuery {
-    /// The stream; by default the trigger's chain, and without one every chain, one after the other.
+    /// The stream. Defaults to the trigger's chain, or to each chain in turn if it has none.
     #[serde(skip)]
     pub stream: Option<StreamId>,
-    /// Only events that happened then or later.
+    /// Only events at or after this time.
     pub since: Option<Timestamp>,
-    /// Only events that happened before then.
+    /// Only events before this time.
     pub until: Option<Timestamp>,
-    /// Events to look at, at most; 100,000 if absent, and 1,000,000 at most.
+    /// Maximum events to scan, up to 1,000,000. Defaults to 100,000.
     pub events_max: Option<u64>,
-    /// Times of firing that are listed; 100 if absent, and 1,000 at most. All are counted.
+    /// Maximum firings to list, up to 1,000. Defaults to 100. All firings are counted.
     pub fired_max: Option<usize>,
-    /// Where an earlier back-test of the same trigger and range ended.
+    /// The cursor from an earlier back-test of the same trigger and range.
     pub cursor: Option<String>,
 }
 
 /// The result of a back-test.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Backtest {
-    /// Events that were looked at.
+    /// The number of events scanned.
     pub events_looked_at: u64,
-    /// How often it would have fired.
+    /// The number of times it would have fired.
     pub count: u64,
-    /// How often it would have fired on an event that the chain took back; not in `count`.
+    /// Firings on events retracted by a reorg; not included in `count`.
     pub retracted: u64,
-    /// The first ones.
+    /// The first firings.
     pub fired: Vec<Fired>,
-    /// The first time, by the events' own time.
+    /// The event time of the first firing.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub first: Option<Timestamp>,
-    /// The last time.
+    /// The event time of the last firing.
     #[schema(value_type = Option<String>, format = "date-time")]
     pub last: Option<Timestamp>,
-    /// Seconds that a bucket is long.
+    /// The bucket width in seconds.
     pub bucket_secs: u64,
-    /// How often in each span of time, from `first` on, without gaps: 60 at most.
+    /// Firing counts in up to 60 consecutive buckets, starting at `first`.
     pub buckets: Vec<Bucket>,
-    /// The buckets as one line of block characters.
+    /// The buckets as a sparkline.
     pub sparkline: String,
-    /// Where to go on; none if everything was looked at.
+    /// The cursor for continuing; not set if all events were scanned.
     pub cursor: Option<String>,
-    /// Whether what conditions remembered was too much for the cursor: then the next part begins with nothing.
+    /// Whether the condition state was too large for the cursor, in which case the next request starts with empty state.
     pub memory_lost: bool,
 }
 
-/// One time of firing.
+/// A single firing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BacktestFiring)]
 pub struct Fired {
@@ -78,7 +78,7 @@ pub struct Fired {
     /// Its stream.
     #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
-    /// Its number.
+    /// Its sequence number.
     pub sequence_number: u64,
     /// Its type.
     pub event_type: String,
@@ -89,14 +89,14 @@ pub struct Fired {
     pub happened_at: Timestamp,
 }
 
-/// A span of time.
+/// A time bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[schema(as = BacktestBucket)]
 pub struct Bucket {
     /// When it begins.
     #[schema(value_type = String, format = "date-time")]
     pub from: Timestamp,
-    /// How often it would have fired.
+    /// The number of times it would have fired.
     pub count: u64,
 }
 
@@ -145,7 +145,7 @@ impl Handle {
         let mut resumed = None;
         if let Some(text) = &query.cursor {
             let cursor = Cursor::read(text, &name).ok_or_else(|| {
-                TriggerError::field("cursor", "is not one of a back-test of this trigger and range")
+                TriggerError::field("cursor", "does not belong to a back-test of this trigger and range")
             })?;
             streams.retain(|head| head.stream >= cursor.stream);
             resumed = Some((cursor.stream, cursor.next));

@@ -91,7 +91,7 @@ pub(super) fn next_record(
         };
         let place = format!("actions[{index}]");
         if !(PRIORITY_MIN..=PRIORITY_MAX).contains(&action.priority) {
-            let problem = format!("is {}: take {PRIORITY_MIN} to {PRIORITY_MAX}", action.priority);
+            let problem = format!("is {}; must be {PRIORITY_MIN} to {PRIORITY_MAX}", action.priority);
             problems.push(FieldProblem::new("priority", problem).under(&place));
         }
         problems.extend(found.into_iter().map(|problem| problem.under(&place)));
@@ -217,7 +217,7 @@ fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
             ));
         }
         if text.contains('\0') {
-            problems.push(FieldProblem::new(field, "has a NUL in it"));
+            problems.push(FieldProblem::new(field, "must not contain a NUL character"));
         }
     };
     length("name", &input.name, 1, 255);
@@ -226,15 +226,18 @@ fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
         length("registry", registry, 1, 64);
     }
     if input.chain_id.is_some_and(|id| id == 0 || i64::try_from(id).is_err()) {
-        problems.push(FieldProblem::new("chain_id", "no chain has that id"));
+        problems.push(FieldProblem::new("chain_id", "is not a valid chain ID"));
     }
     if input.chain_id.is_some() && input.registry.as_deref() == Some(rules::LINE) {
-        problems.push(FieldProblem::new("chain_id", "the organization's own streams are of no chain"));
+        problems
+            .push(FieldProblem::new("chain_id", "the organization's own streams do not belong to a chain"));
     }
     let named = match input.registry.as_deref() {
-        Some(rules::CASPER) => Some("Casper networks have names: take a condition on the field `network`"),
+        Some(rules::CASPER) => {
+            Some("Casper networks are identified by name: use a condition on the field `network`")
+        }
         Some(rules::CHAIN) => {
-            Some("chains of contracts have names: take a condition on the field `chain_id`")
+            Some("contract chains are identified by name: use a condition on the field `chain_id`")
         }
         _ => None,
     };
@@ -248,7 +251,7 @@ fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
         ("half_open_max_calls", breaker.half_open_max_calls, 1, 10),
     ] {
         if value.is_some_and(|value| value < min || value > max) {
-            problems.push(FieldProblem::new(format!("breaker.{field}"), format!("takes {min} to {max}")));
+            problems.push(FieldProblem::new(format!("breaker.{field}"), format!("must be {min} to {max}")));
         }
     }
     problems
@@ -259,15 +262,15 @@ fn excess(input: &TriggerInput, bytes_max: usize) -> Vec<FieldProblem> {
     let mut problems = Vec::new();
     let bytes: usize = input.actions.iter().map(|action| json_bytes(&action.config)).sum();
     if bytes > bytes_max {
-        let problem = format!("have settings of {bytes} bytes: {ACTIONS_BYTES_MAX} are allowed");
+        let problem = format!("settings total {bytes} bytes; the maximum is {ACTIONS_BYTES_MAX}");
         problems.push(FieldProblem::new("actions", problem));
     }
     if input.actions.len() > ACTIONS_MAX {
-        problems.push(FieldProblem::new("actions", format!("are more than {ACTIONS_MAX}")));
+        problems.push(FieldProblem::new("actions", format!("must have at most {ACTIONS_MAX} entries")));
     }
     // One `not_followed_by` may stand beside them. The rules also count those in groups.
     if input.conditions.len() > NODES_MAX + 1 {
-        let problem = format!("are {}: {NODES_MAX} are allowed", input.conditions.len());
+        let problem = format!("has {} entries; the maximum is {NODES_MAX}", input.conditions.len());
         problems.push(FieldProblem::new("conditions", problem));
     }
     problems
@@ -285,7 +288,7 @@ fn unnamed_conditions(
             Some(place) => drop(free.remove(place)),
             None => problems.push(FieldProblem::new(
                 format!("conditions[{index}].id"),
-                "the trigger has no such condition, or it is named twice",
+                "the trigger has no such condition, or it is listed twice",
             )),
         }
     }
@@ -327,7 +330,7 @@ fn kept_actions<'a>(
         if matches!(found, Some(None)) || twice {
             problems.push(FieldProblem::new(
                 format!("actions[{index}].id"),
-                "the trigger has no such action, or it is named twice",
+                "the trigger has no such action, or it is listed twice",
             ));
         }
         kept.push(found.flatten());

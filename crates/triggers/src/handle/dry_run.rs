@@ -16,11 +16,10 @@ use crate::tables::TriggerRecord;
 use crate::{Missing, TriggerError, TriggerInput};
 
 /// The memory that a dry run has of a trigger and an event that are both there.
-const MEMORY_OF_NOW: &str = "conditions use their present memory, which may include this event and later ones; a back-test \
-     has the memory of each event's own time";
+const MEMORY_OF_NOW: &str = "conditions use their current state, which may include this event and later ones; a back-test uses the state as of each event";
 
 /// The memory of any other dry run.
-const NO_MEMORY: &str = "conditions remember no earlier event here";
+const NO_MEMORY: &str = "conditions are evaluated without state from earlier events";
 
 /// A trigger that is there, or one that is not yet.
 #[derive(Debug, Clone, PartialEq)]
@@ -133,7 +132,7 @@ impl Handle {
                 if facts.is_blank() {
                     return Err(TriggerError::field(
                         "event",
-                        "no trigger is about it: its payload was removed, or has a block's transactions alone",
+                        "no trigger applies to it: its payload was removed, or contains only a block's transactions",
                     ));
                 }
                 return Ok((facts, Some(event)));
@@ -172,8 +171,8 @@ fn scope(record: &TriggerRecord, facts: &Facts, stored: Option<&StoredEvent>) ->
             "retraction",
             !facts.retracts,
             match facts.retracts {
-                true => "the chain took the event back".to_owned(),
-                false => "the event stands".to_owned(),
+                true => "the event was retracted by a reorg".to_owned(),
+                false => "the event is not retracted".to_owned(),
             },
         ),
         check(
@@ -182,19 +181,19 @@ fn scope(record: &TriggerRecord, facts: &Facts, stored: Option<&StoredEvent>) ->
             match (own, is_line) {
                 (true, true) => "the event is on a stream of the organization".to_owned(),
                 (true, false) => {
-                    "the event is on a stream of the organization, and the trigger is about chains: for the organization's own \
-                     events its registry is `line`"
+                    "the event is on a stream of the organization, but the trigger applies to chains: for the \
+                     organization's own events, use the registry `line`"
                         .to_owned()
                 }
                 (false, false) => "the event is on a chain's stream".to_owned(),
-                (false, true) => "the event is on a chain's stream, and the trigger is about the organization's own".to_owned(),
+                (false, true) => "the event is on a chain's stream, but the trigger applies to the organization's own streams".to_owned(),
             },
         ),
         check(
             "chain_id",
             record.chain_id.is_none_or(|chain_id| facts.chain_id == Some(chain_id)),
             format!(
-                "the event's chain is {}, and {} is asked for",
+                "the event's chain is {}; the trigger requires {}",
                 facts.chain_id.map_or("none".to_owned(), |id| id.to_string()),
                 any(record.chain_id.map(|id| id.to_string()))
             ),
@@ -206,7 +205,7 @@ fn scope(record: &TriggerRecord, facts: &Facts, stored: Option<&StoredEvent>) ->
                 .as_deref()
                 .map_or(rules::is_of_evm(&facts.registry), |registry| registry == facts.registry),
             format!(
-                "the event's registry is {}, and {} is asked for",
+                "the event's registry is {}; the trigger requires {}",
                 facts.registry,
                 record.registry.as_deref().unwrap_or("any on EVM chains")
             ),
@@ -214,8 +213,10 @@ fn scope(record: &TriggerRecord, facts: &Facts, stored: Option<&StoredEvent>) ->
     ];
     if let Some(event) = stored {
         let sequenced_at = event.receipt.sequenced_at;
-        let told =
-            format!("the event came at {sequenced_at}, and the trigger was made at {}", record.created_at);
+        let told = format!(
+            "the event was sequenced at {sequenced_at}, and the trigger was created at {}",
+            record.created_at
+        );
         checks.push(check("created_at", sequenced_at >= record.created_at, told));
     }
     checks

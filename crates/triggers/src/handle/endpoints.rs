@@ -133,7 +133,7 @@ impl Handle {
         overlap_secs: u64,
     ) -> Result<EndpointWithSecret, TriggerError> {
         if overlap_secs > OVERLAP_SECS_MAX {
-            let problem = format!("is {overlap_secs}: take 0 to {OVERLAP_SECS_MAX}");
+            let problem = format!("is {overlap_secs}; must be 0 to {OVERLAP_SECS_MAX}");
             return Err(TriggerError::field("overlap_secs", problem));
         }
         let made = if given.is_none() { Some(new_secret()?) } else { None };
@@ -286,7 +286,7 @@ fn next(
 ) -> Result<TriggerRecord, TriggerError> {
     let EndpointInput { name, description, event_types, enabled, config } = input;
     if config.contains_key("enabled") {
-        let problem = "is no setting of an endpoint: take `enabled` beside `config`";
+        let problem = "is not an endpoint setting: set `enabled` outside `config`";
         return Err(TriggerError::field("config.enabled", problem));
     }
     let conditions = match event_types.is_empty() {

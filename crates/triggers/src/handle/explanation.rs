@@ -8,32 +8,32 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-/// Whether a trigger would fire on an event, and what decides that.
+/// Whether a trigger would fire on an event, and why.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 #[schema(as = DryRunResult)]
 pub struct Explanation {
-    /// Whether it would fire: everything of `scope` and of `conditions` holds.
+    /// Whether it would fire, which requires every entry in `scope` and `conditions` to hold.
     pub would_fire: bool,
-    /// Jobs that would come of it.
+    /// Jobs that would be created.
     pub jobs: usize,
     /// The event.
     pub event: EventSummary,
-    /// The checks of an event before any condition.
+    /// Checks applied to the event before any condition.
     pub scope: Vec<ScopeCheck>,
     /// Each condition.
     pub conditions: Vec<ConditionExplanation>,
-    /// If a condition remembers earlier events: which ones it remembers here.
+    /// For stateful conditions, which earlier events the state includes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<String>,
 }
 
-/// The event in a few words.
+/// A summary of the event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct EventSummary {
     /// Its id, if it is on the line.
     #[schema(value_type = Option<String>, format = "uuid")]
     pub event_id: Option<EventId>,
-    /// Its number, if it is on the line.
+    /// Its sequence number, if it is on the line.
     pub sequence_number: Option<u64>,
     /// Its type.
     pub event_type: String,
@@ -46,32 +46,32 @@ pub struct EventSummary {
     /// When it happened.
     #[schema(value_type = String, format = "date-time")]
     pub happened_at: Timestamp,
-    /// Whether it says that the chain took an event back: then nothing fires.
+    /// Whether the event is a retraction, in which case nothing fires.
     pub retraction: bool,
 }
 
-/// Something that is asked of an event before any condition.
+/// A check applied to an event before any condition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ScopeCheck {
     /// `enabled`, `retraction`, `stream`, `chain_id`, `registry` or `created_at`.
     pub name: &'static str,
-    /// Whether it is so.
+    /// Whether the check passes.
     pub holds: bool,
-    /// One sentence for a person.
+    /// A human-readable explanation.
     pub told: String,
 }
 
 /// One condition, and whether it holds.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct ConditionExplanation {
-    /// Its id; none within a group.
+    /// Its ID; conditions within a group have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<Uuid>,
     /// Its type.
     pub condition_type: String,
     /// Whether it holds.
     pub holds: bool,
-    /// One sentence for a person.
+    /// A human-readable explanation.
     pub told: String,
     /// The two values that were compared.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,11 +92,11 @@ pub struct ConditionExplanation {
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 #[schema(as = Comparison)]
 pub struct Compared {
-    /// The event's field, or what was computed.
+    /// The event field or computed value.
     pub field: String,
     /// `eq`, `ne`, `gt`, `gte`, `lt`, `lte`, `in`, `contains` or `exists`.
     pub operator: &'static str,
-    /// The event's value; null if it has none. Of one with more than 1,000 bytes of JSON, their beginning as a text.
+    /// The event's value; null if it has none. A value with more than 1,000 bytes of JSON is truncated and returned as a string.
     pub actual: Value,
     /// The trigger's condition.
     pub expected: Value,

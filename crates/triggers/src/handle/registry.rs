@@ -23,7 +23,7 @@ impl Handle {
         }
         let known = rules::REGISTRIES.join(", ");
         let problem = format!(
-            "there is no `{name}`: take {known}, or a contract that this node's settings name in indexer.chains[].contracts"
+            "unknown registry `{name}`; expected {known}, or a contract configured in indexer.chains[].contracts"
         );
         Err(TriggerError::field("registry", problem))
     }
@@ -35,11 +35,11 @@ impl Handle {
         if rules::admits(record, types) {
             return Ok(());
         }
-        let mut problem =
-            format!("no event of `{name}` has the type that they ask for: take {}", shown(types));
+        let mut problem = format!("no event of `{name}` has the requested type; expected {}", shown(types));
         if rules::admits(record, &(types | &BTreeSet::from([CALL.to_owned()]))) {
             problem.push_str(
-                "; for transactions that are sent to it an operator sets `calls: true`, and what another contract calls is in no block",
+                "; to index transactions sent to it, an operator must set `calls: true` (calls from other contracts do \
+                 not appear in blocks)",
             );
         }
         Err(TriggerError::field("conditions", problem))
@@ -48,6 +48,6 @@ impl Handle {
 
 fn shown(types: &BTreeSet<String>) -> String {
     let some: Vec<&str> = types.iter().take(TYPES_SHOWN_MAX).map(String::as_str).collect();
-    let rest = if types.len() > TYPES_SHOWN_MAX { " or another one of its ABI" } else { "" };
+    let rest = if types.len() > TYPES_SHOWN_MAX { " or another type from its ABI" } else { "" };
     format!("{}{rest}", some.join(", "))
 }

@@ -111,7 +111,7 @@ impl Lane {
         if tries < context.config.tries_max {
             return Ok(0);
         }
-        let problem = format!("took more than {} s alone, {tries} times in a row", limit.as_secs());
+        let problem = format!("took more than {} s on its own, {tries} times in a row", limit.as_secs());
         self.set_aside(late, problem).await
     }
 
@@ -124,7 +124,7 @@ impl Lane {
     /// Sets the first event of a page aside on which processes ended; returns how many were.
     pub(super) async fn set_deadly_aside(&mut self, page: LatePage) -> Result<u64, StoreError> {
         let problem =
-            format!("PROCESS_DIED: {DEATHS_MAX} processes in a row ended while they matched it alone");
+            format!("PROCESS_DIED: {DEATHS_MAX} consecutive processes exited while matching only this event");
         self.set_aside(page, problem).await
     }
 

@@ -317,7 +317,8 @@ fn timed<T>(
 /// Runs a piece of evaluation that must not fail and must not panic, `tries_max` times at most.
 fn attempt<T>(tries_max: u32, run: impl FnMut() -> Result<T, String>) -> Result<T, EvaluationFailure> {
     let mut run = run;
-    let mut trouble = EvaluationFailure { problem: "no try is allowed".to_owned(), end: EventEnd::Failed };
+    let mut trouble =
+        EvaluationFailure { problem: "no attempts are allowed".to_owned(), end: EventEnd::Failed };
     for _ in 0..tries_max {
         trouble = match catch_unwind(AssertUnwindSafe(&mut run)) {
             Ok(Ok(done)) => return Ok(done),

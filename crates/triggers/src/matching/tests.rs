@@ -335,7 +335,7 @@ async fn an_event_that_takes_too_long_alone_is_set_aside() {
     let running = rig.run();
     rig.until_matched(3).await;
     let problem = rig.problem(&stored[1]).await.unwrap();
-    assert_eq!(problem, "took more than 1 s alone, 2 times in a row");
+    assert_eq!(problem, "took more than 1 s on its own, 2 times in a row");
     assert_eq!((rig.problem(&stored[0]).await, rig.problem(&stored[2]).await), (None, None));
     assert_eq!(rig.jobs().await, [1, 3]);
     running.stop().await;

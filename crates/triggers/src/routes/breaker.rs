@@ -14,7 +14,7 @@ use super::TriggerRoutes;
 use super::written::Written;
 use crate::BreakerInput;
 
-/// How a trigger's circuit breaker stands.
+/// Retrieve the state of a trigger's circuit breaker.
 #[utoipa::path(get, path = "/api/v1/triggers/{id}/circuit-breaker", operation_id = "get_circuit_breaker", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), responses(
     (status = 200, description = "The breaker", body = Data<TriggerBreaker>),
@@ -28,11 +28,11 @@ pub(super) async fn get(
     Ok(data(shown(id, &state.triggers.breaker(organization, id).await?)))
 }
 
-/// Change when it opens and closes; what is left out stays.
+/// Update a trigger's circuit breaker settings. Omitted fields are unchanged.
 #[utoipa::path(patch, path = "/api/v1/triggers/{id}/circuit-breaker", operation_id = "set_circuit_breaker", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")),
     request_body = BreakerInput, responses(
-    (status = 200, description = "As it stands now", body = Data<TriggerBreaker>),
+    (status = 200, description = "The updated breaker", body = Data<TriggerBreaker>),
     (status = 400, description = "`INVALID_TRIGGER`"),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn set(
@@ -48,10 +48,10 @@ pub(super) async fn set(
     Ok(data(shown(id, &breaker)))
 }
 
-/// Close it, and forget its failures. That does not fix the receiver.
+/// Close a trigger's circuit breaker and reset its failure count. This does not fix the receiver.
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/circuit-breaker/reset", operation_id = "reset_circuit_breaker", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "As it stands now", body = Data<TriggerBreaker>),
+    (status = 200, description = "The updated breaker", body = Data<TriggerBreaker>),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn reset(
     State(state): State<TriggerRoutes>,
@@ -73,17 +73,17 @@ pub(super) struct TriggerBreaker {
     trigger_id: Uuid,
     /// `closed`, `half_open` or `open`.
     state: &'static str,
-    /// Failures in a row.
+    /// Consecutive failures.
     failure_count: u32,
-    /// The time of the last one.
+    /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
     last_failure_at: Option<Timestamp>,
-    /// The time since which it is open.
+    /// When the breaker opened.
     #[schema(value_type = Option<String>, format = "date-time")]
     opened_at: Option<Timestamp>,
-    /// Deliveries that are trying it out.
+    /// Trial deliveries in progress.
     half_open_calls: u32,
-    /// When it opens and closes.
+    /// The breaker's settings.
     config: BreakerInput,
 }
 

@@ -30,38 +30,38 @@ pub(super) const LISTED_BYTES: usize = 4 << 10;
 /// Bytes of one delivery with its event and its attempts.
 const SHOWN_BYTES: usize = 1 << 20;
 
-/// Which deliveries.
+/// Delivery filters.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
-    /// Only in that state: waiting, running, succeeded, dead, cancelled or parked.
+    /// Filter by state: waiting, running, succeeded, dead, cancelled or parked.
     state: Option<String>,
-    /// Only of that trigger.
+    /// Filter by trigger.
     trigger_id: Option<Uuid>,
-    /// Only for that event.
+    /// Filter by event.
     #[param(value_type = Option<String>, format = "uuid")]
     event_id: Option<EventId>,
-    /// So many at most: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
 }
 
-/// Which ended deliveries to repeat, or to delete.
+/// The finished deliveries to retry or delete.
 #[derive(Debug, Default, Deserialize, IntoParams, ToSchema)]
 #[into_params(parameter_in = Query)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = DeliverySelection)]
 pub(super) struct Many {
-    /// Only in that state: dead if absent; or cancelled, or succeeded.
+    /// Filter by state: dead (the default), cancelled or succeeded.
     state: Option<String>,
-    /// Only of that trigger.
+    /// Filter by trigger.
     trigger_id: Option<Uuid>,
-    /// Only for that event.
+    /// Filter by event.
     #[param(value_type = Option<String>)]
     #[schema(value_type = Option<String>, format = "uuid")]
     event_id: Option<EventId>,
-    /// So many at most, 1,000 if absent.
+    /// The maximum number of deliveries. Defaults to 1,000.
     limit: Option<usize>,
 }
 
@@ -73,28 +73,28 @@ pub(super) struct Delivery {
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
     organization_id: TenantId,
-    /// The trigger, or the endpoint that got it.
+    /// The trigger, or the destination endpoint.
     trigger_id: Uuid,
     /// The action.
     action_id: Uuid,
     /// Its type, such as `rest`.
     action_type: String,
-    /// Higher goes first among the organization's deliveries.
+    /// Priority among the organization's deliveries; higher values run first.
     priority: i32,
     /// `waiting`, `running`, `succeeded`, `dead`, `cancelled` or `parked`.
     state: &'static str,
-    /// Attempts that were begun.
+    /// The number of attempts started.
     attempts: u32,
-    /// The time of the next one.
+    /// The time of the next attempt.
     #[schema(value_type = String, format = "date-time")]
     due_at: Timestamp,
     /// The time at which the trigger fired.
     #[schema(value_type = String, format = "date-time")]
     created_at: Timestamp,
-    /// The time of its end.
+    /// When it finished.
     #[schema(value_type = Option<String>, format = "date-time")]
     ended_at: Option<Timestamp>,
-    /// The last fault, or why it was cancelled.
+    /// The last error, or the reason for cancellation.
     last_error: Option<String>,
     /// The event.
     #[schema(value_type = String, format = "uuid")]
@@ -102,9 +102,9 @@ pub(super) struct Delivery {
     /// The event's stream.
     #[schema(value_type = schemas::Stream)]
     stream: StreamId,
-    /// The event's number.
+    /// The event's sequence number.
     sequence_number: u64,
-    /// The same for an event that comes back after a reorganization.
+    /// An identifier that stays the same if the event reappears after a reorg.
     occurrence: Uuid,
     /// The event's fields for templates; absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -115,23 +115,23 @@ pub(super) struct Delivery {
     log: Option<Vec<Attempt>>,
 }
 
-/// An attempt at a delivery.
+/// A delivery attempt.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Attempt {
     /// Its number, from 1.
     attempt: u32,
     /// `success` or `failed`.
     status: &'static str,
-    /// The time of its beginning.
+    /// When it started.
     #[schema(value_type = String, format = "date-time")]
     executed_at: Timestamp,
-    /// Milliseconds that it took.
+    /// The duration in milliseconds.
     duration_ms: u64,
     /// The receiver's HTTP status.
     http_status: Option<u16>,
-    /// The fault, without secrets.
+    /// The error, with secrets removed.
     error_message: Option<String>,
-    /// The beginning of the receiver's answer.
+    /// The beginning of the receiver's response.
     response_data: Option<String>,
     /// The receiver's short name.
     destination: String,
@@ -144,7 +144,7 @@ pub(super) struct Attempt {
 pub(super) struct DeliveryPage {
     /// The deliveries.
     pub(super) data: Vec<Delivery>,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     pub(super) next: Option<String>,
     /// Deprecated: use `next`.
     pagination: DeliveryPagination,
@@ -162,12 +162,12 @@ pub(super) struct DeliveryPagination {
     next_cursor: Option<String>,
 }
 
-/// Deliveries that are repeated.
+/// The requeued deliveries.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct RedeliveredJobs {
     /// Their ids.
     redelivered: Vec<Uuid>,
-    /// How many.
+    /// The number of deliveries.
     count: usize,
     /// Whether there may be more.
     has_more: bool,
@@ -178,13 +178,13 @@ pub(super) struct RedeliveredJobs {
 pub(super) struct PurgedJobs {
     /// Their ids.
     purged: Vec<Uuid>,
-    /// How many.
+    /// The number of deliveries.
     count: usize,
     /// Whether there may be more.
     has_more: bool,
 }
 
-/// Deliveries, the newest first.
+/// List deliveries, newest first.
 #[utoipa::path(get, path = "/api/v1/deliveries", operation_id = "list_deliveries", tag = "triggers", params(ListQuery), responses(
     (status = 200, description = "The page", body = DeliveryPage)))]
 pub(super) async fn list(
@@ -220,9 +220,9 @@ pub(super) fn page_of(mut jobs: Vec<JobRecord>, limit: usize, scope: ReadScope) 
     DeliveryPage { data: jobs.iter().map(summary).collect(), next, pagination }
 }
 
-/// One delivery with the event that templates see, and its last 50 attempts.
+/// Retrieve a delivery, including the event as passed to templates and its last 50 attempts.
 #[utoipa::path(get, path = "/api/v1/deliveries/{id}", operation_id = "get_delivery", tag = "triggers",
-    params(("id" = String, Path, description = "The delivery: its idempotency key")), responses(
+    params(("id" = String, Path, description = "The delivery ID, which is its idempotency key")), responses(
     (status = 200, description = "As in the list, with `event` and `log`", body = Data<Delivery>),
     (status = 404, description = "`DELIVERY_NOT_FOUND`")))]
 pub(super) async fn get(
@@ -247,12 +247,12 @@ pub(super) async fn get(
     Ok(data(Delivery { event, log, ..summary(&job) }))
 }
 
-/// Deliver once more what was given up, taken back or delivered already, under the same id.
+/// Retry a dead, cancelled or succeeded delivery with the same ID.
 #[utoipa::path(post, path = "/api/v1/deliveries/{id}/redeliver", operation_id = "redeliver_delivery", tag = "triggers",
     params(("id" = String, Path, description = "The delivery")), request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "The delivery as it waits now", body = Data<Delivery>),
+    (status = 200, description = "The requeued delivery", body = Data<Delivery>),
     (status = 404, description = "`DELIVERY_NOT_FOUND`"),
-    (status = 409, description = "`DELIVERY_NOT_ENDED`: it waits, or is under way")))]
+    (status = 409, description = "`DELIVERY_NOT_ENDED`: the delivery is waiting or in flight")))]
 pub(super) async fn redeliver(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -264,7 +264,7 @@ pub(super) async fn redeliver(
     let filter = JobFilter { tenant_id, job_id: Some(id), limit: 1, ..JobFilter::default() };
     let again = state.triggers.jobs().redeliver(filter, state.line.clock.now()).await?;
     if again.is_empty() {
-        let message = format!("delivery {id} waits or is under way: there is nothing to repeat");
+        let message = format!("delivery {id} is waiting or in flight and cannot be retried");
         return Err(ApiError::new(Code::DeliveryNotEnded, message));
     }
     forget_letters(&state, &again).await;
@@ -274,9 +274,9 @@ pub(super) async fn redeliver(
     Ok(data(summary(&job)))
 }
 
-/// Deliver many once more.
+/// Retry deliveries in bulk.
 #[utoipa::path(post, path = "/api/v1/deliveries/redeliver", operation_id = "redeliver_deliveries", tag = "triggers", request_body = Many, responses(
-    (status = 200, description = "Those that are repeated; the oldest are not first", body = Data<RedeliveredJobs>)))]
+    (status = 200, description = "The requeued deliveries, not ordered oldest first", body = Data<RedeliveredJobs>)))]
 pub(super) async fn redeliver_many(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -294,10 +294,10 @@ pub(super) async fn redeliver_many(
     Ok(data(RedeliveredJobs { redelivered: again, count, has_more: count == limit }))
 }
 
-/// Delete ended deliveries with their logs. What is deleted can't be repeated any more.
+/// Delete finished deliveries and their logs. Deleted deliveries cannot be retried.
 #[utoipa::path(delete, path = "/api/v1/deliveries", operation_id = "purge_deliveries", tag = "triggers", params(Many), responses(
-    (status = 200, description = "Those that are gone", body = Data<PurgedJobs>),
-    (status = 403, description = "It takes the `admin` permission")))]
+    (status = 200, description = "The deleted deliveries", body = Data<PurgedJobs>),
+    (status = 403, description = "The `admin` permission is required")))]
 pub(super) async fn purge(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -322,11 +322,11 @@ impl Many {
         let state = self.state.as_deref().map(state_of).transpose()?.unwrap_or(JobState::Dead);
         if !states.contains(&state) {
             let words: Vec<&str> = states.iter().map(|state| state.as_str()).collect();
-            return Err(ApiError::field("state", format!("take one of {}", words.join(", "))));
+            return Err(ApiError::field("state", format!("must be one of {}", words.join(", "))));
         }
         let limit = self.limit.unwrap_or(AT_ONCE_MAX);
         if !(1..=AT_ONCE_MAX).contains(&limit) {
-            return Err(ApiError::field("limit", format!("is {limit}: take 1 to {AT_ONCE_MAX}")));
+            return Err(ApiError::field("limit", format!("is {limit}; must be 1 to {AT_ONCE_MAX}")));
         }
         let (owner, event_id) = (self.trigger_id.map(trigger_owner), self.event_id);
         Ok(JobFilter { tenant_id, state: Some(state), owner, event_id, limit, ..JobFilter::default() })
@@ -352,7 +352,7 @@ pub(super) async fn forget_letters(state: &TriggerRoutes, jobs: &[Uuid]) {
 pub(super) fn state_of(word: &str) -> Result<JobState, ApiError> {
     JobState::parse(word).ok_or_else(|| {
         let words: Vec<&str> = JobState::ALL.iter().map(|state| state.as_str()).collect();
-        ApiError::field("state", format!("there is no `{word}`: take one of {}", words.join(", ")))
+        ApiError::field("state", format!("unknown value `{word}`; expected one of {}", words.join(", ")))
     })
 }
 
@@ -362,7 +362,8 @@ pub(super) fn mark_of(job: &JobRecord) -> String {
 
 pub(super) fn parse_mark(text: &str) -> Result<(Timestamp, Uuid), ApiError> {
     let parts = text.split_once('-').and_then(|(micros, id)| Some((micros.parse().ok()?, id.parse().ok()?)));
-    let (micros, id) = parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))?;
+    let (micros, id) =
+        parts.ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))?;
     Ok((Timestamp::from_micros(micros), id))
 }
 

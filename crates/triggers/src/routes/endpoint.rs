@@ -37,15 +37,15 @@ const LINK_SECS_MAX: u64 = 2_592_000;
 /// Bytes of one endpoint's settings at most.
 const ENDPOINT_BYTES: usize = 64 << 10;
 
-/// Which endpoints.
+/// Endpoint filters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
-    /// Only those that are, or are not, enabled.
+    /// Filter by whether the endpoint is enabled.
     enabled: Option<bool>,
-    /// So many at most: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before, or the number of them to leave out. Also called `offset`.
+    /// The `next` value from the previous page, or the number of items to skip. Alias: `offset`.
     #[serde(default, alias = "offset")]
     cursor: u64,
 }
@@ -55,18 +55,18 @@ pub(super) struct ListQuery {
 #[serde(default, deny_unknown_fields)]
 #[schema(as = SecretRotationRequest)]
 pub(super) struct Rotation {
-    /// The secret, `whsec_` and base64 of 24 to 64 bytes; a random one if absent.
+    /// The secret: `whsec_` followed by 24 to 64 bytes in base64. Randomly generated if omitted.
     secret: Option<String>,
-    /// Seconds for which the secrets before it sign as well: a day if absent, 30 days at most.
+    /// Seconds for which previous secrets also sign deliveries, up to 30 days. Defaults to one day.
     overlap_secs: Option<u64>,
 }
 
-/// A link that is wanted.
+/// A link to create.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = ReceiverLinkRequest)]
 pub(super) struct WantedLink {
-    /// Seconds for which it holds: a day if absent, 30 days at most.
+    /// The link's lifetime in seconds, up to 30 days. Defaults to one day.
     valid_secs: Option<u64>,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct WantedLink {
 pub(super) struct Link {
     /// The page's path on this node.
     path: String,
-    /// The time of its end.
+    /// When the link expires.
     #[schema(value_type = String, format = "date-time")]
     ends_at: Timestamp,
 }
@@ -91,14 +91,14 @@ pub(super) struct Endpoint {
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
     organization_id: TenantId,
-    /// Its new signing secret, which is shown this once.
+    /// The new signing secret, shown only once.
     #[serde(skip_serializing_if = "Option::is_none")]
     signing_secret: Option<String>,
 }
 
-/// Make an endpoint. Without `signing_secrets` in its settings it gets a secret, which only this answer shows.
+/// Create an endpoint. If its settings omit `signing_secrets`, a secret is generated and returned only in this response.
 #[utoipa::path(post, path = "/api/v1/endpoints", operation_id = "create_endpoint", tag = "triggers",
-    params(("X-Organization-ID" = Option<String>, Header, description = "The organization, which is a tenant; the credential's own if absent. A credential for all tenants needs it")),
+    params(("X-Organization-ID" = Option<String>, Header, description = "The organization (tenant) ID. Defaults to the credential's own; required if the credential covers all tenants")),
     request_body = EndpointInput,
     responses(
     (status = 201, description = "The endpoint; other secrets are masked", body = Data<Endpoint>),
@@ -117,7 +117,7 @@ pub(super) async fn create(
     Ok((StatusCode::CREATED, data(with_secret(organization, made))))
 }
 
-/// An organization's endpoints, the oldest first.
+/// List an organization's endpoints, oldest first.
 #[utoipa::path(get, path = "/api/v1/endpoints", operation_id = "list_endpoints", tag = "triggers", params(ListQuery), responses(
     (status = 200, description = "The page", body = Page<Endpoint>)))]
 pub(super) async fn list(
@@ -136,10 +136,10 @@ pub(super) async fn list(
     Ok(Json(Page { data, pagination, next }))
 }
 
-/// One endpoint.
+/// Retrieve an endpoint.
 #[utoipa::path(get, path = "/api/v1/endpoints/{id}", operation_id = "get_endpoint", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint")), responses(
-    (status = 200, description = "The endpoint; the header `ETag` has its revision", body = Data<Endpoint>),
+    (status = 200, description = "The endpoint, with its revision in the `ETag` header", body = Data<Endpoint>),
     (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
 pub(super) async fn get(
     State(state): State<TriggerRoutes>,
@@ -151,15 +151,15 @@ pub(super) async fn get(
     Ok(([(header::ETAG, format!("\"{}\"", view.revision))], data(shown(organization, view))))
 }
 
-/// Change what the body names; what it leaves out stays. `config`, if it is named, is all settings: secrets that are given
-/// back masked stay. What waits for a disabled endpoint is parked until it is enabled.
+/// Update an endpoint. Omitted fields are unchanged. `config` replaces all settings, except secrets that are sent back masked.
+/// Deliveries to a disabled endpoint are parked until it is enabled.
 #[utoipa::path(put, path = "/api/v1/endpoints/{id}", operation_id = "update_endpoint", tag = "triggers", request_body = EndpointChanges,
     params(("id" = String, Path, description = "The endpoint"),
-        ("If-Match" = Option<String>, Header, description = "The revision that is meant to be changed")), responses(
-    (status = 200, description = "The endpoint as it is now", body = Data<Endpoint>),
+        ("If-Match" = Option<String>, Header, description = "The expected current revision")), responses(
+    (status = 200, description = "The updated endpoint", body = Data<Endpoint>),
     (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
     (status = 404, description = "`ENDPOINT_NOT_FOUND`"),
-    (status = 409, description = "`TRIGGER_CHANGED`: it has another revision than `If-Match` says")))]
+    (status = 409, description = "`TRIGGER_CHANGED`: the revision does not match `If-Match`")))]
 pub(super) async fn update(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -176,10 +176,10 @@ pub(super) async fn update(
     Ok(data(shown(organization, view)))
 }
 
-/// Delete an endpoint. Deliveries to it that no worker has begun are cancelled, and so are those of triggers that still name it.
+/// Delete an endpoint. Deliveries to it that have not started are cancelled, as are those from triggers that still reference it.
 #[utoipa::path(delete, path = "/api/v1/endpoints/{id}", operation_id = "delete_endpoint", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint")), responses(
-    (status = 204, description = "It is gone"),
+    (status = 204, description = "The endpoint was deleted"),
     (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
 pub(super) async fn delete(
     State(state): State<TriggerRoutes>,
@@ -193,10 +193,10 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Give an endpoint a new signing secret. For a while those before it sign as well, so that a receiver can change its own.
+/// Rotate an endpoint's signing secret. Previous secrets also sign during an overlap period, so that the receiver has time to switch.
 #[utoipa::path(post, path = "/api/v1/endpoints/{id}/rotate-secret", operation_id = "rotate_endpoint_secret", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint")), request_body = Rotation, responses(
-    (status = 200, description = "The endpoint, with the secret if it was made for this request", body = Data<Endpoint>),
+    (status = 200, description = "The endpoint, with the secret if this request generated it", body = Data<Endpoint>),
     (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
     (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
 pub(super) async fn rotate(
@@ -214,7 +214,7 @@ pub(super) async fn rotate(
     Ok(data(with_secret(organization, rotated)))
 }
 
-/// Send an endpoint an event at once and outside of the queue, and say what became of it: a made-up event, or a sample of one.
+/// Send a custom or sample test event to an endpoint immediately, bypassing the queue, and return the result.
 #[utoipa::path(post, path = "/api/v1/endpoints/{id}/test", operation_id = "test_endpoint", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint")), request_body = Trial, responses(
     (status = 200, description = "The outcome", body = Data<ActionTest>),
@@ -237,8 +237,8 @@ pub(super) async fn test(
     Ok(data(sent.map_err(TriggerError::from)?))
 }
 
-/// Make a link to a page on which the receiver's owner, without a credential, sees the endpoint's messages and has them sent
-/// again. It can't be taken back before its end, but by deleting the endpoint.
+/// Create a link to a page where the receiver's owner can view and resend the endpoint's messages without a credential. The only way
+/// to revoke it before it expires is to delete the endpoint.
 #[utoipa::path(post, path = "/api/v1/endpoints/{id}/link", operation_id = "link_endpoint", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint")), request_body = WantedLink, responses(
     (status = 200, description = "The link", body = Data<Link>),
@@ -254,7 +254,7 @@ pub(super) async fn link(
     state.triggers.endpoint(organization, id).await?;
     let valid_secs = valid_secs.unwrap_or(LINK_SECS);
     if !(1..=LINK_SECS_MAX).contains(&valid_secs) {
-        return Err(ApiError::field("valid_secs", format!("is {valid_secs}: take 1 to {LINK_SECS_MAX}")));
+        return Err(ApiError::field("valid_secs", format!("is {valid_secs}; must be 1 to {LINK_SECS_MAX}")));
     }
     let now = state.line.clock.now();
     let ends_at = Timestamp::from_micros(now.micros() + valid_secs.cast_signed() * 1_000_000);

@@ -22,53 +22,53 @@ use crate::trigger_owner;
 /// Bytes of the attempts at one message at most: 50, each with the beginning of an answer.
 const ATTEMPTS_BYTES: usize = 128 << 10;
 
-/// Which messages.
+/// Message filters.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct MessageQuery {
-    /// Only in that state: waiting, running, succeeded, dead, cancelled or parked.
+    /// Filter by state: waiting, running, succeeded, dead, cancelled or parked.
     state: Option<String>,
-    /// Only made at that time or later.
+    /// Only messages created at or after this time.
     #[param(value_type = Option<String>, format = "date-time")]
     since: Option<Timestamp>,
-    /// So many messages at most: 20 if absent, 1 to 100.
+    /// Messages per page, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value from the previous page.
     cursor: Option<String>,
 }
 
-/// A time range whose messages are sent once more.
+/// A time range of messages to resend.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ReplayRequest)]
 pub(super) struct Replay {
-    /// Messages that were made at that time or later.
+    /// Only messages created at or after this time.
     #[schema(value_type = String, format = "date-time")]
     since: Timestamp,
-    /// Only those that were made before that time.
+    /// Only messages created before this time.
     #[serde(default)]
     #[schema(value_type = Option<String>, format = "date-time")]
     until: Option<Timestamp>,
-    /// Those in that state: dead if absent; or succeeded.
+    /// Filter by state: dead (the default) or succeeded.
     #[serde(default)]
     state: Option<String>,
-    /// `next` of the answer before.
+    /// The `next` value from the previous response.
     #[serde(default)]
     cursor: Option<String>,
 }
 
-/// Messages that are sent once more.
+/// The requeued messages.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ReplayedMessages {
     /// Their ids, the oldest first.
     replayed: Vec<Uuid>,
-    /// How many.
+    /// The number of messages.
     count: usize,
-    /// `cursor` for those that are older, if there may be some.
+    /// The `cursor` for older messages, if there may be more.
     next: Option<String>,
 }
 
-/// An attempt at a message.
+/// An attempt to deliver a message.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct EndpointAttempt {
     /// The message.
@@ -78,16 +78,16 @@ pub(super) struct EndpointAttempt {
     attempt: Attempt,
 }
 
-/// The attempts at a page of messages.
+/// The delivery attempts for a page of messages.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct AttemptPage {
-    /// The attempts: the newest message first, and of each its last attempt first.
+    /// The attempts, ordered by newest message and then by newest attempt.
     data: Vec<EndpointAttempt>,
     /// `cursor` of the next page of messages; null on the last one.
     next: Option<String>,
 }
 
-/// The messages of an endpoint, sent and waiting, the newest first.
+/// List an endpoint's sent and waiting messages, newest first.
 #[utoipa::path(get, path = "/api/v1/endpoints/{id}/messages", operation_id = "list_endpoint_messages", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint"), MessageQuery), responses(
     (status = 200, description = "The page", body = DeliveryPage),
@@ -104,7 +104,7 @@ pub(super) async fn messages(
     Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope)))
 }
 
-/// The last 50 attempts at each of an endpoint's messages, a page of messages at a time.
+/// List the last 50 attempts for each of an endpoint's messages, paginated by message.
 #[utoipa::path(get, path = "/api/v1/endpoints/{id}/attempts", operation_id = "list_endpoint_attempts", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint"), MessageQuery), responses(
     (status = 200, description = "The attempts", body = AttemptPage),
@@ -129,10 +129,10 @@ pub(super) async fn attempts(
     Ok(Json(AttemptPage { data: ids.into_iter().flat_map(of_message).collect(), next }))
 }
 
-/// Send an endpoint's messages of a time range once more, under the same ids, the newest thousand at a time.
+/// Resend an endpoint's messages in a time range with the same IDs, the newest 1,000 per request.
 #[utoipa::path(post, path = "/api/v1/endpoints/{id}/replay", operation_id = "replay_endpoint", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint")), request_body = Replay, responses(
-    (status = 200, description = "Those that wait once more", body = Data<ReplayedMessages>),
+    (status = 200, description = "The requeued messages", body = Data<ReplayedMessages>),
     (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
 pub(super) async fn replay(
     State(state): State<TriggerRoutes>,
@@ -144,7 +144,7 @@ pub(super) async fn replay(
     state.triggers.endpoint(organization, id).await?;
     let wanted = range.state.as_deref().map(state_of).transpose()?.unwrap_or(JobState::Dead);
     if !matches!(wanted, JobState::Dead | JobState::Succeeded) {
-        return Err(ApiError::field("state", "take dead or succeeded"));
+        return Err(ApiError::field("state", "must be dead or succeeded"));
     }
     let until = range.until.map(|until| (until, Uuid::nil()));
     let filter = JobFilter {

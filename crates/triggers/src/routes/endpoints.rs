@@ -19,13 +19,13 @@ const BREAKERS_MAX: usize = 1_000;
 /// Bytes of the list, unless most of them have long addresses.
 const LIST_BYTES: usize = 512 << 10;
 
-/// Which page of the list.
+/// Pagination parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct BreakerQuery {
-    /// Breakers on the page: 1,000 if absent, which is also the most.
+    /// Page size. The default and maximum are 1,000.
     limit: Option<usize>,
-    /// `next` of the page before, or the number of breakers to leave out.
+    /// The `next` value from the previous page, or the number of breakers to skip.
     #[serde(default)]
     cursor: u64,
 }
@@ -35,36 +35,36 @@ pub(super) struct BreakerQuery {
 #[serde(default, deny_unknown_fields)]
 #[schema(as = EndpointSelection)]
 pub(super) struct Which {
-    /// Only that endpoint's, as the list names it; all of the organization's if absent.
+    /// The endpoint, as shown in the breaker list. Defaults to all of the organization's endpoints.
     endpoint: Option<String>,
 }
 
-/// A circuit breaker before an endpoint.
+/// An endpoint's circuit breaker.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct EndpointBreaker {
-    /// The address without its query.
+    /// The URL without its query string.
     endpoint: Option<String>,
     /// The organization.
     #[schema(value_type = Option<String>, format = "uuid")]
     organization_id: Option<TenantId>,
     /// `half_open` or `open`.
     state: &'static str,
-    /// Failures in a row.
+    /// Consecutive failures.
     failure_count: u32,
-    /// The time of the last one.
+    /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
     last_failure_at: Option<Timestamp>,
-    /// The time since which it is open.
+    /// When the breaker opened.
     #[schema(value_type = Option<String>, format = "date-time")]
     opened_at: Option<Timestamp>,
 }
 
-/// Circuit breakers before endpoints.
+/// Endpoint circuit breakers.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct EndpointBreakers {
     /// The breakers.
     data: Vec<EndpointBreaker>,
-    /// `cursor` of the next page; null on the last one.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<u64>,
 }
 
@@ -73,13 +73,13 @@ pub(super) struct EndpointBreakers {
 pub(super) struct ResetBreakers {
     /// Their endpoints.
     reset: Vec<String>,
-    /// How many.
+    /// The number of breakers.
     count: usize,
     /// Whether there are more to close.
     has_more: bool,
 }
 
-/// The circuit breakers before endpoints that are not closed, ascending by endpoint.
+/// List open and half-open endpoint circuit breakers, ordered by endpoint.
 #[utoipa::path(get, path = "/api/v1/deliveries/circuit-breakers", operation_id = "list_endpoint_breakers", tag = "triggers",
     params(BreakerQuery), responses((status = 200, description = "The breakers", body = EndpointBreakers)))]
 pub(super) async fn list(
@@ -98,10 +98,10 @@ pub(super) async fn list(
     Ok(Json(EndpointBreakers { data: found[range].iter().map(shown).collect(), next }))
 }
 
-/// Close them, and forget their failures. Deliveries that wait for them go on at once.
+/// Close endpoint circuit breakers and reset their failure counts. Blocked deliveries resume immediately.
 #[utoipa::path(post, path = "/api/v1/deliveries/circuit-breakers/reset", operation_id = "reset_endpoint_breakers",
     tag = "triggers", request_body = Which, responses(
-    (status = 200, description = "Those that were not closed", body = Data<ResetBreakers>)))]
+    (status = 200, description = "The breakers that were reset", body = Data<ResetBreakers>)))]
 pub(super) async fn reset(
     State(state): State<TriggerRoutes>,
     member: Member,

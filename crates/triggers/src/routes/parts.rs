@@ -18,7 +18,7 @@ use crate::{ActionInput, ConditionInput};
 /// A change of a part in the audit log: it is one of the trigger.
 const CHANGED: &str = "trigger.changed";
 
-/// Add a condition behind the others.
+/// Append a condition to a trigger.
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/conditions", tag = "triggers", request_body = ConditionInput,
     params(("id" = String, Path, description = "The trigger")), responses(
     (status = 201, description = "The condition", body = Data<ConditionInput>),
@@ -38,7 +38,7 @@ pub(super) async fn add_condition(
     Ok((StatusCode::CREATED, data(added)))
 }
 
-/// A trigger's conditions.
+/// List a trigger's conditions.
 #[utoipa::path(get, path = "/api/v1/triggers/{id}/conditions", operation_id = "list_conditions", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), PageQuery), responses(
     (status = 200, description = "The page", body = Page<ConditionInput>),
@@ -80,7 +80,7 @@ pub(super) async fn update_condition(
 #[utoipa::path(delete, path = "/api/v1/triggers/{id}/conditions/{condition_id}", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), ("condition_id" = String, Path, description = "The condition")),
     responses(
-    (status = 204, description = "It is gone"),
+    (status = 204, description = "Deleted"),
     (status = 404, description = "`TRIGGER_NOT_FOUND` or `TRIGGER_PART_NOT_FOUND`")))]
 pub(super) async fn delete_condition(
     State(state): State<TriggerRoutes>,
@@ -93,7 +93,7 @@ pub(super) async fn delete_condition(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Add an action behind the others.
+/// Append an action to a trigger.
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/actions", tag = "triggers", request_body = ActionInput,
     params(("id" = String, Path, description = "The trigger")), responses(
     (status = 201, description = "The action; secrets are masked", body = Data<ActionInput>),
@@ -113,7 +113,7 @@ pub(super) async fn add_action(
     Ok((StatusCode::CREATED, data(added)))
 }
 
-/// A trigger's actions.
+/// List a trigger's actions.
 #[utoipa::path(get, path = "/api/v1/triggers/{id}/actions", operation_id = "list_actions", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), PageQuery), responses(
     (status = 200, description = "The page", body = Page<ActionInput>),
@@ -155,7 +155,7 @@ pub(super) async fn update_action(
 #[utoipa::path(delete, path = "/api/v1/triggers/{id}/actions/{action_id}", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), ("action_id" = String, Path, description = "The action")),
     responses(
-    (status = 204, description = "It is gone"),
+    (status = 204, description = "Deleted"),
     (status = 404, description = "`TRIGGER_NOT_FOUND` or `TRIGGER_PART_NOT_FOUND`")))]
 pub(super) async fn delete_action(
     State(state): State<TriggerRoutes>,

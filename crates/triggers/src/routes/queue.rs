@@ -30,9 +30,9 @@ pub(super) struct StatsQuery {
     organizations: Option<bool>,
 }
 
-/// How many deliveries wait, are due, are under way and were given up, and what holds them back.
+/// Retrieve the counts of waiting, due, in-flight and dead deliveries, and what is blocking them.
 #[utoipa::path(get, path = "/api/v1/queue/stats", operation_id = "queue_stats", tag = "triggers", params(StatsQuery), responses(
-    (status = 200, description = "Of the organization; for the node's administrators, if they name none, of all", body = Data<QueueStats>)))]
+    (status = 200, description = "The organization's queue; all organizations if a node administrator specifies none", body = Data<QueueStats>)))]
 pub(super) async fn stats(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -97,27 +97,27 @@ fn longest(mut backlogs: Vec<(TenantId, u64)>) -> Vec<OrganizationQueue> {
     named.map(|(organization_id, waiting)| OrganizationQueue { organization_id, waiting }).collect()
 }
 
-/// How full the queue of deliveries is.
+/// Delivery queue statistics.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct QueueStats {
-    /// Deliveries that wait, due or not; counted up to a hundred thousand.
+    /// Waiting deliveries, whether due or not; counted up to 100,000.
     waiting: u64,
     /// Deliveries that are due.
     due: u64,
-    /// Deliveries under way.
+    /// Deliveries in flight.
     running: u64,
     /// Dead letters.
     dead: u64,
-    /// When the one that has been due longest became due.
+    /// The due time of the most overdue delivery.
     #[schema(value_type = Option<String>, format = "date-time")]
     oldest_due_at: Option<Timestamp>,
-    /// Seconds since then.
+    /// How long that delivery has been due, in seconds.
     oldest_due_secs: Option<i64>,
-    /// The same in Redis; null if the node has none, and for one organization.
+    /// The queue in Redis; null if Redis is not configured or the request is for one organization.
     redis: Option<RedisQueueState>,
-    /// Circuit breakers that are not closed, the first 100; of one organization those before its receivers.
+    /// The first 100 open or half-open circuit breakers; for one organization, those of its receivers.
     breakers: Vec<QueueBreaker>,
-    /// How many there are.
+    /// The number of such breakers.
     breakers_open: usize,
     /// The 100 organizations with the most waiting deliveries; null if the request does not ask for them, or is about
     /// one organization.
@@ -130,7 +130,7 @@ struct OrganizationQueue {
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
     organization_id: TenantId,
-    /// Its deliveries that wait, due or not.
+    /// Its waiting deliveries, whether due or not.
     waiting: u64,
 }
 
@@ -138,32 +138,31 @@ struct OrganizationQueue {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 enum RedisQueueState {
-    /// It answers.
+    /// Redis is reachable.
     Depth {
-        /// Deliveries that wait.
+        /// Waiting deliveries.
         waiting: u64,
-        /// Dead letters that are shown.
+        /// Dead letters listed in Redis.
         dead: u64,
     },
-    /// It does not.
+    /// Redis is unreachable.
     Unavailable {
-        /// Why.
+        /// The error.
         problem: String,
     },
 }
 
-/// A circuit breaker that is not closed, with what it guards: `trigger_id`, or `destination`, an endpoint and its
-/// organization.
+/// An open or half-open circuit breaker, identified by `trigger_id` or by `destination` (an endpoint and its organization).
 #[derive(Debug, Serialize, ToSchema)]
 struct QueueBreaker {
     /// `half_open` or `open`.
     state: &'static str,
-    /// Failures in a row.
+    /// Consecutive failures.
     failure_count: u32,
-    /// The time of the last one.
+    /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
     last_failure_at: Option<Timestamp>,
-    /// The time since which it is open.
+    /// When the breaker opened.
     #[schema(value_type = Option<String>, format = "date-time")]
     opened_at: Option<Timestamp>,
     /// The guarded destination.

@@ -143,7 +143,7 @@ async fn visitor(state: &TriggerRoutes, token: &str) -> Result<Result<Visitor, R
         return Ok(Err(refused(StatusCode::NOT_FOUND, "There is no such link.")));
     };
     if ends_at <= state.line.clock.now() {
-        return Ok(Err(refused(StatusCode::GONE, "This link has ended. Ask the sender for a new one.")));
+        return Ok(Err(refused(StatusCode::GONE, "This link has expired. Ask the sender for a new one.")));
     }
     let found = async {
         let organization = state.triggers.owner(owner_id).await?;
@@ -192,16 +192,16 @@ fn page(
     let state = if endpoint.enabled { endpoint.health.state } else { "disabled" };
     let rows: String = jobs.iter().map(|job| row(token, job, attempts)).collect();
     let table = match jobs.is_empty() {
-        true => "<p>Nothing was sent yet.</p>".to_owned(),
+        true => "<p>Nothing has been sent yet.</p>".to_owned(),
         false => format!(
-            "<form method=\"post\" action=\"{token}/dead\"><button>Send all dead messages again</button></form>\
-             <table><tr><th>message<th>made at<th>state<th>attempts<th></tr>{rows}</table>"
+            "<form method=\"post\" action=\"{token}/dead\"><button>Send all dead messages \
+             again</button></form><table><tr><th>message<th>created at<th>state<th>attempts<th></tr>{rows}</table>"
         ),
     };
     let older = next.map(|next| format!("<p><a href=\"{token}?cursor={next}\">Older messages</a></p>"));
     let body = format!(
-        "<p>This endpoint is {state}. A message keeps its id, the header <code>webhook-id</code>, when it is sent again. \
-         This page ends at {ends_at}.</p>{table}{}",
+        "<p>This endpoint is {state}. A resent message keeps its ID (the <code>webhook-id</code> header). This link \
+         expires at {ends_at}.</p>{table}{}",
         older.unwrap_or_default()
     );
     frame(&name, &body)

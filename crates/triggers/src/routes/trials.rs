@@ -34,31 +34,31 @@ struct Named {
     store_id: StoreId,
 }
 
-/// An event to try a trigger on, and the trigger if it is not there yet.
+/// The event for a dry run, and the trigger if it is unsaved.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = DryRunRequest)]
 pub(super) struct DryRun {
-    /// A trigger that is not there yet.
+    /// An unsaved trigger definition.
     trigger: Option<Box<TriggerInput>>,
-    /// An event of the line.
+    /// An event on the line.
     #[schema(value_type = Option<String>, format = "uuid")]
     event_id: Option<EventId>,
-    /// Its stream; all that may hold it are searched if absent.
+    /// The event's stream. If omitted, all streams that could contain it are searched.
     #[schema(value_type = Option<schemas::Stream>)]
     stream: Option<Named>,
-    /// The payload of a made-up event.
+    /// The payload of a custom test event.
     #[schema(value_type = Option<Object>)]
     event: Option<Value>,
 }
 
-/// Events of the past to try a trigger on, and the trigger if it is not there yet.
+/// The past events for a back-test, and the trigger if it is unsaved.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BacktestRequest {
-    /// A trigger that is not there yet.
+    /// An unsaved trigger definition.
     trigger: Option<Box<TriggerInput>>,
-    /// Only that stream; by default the trigger's chain, and without one every chain.
+    /// The stream. Defaults to the trigger's chain, or to all chains if it has none.
     #[schema(value_type = Option<schemas::Stream>)]
     stream: Option<Named>,
     /// Only events since that time.
@@ -67,11 +67,11 @@ pub(super) struct BacktestRequest {
     /// Only events until that time.
     #[schema(value_type = Option<String>, format = "date-time")]
     until: Option<Timestamp>,
-    /// Events to look at, at most.
+    /// The maximum number of events to scan.
     events_max: Option<u64>,
-    /// Firings to list, at most.
+    /// The maximum number of firings to list.
     fired_max: Option<usize>,
-    /// `cursor` of the answer before.
+    /// The `cursor` value from the previous response.
     cursor: Option<String>,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct BacktestRequest {
 #[serde(deny_unknown_fields)]
 #[schema(as = ActionTestRequest)]
 pub(super) struct Trial {
-    /// The payload of a made-up event; a sample of one if absent.
+    /// The payload of a custom test event. Defaults to a sample event.
     #[schema(value_type = Option<Object>)]
     pub(super) event: Option<Value>,
 }
@@ -90,27 +90,27 @@ pub(super) struct Trial {
 pub struct ActionTest {
     /// `success` or `failed`.
     pub status: String,
-    /// A stable word for the fault.
+    /// A stable error code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// The fault.
+    /// The error message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The receiver's HTTP status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_status: Option<u16>,
-    /// The beginning of the receiver's answer.
+    /// The beginning of the receiver's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response: Option<String>,
     /// The receiver's short name.
     pub destination: String,
-    /// Milliseconds that it took.
+    /// The duration in milliseconds.
     pub duration_ms: u64,
-    /// The id that the receiver saw.
+    /// The ID sent to the receiver.
     pub job_id: Uuid,
 }
 
-/// Whether a trigger would fire on an event, and why or why not.
+/// Check whether a trigger would fire on an event, and explain why.
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/dry-run", operation_id = "dry_run_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")),
     request_body = DryRun, responses(
@@ -133,10 +133,10 @@ pub(super) async fn dry_run(
     Ok(data(state.triggers.dry_run(organization, Rule::Stored(id), event).await?))
 }
 
-/// The same for a trigger that is not there yet.
+/// Run this test on an unsaved trigger definition.
 #[utoipa::path(post, path = "/api/v1/triggers/dry-run", operation_id = "dry_run_new_trigger", tag = "triggers",
     request_body = DryRun, responses(
-    (status = 200, description = "As for a trigger that is there", body = Data<Explanation>),
+    (status = 200, description = "The same response as for a saved trigger", body = Data<Explanation>),
     (status = 400, description = "`INVALID_TRIGGER`"),
     (status = 404, description = "`EVENT_NOT_FOUND`")))]
 pub(super) async fn dry_run_given(
@@ -153,13 +153,13 @@ pub(super) async fn dry_run_given(
     Ok(data(state.triggers.dry_run(organization, Rule::Given(trigger), event).await?))
 }
 
-/// When a trigger would have fired on the events of the past.
+/// Back-test a trigger to see when it would have fired on past events.
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/backtest", operation_id = "backtest_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")),
     request_body = BacktestRequest, responses(
     (status = 200, description = "When it would have fired", body = Data<Backtest>),
     (status = 404, description = "`TRIGGER_NOT_FOUND`"),
-    (status = 429, description = "`BACKTESTS_BUSY`: as many run as may at a time; `Retry-After` says when to come back")))]
+    (status = 429, description = "`BACKTESTS_BUSY`: the concurrency limit is reached; retry after `Retry-After`")))]
 pub(super) async fn backtest(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -175,12 +175,12 @@ pub(super) async fn backtest(
     Ok(data(state.triggers.backtest(organization, Rule::Stored(id), query).await?))
 }
 
-/// The same for a trigger that is not there yet.
+/// Run this test on an unsaved trigger definition.
 #[utoipa::path(post, path = "/api/v1/triggers/backtest", operation_id = "backtest_new_trigger", tag = "triggers",
     request_body = BacktestRequest, responses(
-    (status = 200, description = "As for a trigger that is there", body = Data<Backtest>),
+    (status = 200, description = "The same response as for a saved trigger", body = Data<Backtest>),
     (status = 400, description = "`INVALID_TRIGGER`"),
-    (status = 429, description = "`BACKTESTS_BUSY`: as many run as may at a time; `Retry-After` says when to come back")))]
+    (status = 429, description = "`BACKTESTS_BUSY`: the concurrency limit is reached; retry after `Retry-After`")))]
 pub(super) async fn backtest_given(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -193,8 +193,7 @@ pub(super) async fn backtest_given(
     Ok(data(state.triggers.backtest(organization, Rule::Given(trigger), query).await?))
 }
 
-/// Carry an action out once, at once and outside of the queue, and say what became of it. With a made-up event, or
-/// with a sample of one.
+/// Run an action once with a custom or sample event, immediately and bypassing the queue, and return the result.
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/actions/{action_id}/test", operation_id = "test_action", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), ("action_id" = String, Path, description = "The action")),
     request_body = Trial, responses(
@@ -221,10 +220,10 @@ pub(super) async fn test(
     Ok(data(attempt))
 }
 
-/// The state of a trigger, by condition and agent.
+/// Retrieve a trigger's state, by condition and agent.
 #[utoipa::path(get, path = "/api/v1/triggers/{id}/state", operation_id = "trigger_state", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 200, description = "1,000 at most, and fewer if they have more than a MiB", body = List<ConditionState>),
+    (status = 200, description = "Up to 1,000 entries; fewer if they exceed 1 MiB", body = List<ConditionState>),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn state(
     State(state): State<TriggerRoutes>,
@@ -267,7 +266,7 @@ fn readable(stream: Option<Named>, member: &Member) -> Result<Option<StreamId>, 
 
 fn missing(field: &str) -> ApiError {
     let problem = match field {
-        "event_id" => "name an event by `event_id`, or give one as `event`, and not both",
+        "event_id" => "specify exactly one of `event_id` and `event`",
         _ => "is missing",
     };
     ApiError::new(Code::MissingRequiredField, format!("{field}: {problem}"))
@@ -275,7 +274,7 @@ fn missing(field: &str) -> ApiError {
 }
 
 fn needless(field: &str, instead: &str) -> ApiError {
-    let problem = format!("the path names the trigger; one that is not there yet is for {instead}");
+    let problem = format!("the path already identifies the trigger; for an unsaved trigger, use {instead}");
     ApiError::new(Code::InvalidFieldValue, format!("{field}: {problem}"))
         .with_details(json!([{ "field": field, "problem": problem }]))
 }

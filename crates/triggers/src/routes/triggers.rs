@@ -21,24 +21,24 @@ use crate::{TriggerChanges, TriggerInput, TriggerList, TriggerView};
 /// Bytes of the conditions and actions of one trigger at most, about.
 pub(super) const TRIGGER_BYTES: usize = 1 << 20;
 
-/// Which triggers.
+/// Trigger filters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
-    /// Only those that are, or are not, matched.
+    /// Filter by whether the trigger is enabled.
     enabled: Option<bool>,
-    /// Only of that chain.
+    /// Filter by chain.
     chain_id: Option<u64>,
-    /// So many at most: 20 if absent, 1 to 100.
+    /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,
-    /// `next` of the page before, or the number of them to leave out. Also called `offset`.
+    /// The `next` value from the previous page, or the number of items to skip. Alias: `offset`.
     #[serde(default, alias = "offset")]
     cursor: u64,
 }
 
-/// Make a trigger, with its conditions and actions.
+/// Create a trigger with its conditions and actions.
 #[utoipa::path(post, path = "/api/v1/triggers", operation_id = "create_trigger", tag = "triggers",
-    params(("X-Organization-ID" = Option<String>, Header, description = "The organization, which is a tenant; the credential's own if absent. A credential for all tenants needs it")),
+    params(("X-Organization-ID" = Option<String>, Header, description = "The organization (tenant) ID. Defaults to the credential's own; required if the credential covers all tenants")),
     request_body = TriggerInput,
     responses(
     (status = 201, description = "The trigger; secrets are masked", body = Data<Trigger>),
@@ -56,7 +56,7 @@ pub(super) async fn create(
     Ok((StatusCode::CREATED, data(shown(organization, view))))
 }
 
-/// An organization's triggers, the oldest first.
+/// List an organization's triggers, oldest first.
 #[utoipa::path(get, path = "/api/v1/triggers", operation_id = "list_triggers", tag = "triggers", params(ListQuery), responses(
     (status = 200, description = "The page", body = Page<Trigger>)))]
 pub(super) async fn list(
@@ -72,10 +72,10 @@ pub(super) async fn list(
     Ok(([(header::CONTENT_TYPE, "application/json")], triggers).into_response())
 }
 
-/// One trigger.
+/// Retrieve a trigger.
 #[utoipa::path(get, path = "/api/v1/triggers/{id}", operation_id = "get_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 200, description = "The trigger; the header `ETag` has its revision", body = Data<Trigger>),
+    (status = 200, description = "The trigger, with its revision in the `ETag` header", body = Data<Trigger>),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn get(
     State(state): State<TriggerRoutes>,
@@ -89,16 +89,15 @@ pub(super) async fn get(
     Ok(([(header::ETAG, format!("\"{}\"", view.revision))], data(shown(organization, view))))
 }
 
-/// Change what the body names; what it leaves out stays, and `null` removes a chain, a registry or a description.
-/// Conditions and actions, if they are named, are all of them: those that give their `id` keep what they remember and
-/// their secrets.
+/// Update a trigger. Omitted fields are unchanged, and `null` removes the chain, registry or description. Conditions and actions, if
+/// given, replace the existing lists; entries that include their `id` keep their state and secrets.
 #[utoipa::path(put, path = "/api/v1/triggers/{id}", operation_id = "update_trigger", tag = "triggers", request_body = TriggerChanges,
     params(("id" = String, Path, description = "The trigger"),
-        ("If-Match" = Option<String>, Header, description = "The revision that is meant to be changed")), responses(
-    (status = 200, description = "The trigger as it is now", body = Data<Trigger>),
+        ("If-Match" = Option<String>, Header, description = "The expected current revision")), responses(
+    (status = 200, description = "The updated trigger", body = Data<Trigger>),
     (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
     (status = 404, description = "`TRIGGER_NOT_FOUND`"),
-    (status = 409, description = "`TRIGGER_CHANGED`: it has another revision than `If-Match` says")))]
+    (status = 409, description = "`TRIGGER_CHANGED`: the revision does not match `If-Match`")))]
 pub(super) async fn update(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -124,7 +123,7 @@ pub(super) async fn update(
 /// Delete a trigger with its conditions' state and its waiting jobs.
 #[utoipa::path(delete, path = "/api/v1/triggers/{id}", operation_id = "delete_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 204, description = "It is gone"),
+    (status = 204, description = "The trigger was deleted"),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn delete(
     State(state): State<TriggerRoutes>,
@@ -147,10 +146,10 @@ pub(super) struct Trigger {
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
     organization_id: TenantId,
-    /// After a change, of a disabled trigger: deliveries that wait until it is enabled.
+    /// After an update to a disabled trigger: the deliveries parked until it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     parked_deliveries: Option<u64>,
-    /// After a change, of an enabled trigger: deliveries that waited then, 1,000 at most. They are sent by this revision.
+    /// After an update to an enabled trigger: the deliveries that were waiting, up to 1,000. They are sent using this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting_deliveries: Option<u64>,
 }
@@ -177,5 +176,7 @@ pub(super) fn expected(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
         return Ok(None);
     }
     let revision = text.trim_start_matches("W/").trim_matches('"').parse();
-    revision.map(Some).map_err(|_| ApiError::field("If-Match", "is no revision: take the one of `ETag`"))
+    revision
+        .map(Some)
+        .map_err(|_| ApiError::field("If-Match", "is not a valid revision: use the `ETag` value"))
 }

@@ -45,8 +45,9 @@ impl<T> Written<T> {
         if named.as_str().and_then(|id| id.parse::<TenantId>().ok()) == Some(organization) {
             return Ok(self.value);
         }
-        let problem =
-            format!("the request is for {organization}; the header X-Organization-ID chooses another one");
+        let problem = format!(
+            "the request is for {organization}; use the X-Organization-ID header to select another organization"
+        );
         let found = FieldProblem::new("organization_id", problem);
         Err(ApiError::new(Code::InvalidTrigger, found.to_string()).with_details(json!([found])))
     }

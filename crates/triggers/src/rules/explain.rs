@@ -20,8 +20,7 @@ use crate::input::ConditionInput;
 use crate::tables::ConditionRecord;
 
 /// What is said of an event of which it is not known yet what follows.
-const WAITS: &str = "it is not known here what follows the event: the trigger fires once the time is over, unless such an event has \
-     come until then";
+const WAITS: &str = "later events are not known here: the trigger fires at the deadline unless a matching follow-up arrives first";
 
 /// Bytes of an event's value that an explanation shows.
 const ACTUAL_BYTES_MAX: usize = 1_000;
@@ -71,7 +70,7 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
             Node::Test(test) => self.test(condition_type, test),
             Node::Not(inner) if !matches!(condition_type.as_str(), "not") => {
                 let inner = self.node(input, inner);
-                let told = if inner.holds { "the event has it" } else { "the event has nothing there" };
+                let told = if inner.holds { "the field is present" } else { "the field is absent or empty" };
                 ConditionExplanation { holds: !inner.holds, told: told.to_owned(), ..inner }
             }
             Node::All(nodes) | Node::Any(nodes) => {
@@ -79,7 +78,7 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
             }
             Node::Not(inner) => {
                 let group = self.group(input, vec![&**inner], true);
-                let told = "it holds if the condition in it does not".to_owned();
+                let told = "it holds if its nested condition does not".to_owned();
                 ConditionExplanation { holds: !group.holds, told, ..group }
             }
             Node::Average(test) => self.average(condition_type, test),
@@ -109,7 +108,7 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
             (None, _) => format!("the event has no {}", test.field),
             (Some(_), Operator::Exists) => format!("the event has a {}", test.field),
             (Some(actual), operator) => {
-                let is = if holds { "is so" } else { "is not so" };
+                let is = if holds { "true" } else { "false" };
                 format!("{} {} {}: {is}", shown(actual), operator.as_str(), shown(&test.expected.to_json()))
             }
         };
@@ -132,9 +131,9 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
         };
         let holds = has_number && now.is_some_and(|now| test.accepts(now));
         let told = match now {
-            _ if !has_number => format!("the event has no {}, so it says nothing of the average", test.field),
+            _ if !has_number => format!("the event has no {}, so it does not affect the average", test.field),
             Some(now) => format!(
-                "the average is {now}, and {} {} is asked for",
+                "the average is {now}; the condition requires {} {}",
                 test.operator.as_str(),
                 test.threshold
             ),
@@ -161,7 +160,7 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
         let count = count.unwrap_or(0);
         let holds = test.operator.accepts(count.cmp(&test.threshold));
         let told = format!(
-            "{count} in {} s, and {} {} is asked for",
+            "{count} in {} s; the condition requires {} {}",
             test.window_secs,
             test.operator.as_str(),
             test.threshold

@@ -136,7 +136,7 @@ impl Facts {
         }
         if fields.get("registry").and_then(Value::as_str) == Some(CASPER) {
             let Some(event_type) = fields.get("event_type").and_then(spelled) else {
-                return Err("names no event_type".to_owned());
+                return Err("has no event_type".to_owned());
             };
             return Ok(Self::of_casper(fields, &event_type, now, Uuid::new_v4()));
         }
@@ -180,17 +180,17 @@ impl Facts {
     fn of_chain(fields: Map<String, Value>, retracts: bool) -> Result<Self, String> {
         let text = |name: &str| fields.get(name).and_then(Value::as_str).map(str::to_owned);
         let occurrence = text("occurrence").and_then(|id| Uuid::try_parse(&id).ok());
-        let registry = text("registry").ok_or("the payload names no registry")?;
+        let registry = text("registry").ok_or("the payload has no registry")?;
         // What a contract says of agents is its own affair; the sender has signed.
         let agent = if registry == CHAIN { "sender" } else { "agent_id" };
         Ok(Self {
             tenant_id: None,
             chain_id: fields.get("chain_id").and_then(Value::as_u64),
             registry,
-            event_type: text("event_type").ok_or("the payload names no event_type")?,
+            event_type: text("event_type").ok_or("the payload has no event_type")?,
             subject: fields.get(agent).and_then(subject).unwrap_or_default(),
             happened_at: fields.get("timestamp").and_then(seconds).ok_or("the payload has no timestamp")?,
-            occurrence: occurrence.ok_or("the payload's occurrence is no UUID")?,
+            occurrence: occurrence.ok_or("the payload's occurrence is not a UUID")?,
             retracts,
             tree_bytes: 0,
             fields,

@@ -130,13 +130,15 @@ pub(crate) fn kind(name: &str, registry: Option<&str>) -> Result<Kind, String> {
 
 fn free(name: &str) -> Result<(), String> {
     let fits = !name.is_empty() && name.chars().count() <= NAME_CHARS_MAX && !name.contains('\0');
-    if fits { Ok(()) } else { Err(format!("a field's name has 1 to {NAME_CHARS_MAX} characters")) }
+    if fits { Ok(()) } else { Err(format!("a field name must have 1 to {NAME_CHARS_MAX} characters")) }
 }
 
 fn unknown(name: &str, fields: &[(&str, Kind)]) -> String {
     let near = fields.iter().map(|(known, _)| (distance(name, known), *known)).min();
     match near {
-        Some((distance, known)) if distance <= 2 => format!("no event has that field: is `{known}` meant?"),
+        Some((distance, known)) if distance <= 2 => {
+            format!("no event has that field: did you mean `{known}`?")
+        }
         _ => "no event has that field".to_owned(),
     }
 }

@@ -130,7 +130,7 @@ fn read(
     let Some((index, record)) = asked.next() else { return Ok(None) };
     if let Some((second, _)) = asked.next() {
         let field = format!("conditions[{second}].condition_type");
-        return Err(vec![FieldProblem::new(field, "a trigger has one `not_followed_by` at most")]);
+        return Err(vec![FieldProblem::new(field, "a trigger can have at most one `not_followed_by`")]);
     }
     let place = format!("conditions[{index}]");
     let mut problems = Vec::new();
@@ -143,12 +143,12 @@ fn read(
         ("value", input.value.is_some()),
     ] {
         if is_given {
-            refuse(field, "is not used here: take `config`");
+            refuse(field, "is not used here: use `config`");
         }
     }
     let config = input.config.unwrap_or_default();
     for key in config.keys().filter(|key| !SETTINGS.contains(&key.as_str())).take(UNKNOWN_SETTINGS_MAX) {
-        refuse(&format!("config.{key}"), "is no setting of not_followed_by");
+        refuse(&format!("config.{key}"), "is not a setting of not_followed_by");
     }
     let window_secs = config.get("time_window").and_then(Value::as_str).and_then(span);
     if window_secs.is_none() {
@@ -163,7 +163,7 @@ fn read(
             Some(field.as_str().into())
         }
         Some(_) => {
-            refuse("config.same", "takes the name of a field");
+            refuse("config.same", "must be a field name");
             None
         }
     };
@@ -180,18 +180,18 @@ fn read(
 /// The conditions of the second event, or what is wrong with them.
 fn second_event(registry: Option<&str>, given: Option<&Value>) -> (Option<Box<[Node]>>, Vec<FieldProblem>) {
     let Some(list) = given.and_then(Value::as_array).filter(|list| !list.is_empty()) else {
-        return (None, vec![FieldProblem::new("conditions", "takes a list of conditions")]);
+        return (None, vec![FieldProblem::new("conditions", "must be a list of conditions")]);
     };
     if list.len() > NODES_MAX {
-        let problem = format!("are {}: {NODES_MAX} are allowed", list.len());
+        let problem = format!("has {} entries; the maximum is {NODES_MAX}", list.len());
         return (None, vec![FieldProblem::new("conditions", problem)]);
     }
     let (mut records, mut problems) = (Vec::with_capacity(list.len()), Vec::new());
     for (index, value) in list.iter().enumerate() {
         let problem = match serde_json::from_value::<ConditionInput>(value.clone()) {
-            Ok(inner) if inner.id.is_some() => "a condition within another one has no id".to_owned(),
+            Ok(inner) if inner.id.is_some() => "a nested condition cannot have an id".to_owned(),
             Ok(inner) if inner.condition_type == NOT_FOLLOWED_BY => {
-                "is no condition on the event that follows".to_owned()
+                "cannot be used as a condition on the follow-up event".to_owned()
             }
             Ok(inner) => {
                 records.push(inner.into_record(Uuid::nil()));
@@ -206,7 +206,7 @@ fn second_event(registry: Option<&str>, given: Option<&Value>) -> (Option<Box<[N
     }
     match compile_conditions(registry, &records) {
         Ok(node) if node.is_stateful() => {
-            let problem = "remember nothing here: take none of `rate_limit` and `ema_threshold`";
+            let problem = "must be stateless: `rate_limit` and `ema_threshold` are not allowed here";
             (None, vec![FieldProblem::new("conditions", problem)])
         }
         Ok(Node::All(nodes)) => (Some(nodes), Vec::new()),

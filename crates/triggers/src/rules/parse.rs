@@ -43,7 +43,7 @@ const RATE_MAX: u64 = 10_000;
 const WINDOW_SECS_MAX: i64 = 30 * 24 * 60 * 60;
 
 /// What a span of time may be.
-pub(super) const SPAN_PROBLEM: &str = "takes a span like `10s`, `5m`, `1h` or `7d`, up to 30 days";
+pub(super) const SPAN_PROBLEM: &str = "must be a duration such as `10s`, `5m`, `1h` or `7d`, up to 30 days";
 
 /// The condition by which endpoints get their events.
 pub(crate) const EVENT_TYPE_MATCHES: &str = "event_type_matches";
@@ -94,13 +94,14 @@ fn compile_within(
         nodes.extend(compiler.condition(&input, record.condition_id, &path));
     }
     if compiler.nodes > NODES_MAX {
-        let problem = format!("are {} with those in groups: {NODES_MAX} are allowed", compiler.nodes);
+        let problem =
+            format!("has {} entries including nested ones; the maximum is {NODES_MAX}", compiler.nodes);
         compiler.problems.push(FieldProblem::new("conditions", problem));
     }
     let bytes = if compiler.problems.is_empty() { conditions_bytes(&nodes) } else { 0 };
     if bytes > bytes_max {
         let problem = format!(
-            "take {bytes} bytes of memory: {bytes_max} are allowed; shorten their lists, or make several triggers"
+            "need {bytes} bytes of memory, but the maximum is {bytes_max}; shorten their lists, or create several triggers"
         );
         compiler.problems.push(FieldProblem::new("conditions", problem));
     }
@@ -138,7 +139,7 @@ impl Compiler<'_> {
             "tag_equals" => {
                 let field = input.field.as_deref().unwrap_or("tag1");
                 if !["tag1", "tag2", "tag"].contains(&field) {
-                    return self.problem(path, "field", "takes `tag1`, `tag2` or `tag`");
+                    return self.problem(path, "field", "must be `tag1`, `tag2` or `tag`");
                 }
                 self.fixed(&ConditionInput { field: None, ..input.clone() }, path, field)
             }
@@ -155,9 +156,13 @@ impl Compiler<'_> {
             "rate_limit" => self.rate(input, id, path),
             "and" | "or" | "not" => self.group(input, id, path),
             NOT_FOLLOWED_BY => {
-                self.problem(path, "condition_type", "stands beside the other conditions, not in a group")
+                self.problem(path, "condition_type", "must be a top-level condition, not in a group")
             }
-            other => self.problem(path, "condition_type", format!("`{other}` is none: take {TYPES}")),
+            other => self.problem(
+                path,
+                "condition_type",
+                format!("unknown condition type `{other}`; expected one of {TYPES}"),
+            ),
         }
     }
 
@@ -178,7 +183,7 @@ impl Compiler<'_> {
         }
         let list = input.value.as_ref().and_then(Value::as_array);
         let Some(list) = list.filter(|list| (1..=LIST_MAX).contains(&list.len())) else {
-            return self.problem(path, "value", format!("takes a list of 1 to {LIST_MAX} event types"));
+            return self.problem(path, "value", format!("must be a list of 1 to {LIST_MAX} event types"));
         };
         let patterns: Result<Vec<Expected>, String> =
             list.iter().map(|value| expected(Kind::Text, value)).collect();
@@ -215,7 +220,7 @@ impl Compiler<'_> {
             None | Some(Value::Null | Value::Bool(true)) => true,
             Some(Value::Bool(false)) => false,
             Some(Value::String(text)) if text == "true" || text == "false" => text == "true",
-            Some(_) => return self.problem(path, "value", "takes true or false"),
+            Some(_) => return self.problem(path, "value", "must be true or false"),
         };
         let field = field_name(field);
         let test = Node::Test(Test { field, operator: Operator::Exists, expected: Expected::Nothing });
@@ -225,7 +230,7 @@ impl Compiler<'_> {
     fn comparison(&mut self, input: &ConditionInput, path: &ConditionPath) -> Option<Node> {
         self.only(input, path, &[])?;
         let Some(field) = input.field.as_deref() else {
-            return self.problem(path, "field", "is missing: name a field of the event");
+            return self.problem(path, "field", "is missing: specify an event field");
         };
         let operator = match input.operator.as_deref() {
             None => Operator::Eq,
@@ -233,7 +238,11 @@ impl Compiler<'_> {
                 Some(operator) => operator,
                 None => {
                     let allowed = "eq, ne, gt, gte, lt, lte, in, contains or exists";
-                    return self.problem(path, "operator", format!("`{word}` is none: take {allowed}"));
+                    return self.problem(
+                        path,
+                        "operator",
+                        format!("unknown operator `{word}`; expected {allowed}"),
+                    );
                 }
             },
         };
@@ -268,14 +277,14 @@ impl Compiler<'_> {
                 return self.problem(
                     path,
                     "operator",
-                    format!("`{field}` is a list: take contains or exists"),
+                    format!("`{field}` is a list: use contains or exists"),
                 );
             }
             Kind::Text | Kind::Hex | Kind::Name if ordering => {
                 return self.problem(
                     path,
                     "operator",
-                    format!("`{field}` has no order: take eq, ne, in, contains"),
+                    format!("`{field}` is not ordered: use eq, ne, in or contains"),
                 );
             }
             kind => kind,
@@ -286,7 +295,7 @@ impl Compiler<'_> {
                     list.iter().map(|value| expected(kind, value)).collect();
                 list.map(|list| Expected::List(list.into()))
             }
-            (Operator::In, _) => Err(format!("takes a list of 1 to {LIST_MAX} values")),
+            (Operator::In, _) => Err(format!("must be a list of 1 to {LIST_MAX} values")),
             (_, value) => expected(kind, value),
         };
         match expected {
@@ -300,18 +309,18 @@ impl Compiler<'_> {
         let field = input.field.as_deref().unwrap_or("value");
         match fields::kind(field, self.registry) {
             Ok(Kind::Number | Kind::Any) => {}
-            Ok(_) => return self.problem(path, "field", "is no number"),
+            Ok(_) => return self.problem(path, "field", "is not a number"),
             Err(problem) => return self.problem(path, "field", problem),
         }
         let operator = self.ordering(input, path)?;
         let threshold = match input.value.as_ref().map(|value| expected(Kind::Number, value)) {
             Some(Ok(Expected::Number(threshold))) => threshold,
             Some(Err(problem)) => return self.problem(path, "value", problem),
-            _ => return self.problem(path, "value", "is missing: a number"),
+            _ => return self.problem(path, "value", "is missing: expected a number"),
         };
         let size = input.config.as_ref().and_then(|config| config.get("window_size")).and_then(Value::as_u64);
         let Some(window_size) = size.filter(|size| (1..=WINDOW_SIZE_MAX).contains(size)) else {
-            let problem = format!("takes a whole number from 1 to {WINDOW_SIZE_MAX}");
+            let problem = format!("must be a whole number from 1 to {WINDOW_SIZE_MAX}");
             return self.problem(path, "config.window_size", problem);
         };
         let window_size = u32::try_from(window_size).unwrap_or(u32::MAX);
@@ -328,7 +337,7 @@ impl Compiler<'_> {
         let threshold =
             input.value.as_ref().and_then(number).and_then(|number| number.to_string().parse().ok());
         let Some(threshold) = threshold.filter(|count: &u64| *count <= RATE_MAX) else {
-            return self.problem(path, "value", format!("takes a whole number from 0 to {RATE_MAX}"));
+            return self.problem(path, "value", format!("must be a whole number from 0 to {RATE_MAX}"));
         };
         let empty = Map::new();
         let config = input.config.as_ref().unwrap_or(&empty);
@@ -339,7 +348,7 @@ impl Compiler<'_> {
         let reset_on_trigger = match config.get("reset_on_trigger") {
             None | Some(Value::Bool(false)) => false,
             Some(Value::Bool(true)) => true,
-            Some(_) => return self.problem(path, "config.reset_on_trigger", "takes true or false"),
+            Some(_) => return self.problem(path, "config.reset_on_trigger", "must be true or false"),
         };
         let memory = memory_name(id, path);
         Some(Node::Rate(Box::new(RateTest { memory, window_secs, operator, threshold, reset_on_trigger })))
@@ -348,22 +357,26 @@ impl Compiler<'_> {
     fn group(&mut self, input: &ConditionInput, id: Uuid, path: &ConditionPath) -> Option<Node> {
         self.only(input, path, &["conditions"])?;
         if input.field.is_some() || input.operator.is_some() || input.value.is_some() {
-            return self.problem(path, "config", "a group has nothing but `config.conditions`");
+            return self.problem(path, "config", "a group accepts only `config.conditions`");
         }
         if path.depth >= DEPTH_MAX {
             return self.problem(
                 path,
                 "config.conditions",
-                format!("more than {DEPTH_MAX} groups within each other"),
+                format!("groups are nested more than {DEPTH_MAX} levels deep"),
             );
         }
         let list =
             input.config.as_ref().and_then(|config| config.get("conditions")).and_then(Value::as_array);
         let Some(list) = list.filter(|list| !list.is_empty()) else {
-            return self.problem(path, "config.conditions", "takes a list of conditions");
+            return self.problem(path, "config.conditions", "must be a list of conditions");
         };
         if input.condition_type == "not" && list.len() != 1 {
-            return self.problem(path, "config.conditions", "of `not` is one condition: put an `or` in it");
+            return self.problem(
+                path,
+                "config.conditions",
+                "`not` requires exactly one condition: wrap several in an `or`",
+            );
         }
         if self.nodes + list.len() > NODES_MAX {
             self.nodes += list.len();
@@ -379,7 +392,9 @@ impl Compiler<'_> {
             };
             match serde_json::from_value::<ConditionInput>(value.clone()) {
                 Ok(inner) if inner.id.is_none() => nodes.extend(self.condition(&inner, id, &path)),
-                Ok(_) => nodes.extend(self.problem(&path, "id", "a condition within a group has none")),
+                Ok(_) => {
+                    nodes.extend(self.problem(&path, "id", "is not allowed on a condition within a group"))
+                }
                 Err(error) => self.problems.push(FieldProblem::new(path.full, error.to_string())),
             }
         }
@@ -398,7 +413,7 @@ impl Compiler<'_> {
             Some(key) => self.problem(
                 path,
                 &format!("config.{key}"),
-                format!("is no setting of {}", input.condition_type),
+                format!("is not a setting of {}", input.condition_type),
             ),
             None => Some(()),
         }
@@ -407,7 +422,9 @@ impl Compiler<'_> {
     /// The field, if one is named, is that one.
     fn named(&mut self, input: &ConditionInput, path: &ConditionPath, field: &str) -> Option<()> {
         match input.field.as_deref() {
-            Some(named) if named != field => self.problem(path, "field", format!("is `{field}`, or absent")),
+            Some(named) if named != field => {
+                self.problem(path, "field", format!("must be `{field}` or omitted"))
+            }
             _ => Some(()),
         }
     }
@@ -419,14 +436,18 @@ impl Compiler<'_> {
             return Some(());
         }
         let allowed: Vec<&str> = allowed.iter().map(|operator| operator.as_str()).collect();
-        self.problem(path, "operator", format!("`{word}` can't be: take {}, or none", allowed.join(" or ")))
+        self.problem(
+            path,
+            "operator",
+            format!("`{word}` is not supported here: use {}, or omit it", allowed.join(" or ")),
+        )
     }
 
     fn ordering(&mut self, input: &ConditionInput, path: &ConditionPath) -> Option<Operator> {
         let operator =
             input.operator.as_deref().and_then(Operator::parse).filter(|operator| operator.orders());
         if operator.is_none() {
-            return self.problem(path, "operator", "takes lt, gt, eq, lte, gte or ne (or < > = <= >= !=)");
+            return self.problem(path, "operator", "must be lt, gt, eq, lte, gte or ne (or < > = <= >= !=)");
         }
         operator
     }
@@ -436,18 +457,20 @@ fn expected(kind: Kind, value: &Value) -> Result<Expected, String> {
     // A JSON number may have lost digits already.
     let rounded = value.as_f64().is_some_and(|number| number.abs() >= 9_007_199_254_740_992.0);
     if value.is_f64() && rounded {
-        return Err("is too large to be exact as a JSON number: write it as text".to_owned());
+        return Err("is too large to be exact as a JSON number: send it as a string".to_owned());
     }
     if value.as_str().is_some_and(|text| text.chars().count() > VALUE_CHARS_MAX || text.contains('\0')) {
         return Err(format!("has more than {VALUE_CHARS_MAX} characters, or a NUL"));
     }
     match (kind, value) {
-        (Kind::Number, value) => number(value).map(Expected::Number).ok_or_else(|| "is no number".to_owned()),
+        (Kind::Number, value) => {
+            number(value).map(Expected::Number).ok_or_else(|| "is not a number".to_owned())
+        }
         (Kind::Hex, Value::String(text)) => {
             if text.strip_prefix("0x").is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit())) {
                 Ok(Expected::Text(text.to_ascii_lowercase().into()))
             } else {
-                Err("takes 0x and hexadecimal digits".to_owned())
+                Err("must be 0x followed by hexadecimal digits".to_owned())
             }
         }
         (Kind::Name | Kind::Names, Value::String(text)) => {
@@ -458,10 +481,12 @@ fn expected(kind: Kind, value: &Value) -> Result<Expected, String> {
         }
         (Kind::Any, Value::Bool(flag)) => Ok(Expected::Flag(*flag)),
         (Kind::Any, Value::Number(_)) => {
-            number(value).map(Expected::Number).ok_or_else(|| "is no number".to_owned())
+            number(value).map(Expected::Number).ok_or_else(|| "is not a number".to_owned())
         }
-        (Kind::Text | Kind::Hex | Kind::Name | Kind::Names | Kind::List, _) => Err("takes text".to_owned()),
-        (Kind::Any, _) => Err("takes text, a number, true or false".to_owned()),
+        (Kind::Text | Kind::Hex | Kind::Name | Kind::Names | Kind::List, _) => {
+            Err("must be a string".to_owned())
+        }
+        (Kind::Any, _) => Err("must be a string, a number, true or false".to_owned()),
     }
 }
 

@@ -99,10 +99,10 @@ fn a_casper_networks_events_are_for_triggers_that_name_them() {
     assert!(passes(condition("topics", "contains", json!("events"))));
     assert!(!passes(json!([])) && !passes(condition("account", "eq", json!("01AB"))));
     for (field, operator, problem) in [
-        ("acount", "eq", "is `account` meant?"),
+        ("acount", "eq", "did you mean `account`?"),
         ("agent_id", "eq", "no event has that field"),
-        ("topics", "eq", "take contains or exists"),
-        ("account", "gt", "has no order"),
+        ("topics", "eq", "use contains or exists"),
+        ("account", "gt", "is not ordered"),
     ] {
         let record = record(Some("casper"), None, condition(field, operator, json!("x")));
         let found = compile_conditions(Some("casper"), &record.conditions).unwrap_err();
@@ -228,7 +228,7 @@ fn what_is_wrong_is_named_by_its_path() {
     for (conditions, expected) in [
         (
             json!([{"condition_type": "agent_equals", "value": 1}]),
-            "conditions[0].condition_type: `agent_equals` is none",
+            "conditions[0].condition_type: unknown condition type `agent_equals`",
         ),
         (group, "conditions[0].config.conditions[0].value: is missing"),
         (
@@ -237,7 +237,7 @@ fn what_is_wrong_is_named_by_its_path() {
         ),
         (
             json!([{"condition_type": "score_threshold", "operator": "<", "value": "many"}]),
-            "conditions[0].value: is no number",
+            "conditions[0].value: is not a number",
         ),
         (
             json!([{"condition_type": "ema_threshold", "operator": "<", "value": 1, "config": {"window_size": 0}}]),
@@ -255,15 +255,18 @@ fn what_is_wrong_is_named_by_its_path() {
             json!([{"condition_type": "rate_limit", "operator": ">", "value": 1.5, "config": {"time_window": "5m"}}]),
             "conditions[0].value",
         ),
-        (json!([{"condition_type": "field_match", "field": "agentid", "value": 1}]), "is `agent_id` meant?"),
+        (
+            json!([{"condition_type": "field_match", "field": "agentid", "value": 1}]),
+            "did you mean `agent_id`?",
+        ),
         (
             json!([{"condition_type": "field_match", "field": "tag1", "operator": "gt", "value": "a"}]),
             "conditions[0].operator",
         ),
-        (json!([{"condition_type": "agent_id_equals", "value": 1e30}]), "write it as text"),
-        (json!([{"condition_type": "owner_equals", "value": "alice"}]), "conditions[0].value: takes 0x"),
-        (json!([deep]), "groups within each other"),
-        (json!(many), "conditions: are 65"),
+        (json!([{"condition_type": "agent_id_equals", "value": 1e30}]), "send it as a string"),
+        (json!([{"condition_type": "owner_equals", "value": "alice"}]), "conditions[0].value: must be 0x"),
+        (json!([deep]), "groups are nested more than"),
+        (json!(many), "conditions: has 65 entries"),
     ] {
         let found = problems(conditions);
         assert!(found.iter().any(|problem| problem.contains(expected)), "{expected}: {found:?}");

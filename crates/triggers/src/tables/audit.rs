@@ -27,9 +27,9 @@ impl TriggerFault {
     /// The expected state.
     pub const fn expected(self) -> &'static str {
         match self {
-            Self::JobId => "the id that trigger, action and occurrence make",
-            Self::JobEvent => "a job of an event of the line",
-            Self::StrayPart => "a trigger that the part is of",
+            Self::JobId => "the id derived from the trigger, action and occurrence",
+            Self::JobEvent => "a job for an event on the line",
+            Self::StrayPart => "an existing parent trigger",
             Self::Revision => "a revision up to the epoch of triggers",
             Self::Mark => "marks up to the cursor of matching",
             Self::MarkedEvent => "a mark of the event under its number",

@@ -105,7 +105,7 @@ pub(crate) async fn a_type_that_no_event_of_the_registry_has_is_refused(place: A
     let misspelt = told(of_type("sold")).await;
     assert!(misspelt.starts_with("conditions: ") && misspelt.contains("take Sold, Unknown"), "{misspelt}");
     let call = told(of_type("ContractCall")).await;
-    assert!(call.contains("calls: true") && call.contains("is in no block"), "{call}");
+    assert!(call.contains("calls: true") && call.contains("do not appear in blocks"), "{call}");
     let either =
         json!({"condition_type": "or", "config": {"conditions": [of_type("Bought"), of_type("Lent")]}});
     assert!(!told(either).await.contains("calls: true"));
@@ -157,7 +157,7 @@ pub(crate) async fn what_cannot_be_taken_is_named(place: Arc<TestStore>) {
     ];
     assert_eq!(fields, expected);
     assert!(
-        problems.iter().any(|problem| problem.to_string() == "actions[0].priority: is 11: take -10 to 10")
+        problems.iter().any(|problem| problem.to_string() == "actions[0].priority: is 11; must be -10 to 10")
     );
     let unknown = serde_json::from_value::<TriggerInput>(json!({"name": "x", "condition": []}));
     assert!(unknown.unwrap_err().to_string().contains("unknown field `condition`"));

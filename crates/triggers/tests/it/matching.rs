@@ -323,7 +323,8 @@ pub(crate) async fn an_organization_whose_jobs_are_barred_holds_up_no_other(plac
     for job in dead {
         let error = job.last_error.unwrap();
         assert!(
-            job.job.tenant_id == barred && error.starts_with("TENANT_QUEUE_FULL: more than 16 jobs"),
+            job.job.tenant_id == barred
+                && error.starts_with("TENANT_QUEUE_FULL: the organization has more than 16 waiting jobs"),
             "{error}"
         );
     }

@@ -26,7 +26,7 @@ pub(crate) async fn a_dry_run_says_why(place: Arc<TestStore>) {
     let compared = said.conditions[0].compared.as_ref().unwrap();
     assert_eq!((&compared.actual, &compared.expected), (&json!("59.5"), &json!("60")));
     assert_ne!(said.conditions[1].state_before, said.conditions[1].state_after);
-    assert!(said.memory.unwrap().contains("no earlier event"));
+    assert!(said.memory.unwrap().contains("without state from earlier events"));
     let high = EventRef::Given(payload(1, json!({"value": "60"})));
     let said = handle.dry_run(tenant, given.clone(), high).await.unwrap();
     assert!(!said.would_fire && !said.conditions[0].holds && said.jobs == 0);

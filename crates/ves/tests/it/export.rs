@@ -205,7 +205,7 @@ fn dropped_repeated_and_swapped_events_are_named() {
 
         let mut repeated = good.clone();
         repeated.insert(at + 1, good[at].clone());
-        assert_bad_event(repeated, n as u64, at + 2, "stands where");
+        assert_bad_event(repeated, n as u64, at + 2, "appears where");
     }
     for n in [1, 2, 5, 7, 10, 11] {
         let mut swapped = good.clone();
@@ -265,9 +265,13 @@ fn every_changed_part_of_an_event_is_named() {
             "\"sequencerKeyVersion\":4".to_owned(),
             "attestation of the time",
         ),
-        ("\"sequenceNumber\":7".to_owned(), "\"sequenceNumber\":8".to_owned(), "receipt is of another event"),
+        (
+            "\"sequenceNumber\":7".to_owned(),
+            "\"sequenceNumber\":8".to_owned(),
+            "receipt belongs to another event",
+        ),
         ("\"payload_kind\":0".to_owned(), "\"payload_kind\":1".to_owned(), "payload"),
-        (samples::stream().store_id.to_string(), samples::agent_id().to_string(), "of stream"),
+        (samples::stream().store_id.to_string(), samples::agent_id().to_string(), "belongs to stream"),
         ("{\"event\":".to_owned(), "{\"event\":{".to_owned(), "in `{\"event\""),
         ("\"receipt\":".to_owned(), "\"recipe\":".to_owned(), "in `{\"event\""),
     ];
@@ -335,7 +339,7 @@ fn replaced_moved_and_dropped_commitments_are_named() {
     assert_bad_commitment(
         replaced(second_at, &commitment(5, 8, first.new_state_root)),
         5,
-        "stands after event 9",
+        "appears after event 9",
     );
     assert_bad_commitment(
         replaced(second_at, &Commitment { merkle_root: Hash::ZERO, ..second }),

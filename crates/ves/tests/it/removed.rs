@@ -66,7 +66,7 @@ fn an_export_may_lack_a_chains_payload_and_the_report_counts_it() {
     };
     let none = "bowline_export";
     let foreign = problem(&removed(samples::stream()), none, none);
-    assert!(foreign.contains("only a chain's event"), "{foreign}");
+    assert!(foreign.contains("only a chain event"), "{foreign}");
     let changed = problem(&removed(chain()), "WIDGET-001", "WIDGET-002");
     assert!(changed.contains("signature verification failed"), "{changed}");
     let unmarked = problem(&removed(chain()), r#","payload_removed":true"#, "");

@@ -184,7 +184,7 @@ fn encrypted_payloads_of_another_shape_are_refused() {
         (NONCE, "AAEC", "nonce_b64u: expected 12 bytes, found 3"),
         (CIPHERTEXT, "", "ciphertext_b64u: expected at least 1 byte"),
         (TAG, "not/base64url", "tag_b64u: not base64url"),
-        ("\"recipient_kid\":7", "\"recipient_kid\":1", "recipient_kid must ascend strictly"),
+        ("\"recipient_kid\":7", "\"recipient_kid\":1", "recipient_kid must be strictly ascending"),
         (RECIPIENTS[3], RECIPIENTS[2], "ct_b64u: expected 48 bytes, found 32"),
         ("\"hpke\"", "\"other\"", "unknown field `other`"),
         ("\"mode\":\"base\"", "\"mode\":\"base\",\"info\":1", "unknown field `info`"),

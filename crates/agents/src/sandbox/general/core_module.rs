@@ -16,7 +16,7 @@ use crate::sandbox::resident::CallBudget;
 use crate::sandbox::{CallFailure, ModuleRefused};
 
 const MEMORY: &str = "memory";
-const NOT_STARTED: Trap = Trap::Forbidden("a call of the host from a start function");
+const NOT_STARTED: Trap = Trap::Forbidden("a start function cannot call the host");
 
 pub(super) struct CoreInstance {
     store: GuestStore,

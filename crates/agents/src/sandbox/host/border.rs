@@ -23,14 +23,14 @@ impl Arguments<'_> {
     pub(super) fn i32(self, at: usize) -> Result<i32, Trap> {
         match self.0.get(at) {
             Some(Value::I32(number)) => Ok(*number),
-            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
+            _ => Err(Trap::Host(format!("argument {at} of a host function has the wrong type"))),
         }
     }
 
     pub(super) fn i64(self, at: usize) -> Result<i64, Trap> {
         match self.0.get(at) {
             Some(Value::I64(number)) => Ok(*number),
-            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
+            _ => Err(Trap::Host(format!("argument {at} of a host function has the wrong type"))),
         }
     }
 

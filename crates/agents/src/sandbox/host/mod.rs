@@ -174,7 +174,7 @@ impl Host for AgentHost {
         guest: &mut Guest<'_>,
     ) -> Result<Option<Value>, Trap> {
         let Some(function) = abi::function(function) else {
-            return Err(Trap::Host(format!("the engine called function {function}, which there is not")));
+            return Err(Trap::Host(format!("the engine called unknown function {function}")));
         };
         self.host_calls = self.host_calls.saturating_add(1);
         let number = match self.answer(function, Arguments(arguments), guest) {
@@ -225,5 +225,5 @@ fn randomize(guest: &mut Guest<'_>, buffer: Span) -> Answer {
 }
 
 fn no_randomness(error: getrandom::Error) -> Trap {
-    Trap::Host(format!("no randomness: {error}"))
+    Trap::Host(format!("cannot generate random bytes: {error}"))
 }

@@ -49,17 +49,15 @@ impl AgentHost {
         let draft: Draft = match parsed {
             Ok(draft) => draft,
             Err(error) => {
-                return Err(self.explain(Refusal::Invalid, format!("a message is not sent: {error}")));
+                return Err(self.explain(Refusal::Invalid, format!("message not sent: {error}")));
             }
         };
         let receivers = usize::from(draft.to.is_some()) + usize::from(draft.capability.is_some());
         if is_reply && receivers > 0 {
-            return Err(self.explain(Refusal::Invalid, "a reply is not sent: it names a receiver"));
+            return Err(self.explain(Refusal::Invalid, "reply not sent: a reply cannot specify a recipient"));
         }
         if !is_reply && receivers != 1 {
-            return Err(
-                self.explain(Refusal::Invalid, "a message is not sent: it needs `to` or `capability`")
-            );
+            return Err(self.explain(Refusal::Invalid, "message not sent: `to` or `capability` is required"));
         }
         if draft.content.as_str().len() > CONTENT_BYTES_MAX {
             return Err(Refusal::TooLarge.into());
@@ -72,7 +70,7 @@ impl AgentHost {
 
     pub(super) fn set_timer(&mut self, delay_ms: i64) -> Answer {
         if !self.has_timers {
-            let problem = "a timer is not set: the module exports no function `handle_timer`";
+            let problem = "timer not set: the module exports no function `handle_timer`";
             return Err(self.explain(Refusal::NotAllowed, problem));
         }
         let delay_ms = u64::try_from(delay_ms).map_err(|_| Refusal::Invalid)?;
@@ -109,11 +107,11 @@ impl AgentHost {
         let ToolRequest { tool, arguments } = match serde_json::from_slice(text) {
             Ok(request) => request,
             Err(error) => {
-                return Err(self.explain(Refusal::Invalid, format!("a tool is not called: {error}")));
+                return Err(self.explain(Refusal::Invalid, format!("tool not called: {error}")));
             }
         };
         if !self.identity.manifest.tools.contains_key(&tool) {
-            let problem = "a tool is not called: the manifest does not have it";
+            let problem = "tool not called: it is not declared in the manifest";
             return Err(self.explain(Refusal::NotAllowed, problem));
         }
         self.take_room(text.len())?;

@@ -126,7 +126,7 @@ fn transactions(row: &PgRow) -> sqlx::Result<Vec<AnchorTransaction>> {
 }
 
 fn wei(text: &str, column: &str) -> sqlx::Result<u128> {
-    text.parse().map_err(|_| corrupt(column, "no amount"))
+    text.parse().map_err(|_| corrupt(column, "invalid amount"))
 }
 
 pub(crate) fn address(row: &PgRow, column: &str) -> sqlx::Result<EvmAddress> {
@@ -136,5 +136,5 @@ pub(crate) fn address(row: &PgRow, column: &str) -> sqlx::Result<EvmAddress> {
 
 /// A word that no version of this store writes is corruption.
 pub(crate) fn word<T>(row: &PgRow, column: &str, parse: fn(&str) -> Option<T>) -> sqlx::Result<T> {
-    parse(row.try_get(column)?).ok_or_else(|| corrupt(column, "no word of anchors"))
+    parse(row.try_get(column)?).ok_or_else(|| corrupt(column, "unknown anchor enum value"))
 }

@@ -139,12 +139,12 @@ fn hash(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<EvmHash>> {
 /// A word that no version of this store writes is corruption.
 pub(crate) fn word<T>(row: &Row<'_>, column: usize, parse: fn(&str) -> Option<T>) -> rusqlite::Result<T> {
     let word: String = row.get(column)?;
-    parse(&word).ok_or_else(|| unreadable(column, format!("`{word}` is no word of anchors")))
+    parse(&word).ok_or_else(|| unreadable(column, format!("unknown anchor enum value `{word}`")))
 }
 
 fn wei(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<u128>> {
     let Some(text) = row.get::<_, Option<String>>(column)? else { return Ok(None) };
-    text.parse().map(Some).map_err(|_| unreadable(column, format!("`{text}` is no amount")))
+    text.parse().map(Some).map_err(|_| unreadable(column, format!("`{text}` is not a valid amount")))
 }
 
 fn unreadable(column: usize, problem: String) -> rusqlite::Error {

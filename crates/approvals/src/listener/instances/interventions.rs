@@ -36,7 +36,7 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 #[serde(deny_unknown_fields)]
 #[schema(as = ApprovalCancellation)]
 struct Cancellation {
-    /// Why. Required when an administrator overrides the workflow.
+    /// The reason. Required when an administrator overrides the workflow.
     reason: Option<String>,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,
@@ -99,7 +99,7 @@ struct Reassignment {
     /// 1 to 32 people.
     #[schema(value_type = Vec<Uuid>)]
     user_ids: BTreeSet<AgentId>,
-    /// Why.
+    /// The reason for the reassignment.
     reason: String,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,

@@ -54,23 +54,23 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new().routes(routes!(export).into())
 }
 
-/// Which requests, and in which CSV dialect.
+/// Export filters and CSV dialect.
 #[derive(Deserialize, IntoParams)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct ExportQuery {
     /// Only those with this status, such as `PENDING_APPROVAL`.
     status: Option<String>,
-    /// Only those of this workflow. Also called `templateId`.
+    /// Only approvals in this workflow. Alias: `templateId`.
     #[serde(alias = "templateId")]
     workflow_id: Option<Uuid>,
     /// Only those that this person requested.
     #[param(value_type = Option<String>, format = "uuid")]
     created_by: Option<AgentId>,
-    /// Only those that this person is asked to look at: an id, or `me`. Also called `customerId`.
+    /// Only approvals assigned to this person: an ID or `me`. Alias: `customerId`.
     #[serde(alias = "customerId")]
     assigned_to: Option<String>,
-    /// Only those whose title, requester name or field values contain all of these words, in any case.
+    /// Only approvals whose title, requester name or field values contain all of these words, ignoring case.
     q: Option<String>,
     /// If true, only submitted requests that nobody can approve.
     #[serde(default)]
@@ -90,7 +90,7 @@ struct ExportQuery {
     decimal: Option<DecimalMark>,
 }
 
-/// All matching requests that the caller may read as a CSV file, the newest first, with one column per field.
+/// Export all matching requests that the caller may read as CSV, newest first, with one column per field.
 #[utoipa::path(get, path = "/export", operation_id = "export_approvals", tag = "approvals", params(ExportQuery), responses(
     (status = 200, description = "The file", content_type = "text/csv", body = String),
     (status = 422, description = "`EXPORT_TOO_LARGE`: narrow the filters")))]

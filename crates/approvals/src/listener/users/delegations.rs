@@ -24,18 +24,18 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Delegation {
-    /// The person who stands in.
+    /// The delegate.
     #[schema(value_type = String, format = "uuid")]
     user_id: AgentId,
     /// When it starts; immediately if omitted.
     #[schema(value_type = Option<String>, format = "date-time")]
     from: Option<Timestamp>,
-    /// The last moment of it.
+    /// When the delegation ends.
     #[schema(value_type = String, format = "date-time")]
     until: Timestamp,
 }
 
-/// Who stands in for the person.
+/// The person's delegate.
 #[derive(Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = PresentDelegate)]
@@ -47,18 +47,18 @@ struct StandIn {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "date-time")]
     from: Option<Timestamp>,
-    /// The last moment of it; absent if there is none.
+    /// When the delegation ends; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "date-time")]
     until: Option<Timestamp>,
 }
 
-/// Have a person stand in for the caller.
+/// Set the caller's delegate.
 #[utoipa::path(put, path = "/me/delegate", operation_id = "set_delegate", tag = "people",
     request_body = Delegation, responses(
     (status = 200, description = "The delegate", body = Done<StandIn>),
-    (status = 404, description = "`NOT_FOUND`: the caller or the delegate is no person"),
-    (status = 409, description = "`DELEGATE_AWAY`: that person is away, too; `DELEGATE_BUSY`; `BUSY`")))]
+    (status = 404, description = "`NOT_FOUND`: the caller or the delegate is not a person"),
+    (status = 409, description = "`DELEGATE_AWAY`: the delegate is also away; `DELEGATE_BUSY`; `BUSY`")))]
 async fn delegate(
     State(desk): State<Desk>,
     caller: Caller,
@@ -67,10 +67,10 @@ async fn delegate(
     set(&desk, &caller, caller.actor.id, new).await
 }
 
-/// End the delegation: the caller is back.
+/// End the caller's delegation.
 #[utoipa::path(delete, path = "/me/delegate", operation_id = "end_delegation", tag = "people", responses(
-    (status = 200, description = "It has ended", body = Done<StandIn>),
-    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
+    (status = 200, description = "The delegation has ended", body = Done<StandIn>),
+    (status = 404, description = "`NOT_FOUND`: the caller is not a person")))]
 async fn take_back(State(desk): State<Desk>, caller: Caller) -> Answer<StandIn> {
     desk.delegate(&caller, None).await?;
     Ok(done(StandIn::default()))

@@ -76,7 +76,7 @@ pub(super) fn check(index: usize, expected: &Chunk, bytes: &[u8]) -> Result<(), 
         ));
     }
     if sha256(bytes) != expected.hash {
-        return Err(damaged(&name(index), "it does not have the hash of the manifest"));
+        return Err(damaged(&name(index), "its hash does not match the manifest"));
     }
     Ok(())
 }

@@ -119,7 +119,7 @@ impl Incoming {
     /// A chunk is missing; the error names it.
     pub fn finish(self) -> Result<Manifest, SnapshotError> {
         if let Some(index) = self.missing().first() {
-            return Err(damaged(&chunks::name(*index), "it is missing or not whole"));
+            return Err(damaged(&chunks::name(*index), "it is missing or incomplete"));
         }
         self.snapshots.publish(&self.folder, &self.manifest)?;
         Ok(self.manifest)

@@ -69,7 +69,7 @@ pub enum SnapshotError {
     #[error("there is no snapshot of block {0}")]
     Missing(Height),
     /// The state has no block yet.
-    #[error("the state has no block yet, so there is nothing to keep")]
+    #[error("the state has no block yet, so there is nothing to snapshot")]
     Empty,
     /// A file is not what the manifest says, or the manifest is none.
     #[error("{file} of the snapshot is damaged: {problem}")]
@@ -80,10 +80,10 @@ pub enum SnapshotError {
         problem: String,
     },
     /// A newer release wrote the snapshot.
-    #[error("the snapshot has version {0}, and this build knows {VERSION}: upgrade bowline")]
+    #[error("the snapshot has version {0}, but this build supports {VERSION}; upgrade bowline")]
     Newer(u32),
     /// The disk has too little room for the snapshot and the state from it.
-    #[error("the snapshot needs {} MiB of the disk, and {} are free: make room", .needed >> 20, .free >> 20)]
+    #[error("the snapshot needs {} MiB of disk space, but only {} MiB is available; free some space", .needed >> 20, .free >> 20)]
     NoRoom {
         /// Bytes that are needed.
         needed: u64,
@@ -179,7 +179,7 @@ impl Snapshots {
             serde_json::from_slice(&text).map_err(|problem| damaged(MANIFEST, problem))?;
         manifest.check()?;
         if manifest.height != height {
-            return Err(damaged(MANIFEST, format_args!("it is that of block {}", manifest.height)));
+            return Err(damaged(MANIFEST, format_args!("it belongs to block {}", manifest.height)));
         }
         Ok(manifest)
     }
@@ -258,11 +258,11 @@ impl Manifest {
         if self.version != VERSION {
             return Err(damaged(
                 MANIFEST,
-                format_args!("its version is {}, and this build knows {VERSION}", self.version),
+                format_args!("its version is {}, but this build supports {VERSION}", self.version),
             ));
         }
         if self.header.header.height != self.height {
-            return Err(damaged(MANIFEST, "its header is that of another block"));
+            return Err(damaged(MANIFEST, "its header belongs to another block"));
         }
         if self.chunks.len() > CHUNKS_MAX
             || self.chunks.iter().any(|chunk| chunk.bytes > CHUNK_BYTES_MAX as u64)

@@ -65,7 +65,7 @@ impl State {
             }
             drop(entries);
             if count != manifest.entries {
-                let problem = format!("it names {} entries, and there are {count}", manifest.entries);
+                let problem = format!("it declares {} entries, but {count} were found", manifest.entries);
                 return Err(damaged(super::MANIFEST, problem));
             }
             let computed = tree::build(|first| leaves.take(first), |pages| write_pages(transaction, &pages))?;

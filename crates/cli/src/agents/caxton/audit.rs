@@ -23,25 +23,25 @@ const MEMBERS: [&str; 4] = ["acted_at", "actor", "action", "subject"];
 /// `caxton audit`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List actions, the newest first
+    /// List actions, newest first
     Query(Filter),
-    /// Write actions into a file, as JSON or CSV (--format, --output)
+    /// Export actions to a JSON or CSV file (--format, --output)
     Export(Filter),
 }
 
-/// Which actions.
+/// Action filters.
 #[derive(Debug, Args)]
 pub(super) struct Filter {
     /// Only actions whose name contains this, such as agent.deployed or AgentDeployed
     #[arg(long, value_name = "WORD")]
     event_type: Option<String>,
-    /// Only actions within this time, such as 24h
+    /// Only actions within this period, such as 24h
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "from")]
     last: Option<Duration>,
-    /// Only actions since this moment, such as 2026-01-31T00:00:00Z
+    /// Only actions since this time, such as 2026-01-31T00:00:00Z
     #[arg(long, value_name = "TIME")]
     from: Option<Timestamp>,
-    /// Only those of this actor
+    /// Only actions by this actor
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 }
@@ -81,7 +81,7 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
     let content = match common.format.as_deref().unwrap_or("json") {
         "json" => serde_json::to_string_pretty(&actions).unwrap_or_default(),
         "csv" => csv(&actions),
-        other => return Err(Failure::usage(format!("`{other}` is no format")).next("take json or csv")),
+        other => return Err(Failure::usage(format!("unknown format `{other}`")).next("use json or csv")),
     };
     let Some(file) = &common.output else {
         output::line(content.trim_end())?;

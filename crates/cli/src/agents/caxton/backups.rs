@@ -26,16 +26,16 @@ pub(super) enum Command {
     Create(CreateOptions),
     /// List the backups
     List(BackupDestination),
-    /// Read a whole backup, and check the store and the agents in it
+    /// Read an entire backup and verify its store and agents
     Verify(Chosen),
-    /// Replace a stopped node's store and agents by a backup; the former files are kept
+    /// Restore a stopped node's store and agents from a backup; the previous files are kept
     Restore(RestoreOptions),
 }
 
-/// A place of backups.
+/// A backup destination.
 #[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub(super) struct BackupDestination {
-    /// A folder, or s3://BUCKET/PREFIX; the last one if left out
+    /// A folder, or s3://BUCKET/PREFIX [default: the last one used]
     #[arg(long, value_name = "PLACE", env = "BOWLINE_BACKUP_DESTINATION")]
     destination: Option<String>,
     /// The address of an S3-compatible server; credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
@@ -51,13 +51,13 @@ pub(super) struct BackupDestination {
 pub(super) struct CreateOptions {
     #[command(flatten)]
     place: BackupDestination,
-    /// The kind: a backup is always full
+    /// The backup type; backups are always full
     #[arg(long = "type", value_name = "WORD", value_parser = ["full"])]
     _kind: Option<String>,
     /// Backups are always compressed
     #[arg(long = "compress")]
     _compress: bool,
-    /// Include the node's secrets, which the restore of a lost machine needs
+    /// Include the node's secrets, which are required to restore a lost machine
     #[arg(long)]
     include_keys: bool,
 }
@@ -77,7 +77,7 @@ pub(super) struct Chosen {
 pub(super) struct RestoreOptions {
     #[command(flatten)]
     chosen: Chosen,
-    /// The data folder to restore into; the node's own if left out
+    /// The data folder to restore into [default: the node's]
     #[arg(long, value_name = "DIR")]
     target: Option<PathBuf>,
     /// The cluster member whose line to restore; by default the owner of the data folder
@@ -101,8 +101,11 @@ fn remember(data: &Path, place: &BackupDestination) -> Result<(), Failure> {
         known.chain([place.clone()]).map(|place| serde_json::to_string(&place).unwrap_or_default() + "\n");
     let (file, lines) = (data.join(PLACES_FILE), lines.collect::<String>());
     std::fs::write(&file, lines).map_err(|error| {
-        Failure::usage(format!("the backup is made; cannot note its place in {}: {error}", file.display()))
-            .next("name the place with --destination when you verify or restore it")
+        Failure::usage(format!(
+            "the backup was created, but its destination cannot be saved in {}: {error}",
+            file.display()
+        ))
+        .next("pass --destination when you verify or restore it")
     })
 }
 
@@ -129,8 +132,8 @@ impl BackupDestination {
         }
         let found: Vec<Self> = places(data).into_iter().chain(place_of_settings()).collect();
         match found.is_empty() {
-            true => Err(Failure::usage("no place of backups is known")
-                .next("name a folder or s3://BUCKET/PREFIX with --destination")),
+            true => Err(Failure::usage("no backup destination is known")
+                .next("specify a folder or s3://BUCKET/PREFIX with --destination")),
             false => Ok(found),
         }
     }
@@ -177,10 +180,10 @@ impl Chosen {
                 [only] => return Ok((only.clone(), place)),
                 several => {
                     return Err(Failure::usage(format!(
-                        "{} backups were begun in that minute",
+                        "{} backups were started in that minute",
                         several.len()
                     ))
-                    .next(format!("give --id one of these, the oldest first: {}", several.join(", "))));
+                    .next(format!("pass one of these to --id (oldest first): {}", several.join(", "))));
                 }
             }
         }
@@ -217,7 +220,7 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
             let (id, place) = chosen.found(&data)?;
             let target = target.unwrap_or(data);
             let question =
-                format!("put the backup {id} in the place of the store and agents in {}?", target.display());
+                format!("restore backup {id}, replacing the store and agents in {}?", target.display());
             block_on(async { agreed_at_terminal(&question, yes).await.map(|()| Exit::Done) })?;
             let mut words = place.words(["backup", "restore", &id, "--replace"]);
             words.extend(node.map(|node| format!("--node={node}")));

@@ -37,27 +37,27 @@ const NAME_CHARS_MAX: usize = 78;
 /// `caxton debug`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Write the node's state into a file (--output)
+    /// Write the node's state to a file (--output)
     #[command(alias = "bundle")]
     Dump(DumpOptions),
 }
 
-/// The original's options for the parts of the file, which always has all of them.
+/// Options accepted for compatibility; the file always includes every section.
 #[derive(Debug, Args)]
 pub(super) struct DumpOptions {
-    /// With logs
+    /// Include logs (always on)
     #[arg(long = "include-logs", hide = true)]
     _logs: bool,
-    /// With metrics
+    /// Include metrics (always on)
     #[arg(long = "include-metrics", hide = true)]
     _metrics: bool,
-    /// With settings
+    /// Include settings (always on)
     #[arg(long = "include-config", hide = true)]
     _config: bool,
-    /// With messages
+    /// Include messages (always on)
     #[arg(long = "include-traces", hide = true)]
     _traces: bool,
-    /// The time to look back for failures that led to others
+    /// How far back to search for cascading failures
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     duration: Duration,
 }
@@ -79,7 +79,7 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
     let archive = archive(&files, SystemClock.now().micros().max(0).unsigned_abs() / 1_000_000);
     let refuse = |error: std::io::Error| {
         Failure::usage(format!("cannot write {}: {error}", file.display()))
-            .next("name another file with --output")
+            .next("specify another file with --output")
     };
     let opened = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&file);
     let mut packed = GzEncoder::new(opened.map_err(refuse)?, Compression::default());
@@ -140,7 +140,7 @@ async fn told(site: &Site<'_>, call: Call) -> String {
                 Err(_) => answer,
             }
         }
-        Err(failure) => format!("not there: {}", failure.cause),
+        Err(failure) => format!("unavailable: {}", failure.cause),
     }
 }
 
@@ -150,7 +150,7 @@ fn strip(value: &mut Value) {
         Value::Object(members) => {
             for member in ["content", "environment", "answer"] {
                 if let Some(found) = members.get_mut(member) {
-                    *found = Value::from("(left out)");
+                    *found = Value::from("(omitted)");
                 }
             }
             members.values_mut().for_each(strip);

@@ -51,7 +51,7 @@ pub(super) enum Command {
     },
     /// Print recent and new events until Ctrl-C
     Watch,
-    /// Compare the nodes' replicas and audit their lines; exit 1 if one is corrupt or silent
+    /// Compare the nodes' replicas and audit their lines; exit 1 if one is corrupt or unresponsive
     Verify {
         /// Also check every checksum and signature
         #[arg(long)]
@@ -66,10 +66,10 @@ pub(super) enum Command {
     Upgrade(rollout::UpgradeOptions),
     /// Restart one node at a time, the leader last
     RollingRestart {
-        /// For the audit log
+        /// The reason to record in the audit log
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Do not wait until it has finished
+        /// Do not wait for completion
         #[arg(long)]
         detach: bool,
     },
@@ -87,13 +87,13 @@ pub(super) enum Command {
         /// Verify them afterwards
         #[arg(long)]
         verify: bool,
-        /// After a restore, leave out members that do not respond
+        /// After a restore, exclude members that do not respond
         #[arg(long)]
         force: bool,
     },
-    /// Suspend agents to free this share of the memory; those of low priority first
+    /// Suspend agents to free memory, lowest priority first
     ShedLoad {
-        /// The share of the agents' memory
+        /// The share of agent memory to free
         #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
         percentage: u8,
     },
@@ -132,7 +132,7 @@ async fn dispatch(site: &Site<'_>, command: Command) -> Outcome {
         },
         Command::CompareState => match site.api.cluster().await? {
             Some(status) => replicas::compare(site, &status).await,
-            None => single::only_one(site, "Nothing differs").await,
+            None => single::only_one(site, "No differences").await,
         },
         Command::Ping { node } if site.api.cluster().await?.is_some() => status::ping(site, node).await,
         Command::Ping { node } => single::ping(site, node).await,
@@ -197,7 +197,7 @@ async fn with_own_metrics(site: &Site<'_>, mut response: Value) -> Result<Value,
 pub(super) async fn require(site: &Site<'_>) -> Result<Value, Failure> {
     site.api.cluster().await?.ok_or_else(|| {
         Failure::usage("this command needs a cluster, and this node is unclustered")
-            .next("start it with an authority and --bootstrap or --join; nothing was changed")
+            .next("start it with a certificate authority and --bootstrap or --join; nothing was changed")
     })
 }
 

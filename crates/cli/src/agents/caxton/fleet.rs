@@ -31,21 +31,21 @@ pub(super) enum Command {
     /// Show an agent with its versions
     #[command(visible_aliases = ["show", "status"])]
     Inspect(One),
-    /// Print what an agent logs
+    /// Print an agent's logs
     Logs(LogsOptions),
-    /// Send an agent a request, and print its answer
+    /// Send an agent a request and print its response
     Invoke(InvokeOptions),
     /// List the slow agents
     Slow(SlowOptions),
-    /// Suspend agents: their mailboxes take messages, and none is handled
+    /// Suspend agents; their messages are queued but not processed
     Suspend(Chosen),
     /// Resume suspended and stopped agents, and those that failed too often
     Resume(Chosen),
     /// Restart agents
     Restart(RestartOptions),
-    /// Stop an agent: messages to it are refused until it is resumed
+    /// Stop an agent; messages to it are rejected until it is resumed
     Stop(DisableOptions),
-    /// Delete an agent with its keys; messages that wait for it become dead letters
+    /// Delete an agent and its keys; its queued messages become dead letters
     Delete {
         #[command(flatten)]
         options: DeleteOptions,
@@ -53,11 +53,11 @@ pub(super) enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Take an agent's open deployment back, or go back to its version before the present one
+    /// Roll back an agent's deployment in progress, or restore its previous version
     Rollback(acts::RollbackOptions),
     /// List deployments, show one, or undo it
     Deployments(deploy::ListOptions),
-    /// Work that agents bid for
+    /// Manage tasks that agents bid for
     #[command(subcommand)]
     Tasks(tasks::Command),
     /// List the agents' capabilities
@@ -73,7 +73,7 @@ pub(super) struct DeployOptions {
     /// How a cluster chooses the node
     #[arg(long = "placement-strategy", value_name = "WORD", value_parser = ["least-loaded"])]
     _placement_strategy: Option<String>,
-    /// Start on the healthy one of these nodes that has the fewest agents, or else on any node
+    /// Prefer these nodes: start on the healthy one with the fewest agents, or else on any node
     #[arg(long, value_name = "NODES", value_delimiter = ',', conflicts_with = "target_node")]
     prefer_nodes: Vec<String>,
 }
@@ -91,7 +91,7 @@ pub(super) struct RestartOptions {
     /// All agents with calls slower than this
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     slow_threshold: Option<Duration>,
-    /// Start without the exported state; keys and timers stay
+    /// Start without the exported state; keys and timers are kept
     #[arg(long)]
     discard_state: bool,
 }
@@ -214,7 +214,7 @@ async fn restart(site: &Site<'_>, options: RestartOptions) -> Outcome {
         None => options.agents,
     };
     if agents.is_empty() {
-        output::talk("no agent is that slow");
+        output::talk("no agent exceeds the threshold");
     }
     for agent in agents {
         acts::restart(

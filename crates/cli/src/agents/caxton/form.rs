@@ -52,7 +52,7 @@ impl FromStr for Form {
                     text.strip_prefix("custom-columns=").map(|columns| columns.split(',').map(column));
                 let columns = columns.and_then(|columns| columns.collect::<Option<Vec<_>>>());
                 columns.map(Self::Custom).ok_or_else(|| {
-                    format!("`{text}` is no form: take table, wide, json or custom-columns=TITLE:.member")
+                    format!("unknown output format `{text}`; expected table, wide, json or custom-columns=TITLE:.member")
                 })
             }
         }

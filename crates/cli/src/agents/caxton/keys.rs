@@ -30,25 +30,25 @@ const ADMINISTRATING: [&str; 6] =
 /// `caxton auth`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Make an API key; it is shown only once
+    /// Create an API key; it is shown only once
     CreateKey {
-        /// Whose key it is
+        /// The name of the key's owner
         #[arg(long, value_name = "NAME")]
         name: String,
-        /// What it may do, such as agent:list,message:send
+        /// The key's permissions, such as agent:list,message:send
         #[arg(long, value_name = "WORDS", value_delimiter = ',', required = true)]
         permissions: Vec<String>,
-        /// How long it is valid, such as 30d; for ever if left out
+        /// The validity period, such as 30d [default: no expiry]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         expires_in: Option<Duration>,
     },
     /// List the API keys with their permissions
     #[command(visible_alias = "check")]
     List {
-        /// Only keys of this name
+        /// Only keys with this name
         #[arg(long, alias = "name", value_name = "NAME")]
         user: Option<String>,
-        /// Not needed: the list shows all of them
+        /// Has no effect; all permissions are always shown
         #[arg(long = "permission", value_name = "WORD", hide = true)]
         _permission: Option<String>,
     },
@@ -64,8 +64,8 @@ fn option_of(permissions: &[String]) -> Result<Option<&'static str>, Failure> {
     let is_in = |words: &[&str], permission: &String| words.contains(&permission.as_str());
     let known = [&READING[..], &WRITING, &ADMINISTRATING].concat();
     if let Some(odd) = permissions.iter().find(|permission| !is_in(&known, permission)) {
-        return Err(Failure::usage(format!("there is no permission `{odd}`"))
-            .next(format!("take of {}", known.join(", "))));
+        return Err(Failure::usage(format!("unknown permission `{odd}`"))
+            .next(format!("choose from {}", known.join(", "))));
     }
     Ok(match permissions {
         _ if permissions.iter().any(|permission| is_in(&ADMINISTRATING, permission)) => Some("--admin"),

@@ -28,12 +28,12 @@ const QUEUES_MAX: usize = 20;
 /// `caxton queue`.
 #[derive(Debug, Subcommand)]
 pub(super) enum QueueCommand {
-    /// Show how many messages wait, and for whom
+    /// Show the number of queued messages and their recipients
     #[command(alias = "status")]
     Stats,
-    /// Refuse clients' messages until the mailboxes are empty; no message is lost
+    /// Reject client messages until the mailboxes are empty; no message is lost
     Drain(DrainOptions),
-    /// Messages that no agent handled
+    /// Manage messages that no agent handled
     #[command(subcommand)]
     Dlq(letters::Command),
 }
@@ -41,56 +41,56 @@ pub(super) enum QueueCommand {
 /// `caxton memory`.
 #[derive(Debug, Subcommand)]
 pub(super) enum MemoryCommand {
-    /// Show the memory that the node uses
+    /// Show the node's memory usage
     Stats,
-    /// Free memory that agents don't need now
+    /// Free unused agent memory
     Gc(CollectOptions),
 }
 
 /// `caxton emergency`.
 #[derive(Debug, Subcommand)]
 pub(super) enum EmergencyCommand {
-    /// Stop all agents at once; their messages wait
+    /// Stop all agents immediately; their messages stay queued
     Stop {
-        /// All agents on all nodes, as without an option
+        /// Stop all agents on all nodes (the default)
         #[arg(long = "all-agents", conflicts_with_all = ["cluster", "preserve_state"])]
         _all_agents: bool,
         /// Stop all nodes until `cluster start`
         #[arg(long)]
         cluster: bool,
-        /// Stop all nodes once every agent's state is on the disk
+        /// Stop all nodes after saving every agent's state to disk
         #[arg(long)]
         preserve_state: bool,
-        /// Copy the agents' store, with waiting messages, into this folder
+        /// Copy the agent store, including queued messages, to this folder
         #[arg(long, value_name = "DIR", requires = "preserve_state")]
         dump_to: Option<PathBuf>,
         /// Do not ask before stopping
         #[arg(long, short)]
         yes: bool,
     },
-    /// End the emergency: agents handle messages again
+    /// End the emergency stop and resume message processing
     Resume,
 }
 
 /// `caxton circuit-breaker`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BreakerCommand {
-    /// Open the breaker: all messages wait, and none is lost
+    /// Open the circuit breaker; all messages are queued and none is lost
     Activate {
-        /// For all agents; the breaker is the node's
+        /// Apply to all agents; the breaker is always node-wide
         #[arg(long = "all")]
         _all: bool,
     },
-    /// Close the breaker: messages are handled again
+    /// Close the circuit breaker and resume message processing
     Reset {
-        /// Begin with a share of the messages that grows
+        /// Ramp up message processing gradually
         #[arg(long, requires = "duration")]
         gradual: bool,
-        /// The time until all messages are handled again
+        /// The duration of the ramp-up
         #[arg(long, value_name = "DURATION", requires = "gradual", value_parser = parse_duration)]
         duration: Option<Duration>,
     },
-    /// Show the breaker
+    /// Show the circuit breaker's state
     Status,
 }
 
@@ -177,7 +177,7 @@ pub(super) async fn emergency(site: &Site<'_>, common: &Common, command: Emergen
         return switch_all(&site.api, true).await;
     };
     if !cluster && !preserve_state {
-        agreed_at_terminal("stop all agents at once?", yes).await?;
+        agreed_at_terminal("stop all agents immediately?", yes).await?;
         return switch_all(&site.api, false).await;
     }
     let data = common.data();

@@ -76,7 +76,7 @@ pub(super) fn note_start(
     }
     let refuse = |error: io::Error| {
         Failure::usage(format!("cannot write to the data folder {}: {error}", data.display()))
-            .next("run as the user that owns it, or name another one with --data-dir")
+            .next("run as the folder's owner, or specify another folder with --data-dir")
     };
     let folder = std::env::current_dir().map_err(refuse)?;
     let start = serde_json::to_vec_pretty(&Start { folder, words, overrides }).unwrap_or_default();
@@ -114,36 +114,38 @@ fn holder(data: &Path) -> Option<u32> {
 pub(super) async fn stop(site: &Site<'_>) -> Outcome {
     let data = site.api.context.data();
     if !site.api.context.is_local() {
-        return Err(Failure::usage("a node is stopped on its own machine").next("run this command there"));
+        return Err(
+            Failure::usage("a node can only be stopped from its own machine").next("run this command there")
+        );
     }
     match data.exists().then(|| DataFolder::open(data)) {
         Some(Err(DataError::InUse(_))) => {}
         Some(Err(error)) => return Err(data_refused(&error)),
         Some(Ok(_)) | None => {
-            output::talk(&format!("no node has the data folder {}", data.display()));
+            output::talk(&format!("no node is using the data folder {}", data.display()));
             return Ok(Exit::Done);
         }
     }
     let process = holder(data).ok_or_else(|| {
-        Failure::new(Exit::NotAllowed, "the node's process can't be found by this user").next(
+        Failure::new(Exit::NotAllowed, "the node's process is not visible to this user").next(
             "run as the user that runs the node, or stop it with its service manager: systemctl stop caxton",
         )
     })?;
     let asked = Command::new("kill").arg("-TERM").arg(process.to_string()).status();
     if !asked.is_ok_and(|status| status.success()) {
-        return Err(Failure::new(Exit::NotAllowed, format!("process {process} can't be asked to end"))
+        return Err(Failure::new(Exit::NotAllowed, format!("cannot signal process {process} to stop"))
             .next("stop it with its service manager: systemctl stop caxton"));
     }
     let began = Instant::now();
     while is_taken(data) {
         if began.elapsed() > ENDING_TIME_MAX {
             let secs = ENDING_TIME_MAX.as_secs();
-            return Err(Failure::new(Exit::Unreachable, format!("the node has not ended within {secs} s"))
-                .next("its log says what it waits for"));
+            return Err(Failure::new(Exit::Unreachable, format!("the node did not stop within {secs} s"))
+                .next("check its log to see what it is waiting for"));
         }
         sleep(POLL).await;
     }
-    output::line("the node has ended, with every agent's state on the disk")?;
+    output::line("the node has stopped; all agent state is saved to disk")?;
     Ok(Exit::Done)
 }
 
@@ -157,12 +159,12 @@ pub(super) async fn start(site: &Site<'_>) -> Outcome {
     while let Err(ApiError::Unreachable { .. }) = client.answer(&health).await {
         if began.elapsed() > START_TIME_MAX {
             let log = data.join(LOG_FILE);
-            return Err(Failure::new(Exit::Unreachable, "the node does not answer yet")
+            return Err(Failure::new(Exit::Unreachable, "the node is not responding yet")
                 .next(format!("see its log: {}", log.display())));
         }
         sleep(POLL).await;
     }
-    output::line("the node runs")?;
+    output::line("the node is running")?;
     Ok(Exit::Done)
 }
 
@@ -188,7 +190,7 @@ pub(super) fn launch(data: &Path) -> Result<(), Failure> {
 pub(super) fn dump(data: &Path, to: &Path) -> Outcome {
     let refuse = |error: io::Error| {
         Failure::usage(format!("cannot copy to {}: {error}", to.display()))
-            .next("the node has ended, and its data folder is whole: copy its folder `agents` from there")
+            .next("the node has stopped and its data folder is intact; copy the `agents` subfolder manually")
     };
     // The lock keeps a node from starting meanwhile.
     let _folder = DataFolder::open(data).map_err(|error| Failure::usage(error.to_string()))?;
@@ -204,10 +206,10 @@ pub(super) fn dump(data: &Path, to: &Path) -> Outcome {
         .and_then(|mut file| file.write_all(&manifest).and_then(|()| file.sync_all()));
     written.and_then(|()| File::open(to)?.sync_all()).map_err(refuse)?;
     let count = output::counted(files.len() as u64, "file", "files");
-    output::line(&format!("{count} with {bytes} bytes are in {}", to.display()))?;
+    output::line(&format!("copied {count} ({bytes} bytes) to {}", to.display()))?;
     if !is_member(data) {
         output::talk(&format!(
-            "to go on from them, put {}/{AGENTS} into a stopped node's data folder",
+            "to resume from this dump, copy {}/{AGENTS} into a stopped node's data folder",
             to.display()
         ));
     }

@@ -43,7 +43,11 @@ pub(super) fn rotate(
     let due: Vec<_> =
         entries(&status["members"]).iter().filter(is_due).map(|member| text(&member["node"])).collect();
     if due.is_empty() {
-        return report(site, &json!({ "rotated": [] }), vec!["no certificate is due".to_owned()]);
+        return report(
+            site,
+            &json!({ "rotated": [] }),
+            vec!["no certificate is due for rotation".to_owned()],
+        );
     }
     block_on(async {
         let response = site.api.ask(post(&["cluster", "signing-requests"], &json!({}))?).await?;
@@ -64,7 +68,7 @@ pub(super) fn rotate(
         )?;
         match rotated.len() == due.len() {
             true => Ok(Exit::Done),
-            false => Err(Failure::no("some nodes keep their certificates")
+            false => Err(Failure::no("some nodes' certificates were not rotated")
                 .next("repeat this command when they are reachable")),
         }
     })

@@ -43,29 +43,29 @@ const CRITICAL_DAYS: u64 = 7;
 /// `caxton security`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Make an authority: a certificate that clients trust, and the key that signs those of nodes
+    /// Create a certificate authority (CA): a certificate for clients to trust and a key to sign node certificates
     InitCa {
         #[command(flatten)]
         authority: AuthorityArgs,
-        /// How long it is valid
+        /// The validity period
         #[arg(long, value_name = "DURATION", default_value = "3650d", value_parser = parse_validity)]
         validity: Duration,
     },
-    /// Make a key and a certificate for a node
+    /// Generate a key and certificate for a node
     GenCert {
         /// The node's name
         #[arg(long, value_name = "NAME", value_parser = parse_name)]
         node_id: String,
-        /// Further names and addresses at which clients reach it
+        /// Additional host names and addresses that clients use to reach the node
         #[arg(long = "name", value_name = "NAMES", value_delimiter = ',', value_parser = parse_name)]
         names: Vec<String>,
         #[command(flatten)]
         authority: AuthorityArgs,
-        /// How long it is valid
+        /// The validity period
         #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
         validity: Duration,
     },
-    /// Show how long the certificates of the nodes and of their authority are valid
+    /// Show when the node and CA certificates expire
     CertStatus {
         #[command(flatten)]
         node: NodeArgs,
@@ -77,30 +77,30 @@ pub(super) enum Command {
         node: NodeArgs,
         #[command(flatten)]
         authority: AuthorityArgs,
-        /// Only if the certificate ends within this time
+        /// Only if the certificate expires within this period
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         before_expiry: Option<Duration>,
-        /// How long the new one is valid
+        /// The new certificate's validity period
         #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
         validity: Duration,
     },
 }
 
-/// The files of the authority.
+/// The CA's files.
 #[derive(Debug, Args)]
 pub(super) struct AuthorityArgs {
-    /// The authority's certificate [default: ca.crt beside the node's]
+    /// The CA certificate [default: ca.crt next to the node's certificate]
     #[arg(long, value_name = "FILE")]
     ca_cert: Option<PathBuf>,
-    /// The authority's key [default: ca.key beside the node's]
+    /// The CA key [default: ca.key next to the node's key]
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
 }
 
-/// The files of the node.
+/// The node's files.
 #[derive(Debug, Args)]
 pub(super) struct NodeArgs {
-    /// The node's certificate, with its .key beside it [default: that of the settings, else /etc/caxton/certs/node.crt]
+    /// The node's certificate, with its .key file next to it [default: from the settings, else /etc/caxton/certs/node.crt]
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
 }
@@ -115,14 +115,14 @@ struct Files {
 fn parse_validity(text: &str) -> Result<Duration, String> {
     let time = parse_duration(text)?;
     let is_possible = (DAY..=DAY * VALIDITY_DAYS_MAX).contains(&time);
-    if is_possible { Ok(time) } else { Err(format!("take 1d to {VALIDITY_DAYS_MAX}d")) }
+    if is_possible { Ok(time) } else { Err(format!("expected 1d to {VALIDITY_DAYS_MAX}d")) }
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
     let is_name = (1..=64).contains(&text.len())
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._*".contains(letter));
     let is_possible = is_name || text.parse::<IpAddr>().is_ok();
-    if is_possible { Ok(text.to_owned()) } else { Err("expected a name of DNS or an address".to_owned()) }
+    if is_possible { Ok(text.to_owned()) } else { Err("expected a DNS name or an IP address".to_owned()) }
 }
 
 impl AuthorityArgs {
@@ -139,7 +139,7 @@ impl AuthorityArgs {
         });
         Authority::read(&certificate, &key).map_err(|problem| {
             Failure::usage(problem).next(
-                "make an authority with `caxton security init-ca`, or name it with --ca-cert and --ca-key",
+                "create a CA with `caxton security init-ca`, or specify one with --ca-cert and --ca-key",
             )
         })
     }
@@ -185,8 +185,11 @@ impl Files {
     /// Writes a new certificate and its key.
     fn create(&self, issued: &Issued) -> Result<(), Failure> {
         if let Some(there) = [&self.key, &self.certificate].into_iter().find(|file| file.exists()) {
-            return Err(Failure::usage(format!("{} is there already, and is not replaced", there.display()))
-                .next("name another folder with --output, or move the file away"));
+            return Err(Failure::usage(format!(
+                "{} already exists and was not overwritten",
+                there.display()
+            ))
+            .next("specify another folder with --output, or move the file"));
         }
         self.write(issued)
     }
@@ -228,7 +231,7 @@ fn refused(path: &Path, error: &io::Error) -> Failure {
 }
 
 fn not_made(error: rcgen::Error) -> Failure {
-    Failure::usage(format!("no certificate can be made: {error}"))
+    Failure::usage(format!("cannot generate a certificate: {error}"))
 }
 
 pub(super) fn run(common: &Common, command: Command) -> Outcome {
@@ -253,7 +256,7 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
             files.create(&issued)?;
             told(&files, &issued)?;
             output::talk(
-                "next: put both files next to ca.crt on the node; for the API, name them in `security.api.tls`",
+                "next: put both files next to ca.crt on the node; for the API, set them in `security.api.tls`",
             );
         }
         Command::CertStatus { node } => return status(common, &node, now),
@@ -307,13 +310,13 @@ fn api_files() -> Option<Files> {
 
 fn told(files: &Files, issued: &Issued) -> Result<(), Failure> {
     let (certificate, key) = (files.certificate.display(), files.key.display());
-    output::line(&format!("{certificate} and {key} are written; they are valid until {}", issued.until))
+    output::line(&format!("wrote {certificate} and {key}; they are valid until {}", issued.until))
 }
 
 fn read(certificate: &Path) -> Result<Certificate, Failure> {
     Certificate::read(certificate).map_err(|problem| {
         Failure::usage(format!("can't use {}: {problem}", certificate.display()))
-            .next("make one with `caxton security gen-cert`, or name it with --cert")
+            .next("generate one with `caxton security gen-cert`, or specify it with --cert")
     })
 }
 
@@ -411,7 +414,7 @@ mod tests {
         let (folder, shown) = (site.path(), site.path().display());
         assert_eq!(types(&format!("init-ca --output {shown}")), Ok(Exit::Done));
         let again = types(&format!("init-ca --output {shown}")).unwrap_err();
-        assert!(again.cause.contains("not replaced"), "{again:?}");
+        assert!(again.cause.contains("not overwritten"), "{again:?}");
         let made = types(&format!(
             "gen-cert --node-id node-1 --name a.example,10.0.0.7 --output {shown} --validity 25d"
         ));

@@ -27,17 +27,17 @@ pub(super) enum Command {
     Start(StartOptions),
     /// Show the node's state
     Status,
-    /// Show the settings that the node runs with
+    /// Show the node's effective settings
     Config,
 }
 
 /// `caxton server start`.
 #[derive(Debug, Args)]
 pub(super) struct StartOptions {
-    /// The settings file, in the original's format [default: /etc/caxton/config.yaml if it is there]
+    /// The settings file, in Caxton's format [default: /etc/caxton/config.yaml if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Found a cluster with this node and its data; ignored once it is a member
+    /// Bootstrap a cluster from this node and its data; ignored once it is a member
     #[arg(long, conflicts_with = "join")]
     bootstrap: bool,
     /// The node's name
@@ -46,7 +46,7 @@ pub(super) struct StartOptions {
     /// The address for other nodes [default: 0.0.0.0:7946]
     #[arg(long, value_name = "ADDRESS")]
     bind_addr: Option<String>,
-    /// Where the API is served, such as 0.0.0.0:8080
+    /// The API listen address, such as 0.0.0.0:8080
     #[arg(long, value_name = "ADDRESS")]
     api_addr: Option<String>,
     /// Join a cluster through these members, such as node-1:7946; ignored once the node is a member
@@ -58,10 +58,10 @@ pub(super) struct StartOptions {
     /// The address at which other nodes reach this one [default: the source address of its connections]
     #[arg(long, value_name = "ADDRESS")]
     advertise_addr: Option<String>,
-    /// A setting under its name in the file, such as runtime.max_agents=100; may be repeated
+    /// Override a setting in the file, such as runtime.max_agents=100; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_setting)]
     overrides: Vec<(String, String)>,
-    /// Log lines of this level and above
+    /// The minimum log level
     #[arg(long, env = "CAXTON_LOG_LEVEL", value_name = "LEVEL", value_parser = ["debug", "info", "warn", "error"])]
     log_level: Option<String>,
 }
@@ -78,7 +78,7 @@ pub(super) struct InitOptions {
     /// The address for other nodes
     #[arg(long, value_name = "ADDRESS")]
     bind_addr: Option<String>,
-    /// Where the API is served
+    /// The API listen address
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8080")]
     api_addr: String,
     /// The expected number of members
@@ -172,7 +172,7 @@ fn refused(error: Error, file: Option<&Path>) -> Failure {
             .next(format!("check the flags and {place}")),
         Error::Data(DataError::InUse(data) | DataError::NotShared(data)) => {
             Failure::usage(format!("the data folder {} is in use by another node", data.display()))
-                .next("stop that one with `caxton cluster stop`, or name another folder with --data-dir")
+                .next("stop that node with `caxton cluster stop`, or specify another folder with --data-dir")
         }
         Error::Http(error) => Failure::usage(error.to_string())
             .next("choose another address with --api-addr, or stop the process that listens there"),
@@ -198,7 +198,7 @@ pub(super) fn init(common: &Common, options: &InitOptions) -> Outcome {
     let address = options.api_addr.as_str();
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "8080"));
     let host = if host.is_empty() { "0.0.0.0" } else { host };
-    let port: u16 = port.parse().map_err(|_| Failure::usage(format!("--api-addr: `{port}` is no port")))?;
+    let port: u16 = port.parse().map_err(|_| Failure::usage(format!("--api-addr: invalid port `{port}`")))?;
     let (id, data) = (&options.node_id, common.data());
     let mut text = format!(
         "# Settings of a node that hosts agents. `caxton config validate` checks them.\n\
@@ -224,9 +224,9 @@ pub(super) fn init(common: &Common, options: &InitOptions) -> Outcome {
         .and_then(|mut new| new.write_all(text.as_bytes()));
     written.map_err(|error| {
         Failure::usage(format!("cannot write {}: {error}", file.display()))
-            .next("name another file with --config; one that is there is never changed")
+            .next("specify another file with --config; an existing file is never overwritten")
     })?;
-    output::line(&format!("{} is written", file.display()))?;
+    output::line(&format!("wrote {}", file.display()))?;
     output::talk(&format!("next: caxton server start --config {}", file.display()));
     Ok(Exit::Done)
 }

@@ -39,24 +39,24 @@ const PER_NODE: &[&str] = &[
 /// `caxton config`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Compare a file with the settings that the node runs with; exit 1 if they differ
+    /// Compare a file with the node's effective settings; exit 1 if they differ
     Diff {
         /// The settings file
         #[arg(long, value_name = "FILE")]
         baseline: PathBuf,
     },
-    /// Check a settings file; one line a problem
+    /// Validate a settings file and print one line per problem
     #[command(alias = "test")]
     Validate {
-        /// The settings file; the installed one if left out
+        /// The settings file [default: the installed one]
         file: Option<PathBuf>,
-        /// Also name settings that leave a node open
+        /// Also report insecure settings
         #[arg(long)]
         security_check: bool,
     },
-    /// Show the settings that the node runs with
+    /// Show the node's effective settings
     Show {
-        /// The same
+        /// Optional; the effective settings are always shown
         #[arg(long = "effective")]
         _effective: bool,
     },
@@ -187,7 +187,7 @@ async fn diff_members(
 
 fn validate(common: &Common, file: Option<&Path>, is_strict: bool) -> Outcome {
     let file = file.ok_or_else(|| {
-        Failure::usage("no settings file is named").next("name one: `caxton config validate FILE`")
+        Failure::usage("no settings file specified").next("specify one: `caxton config validate FILE`")
     })?;
     let loaded = load(common, Some(file), CaxtonOverrides::default());
     let (config, remarks) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
@@ -200,11 +200,11 @@ fn validate(common: &Common, file: Option<&Path>, is_strict: bool) -> Outcome {
         problems.extend(openings(&config).into_iter().map(str::to_owned));
     }
     if problems.is_empty() {
-        output::line("the settings can be used")?;
+        output::line("the settings are valid")?;
         return Ok(Exit::Done);
     }
     Err(Failure::no(problems.join("\n       "))
-        .next(format!("change what is named here in {}", file.display())))
+        .next(format!("correct the listed settings in {}", file.display())))
 }
 
 /// Settings that leave a node more open than necessary.
@@ -217,11 +217,11 @@ fn openings(config: &Config) -> Vec<&'static str> {
         ),
         (
             is_public && config.api.rate_limits.per_minute == 0,
-            "security.api.rate_limiting.default_limit: there is no limit of requests",
+            "security.api.rate_limiting.default_limit: requests are not rate limited",
         ),
         (
             !config.agents.require_signed,
-            "security.agents.require_signed_deployment: modules are taken without a signature",
+            "security.agents.require_signed_deployment: unsigned modules are accepted",
         ),
     ];
     checks.into_iter().filter(|(is_open, _)| *is_open).map(|(_, told)| told).collect()

@@ -27,13 +27,13 @@ const STEP: [&str; 7] = ["TIME", "FROM", "TO", "PERFORMATIVE", "QUEUED", "HANDLE
 pub(super) enum MessageCommand {
     /// Send a message to an agent, or to those with a capability
     Send {
-        /// The content: JSON, or a text
+        /// The message content, as JSON or text
         #[arg(long, alias = "data", value_name = "CONTENT", default_value = "null")]
         content: String,
         #[command(flatten)]
         options: SendOptions,
     },
-    /// Show the trace of a message or of a conversation: causes and effects by time
+    /// Trace a message or conversation, with causes and effects in chronological order
     Trace(messages::TraceOptions),
     /// Print messages as they are handled
     Stream(FilterOptions),
@@ -48,13 +48,13 @@ pub(super) struct TraceOptions {
     #[arg(value_name = "CONVERSATION", required_unless_present_any = ["conversation_id", "_cascade"])]
     #[arg(conflicts_with_all = ["conversation_id", "_cascade"])]
     conversation: Option<ConversationId>,
-    /// The same
+    /// The conversation, as an alternative to the positional argument
     #[arg(long, value_name = "ID", conflicts_with = "_cascade")]
     conversation_id: Option<ConversationId>,
-    /// Show failures that led to others, and where each began
+    /// Show cascading failures and their root causes
     #[arg(long = "error-cascade")]
     _cascade: bool,
-    /// The time to look back for failures
+    /// How far back to search for failures
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     last: Duration,
 }
@@ -93,7 +93,7 @@ pub(super) async fn message(site: &Site<'_>, command: MessageCommand) -> Outcome
 /// Prints the steps of a conversation or of a message.
 fn steps(site: &Site<'_>, answer: &Value, hops: &[Value]) -> Outcome {
     if hops.is_empty() && site.form != Form::Json {
-        output::talk("the node knows no such message, or no longer");
+        output::talk("the message is unknown to the node, or no longer retained");
         return Ok(Exit::No);
     }
     site.form.print(answer, hops, STEP, messages::hop_row)?;
@@ -124,7 +124,7 @@ pub(super) async fn trace(site: &Site<'_>, options: TraceOptions) -> Outcome {
     }
     let cascades = entries(&answer["data"]);
     if cascades.is_empty() {
-        output::line("no failure led to another one")?;
+        output::line("no cascading failures found")?;
         return Ok(Exit::Done);
     }
     for cascade in cascades {

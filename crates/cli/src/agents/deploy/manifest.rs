@@ -18,13 +18,13 @@ pub(super) struct ManifestArgs {
     /// The whole manifest, as JSON, YAML or TOML; ${NAME} in a tool's secrets is read from the environment
     #[arg(long, value_name = "FILE")]
     manifest: Option<PathBuf>,
-    /// What it can do, for messages to a capability; several with commas
+    /// The agent's capabilities, comma-separated; used to route messages by capability
     #[arg(long, short, alias = "capability", value_name = "NAME", value_delimiter = ',')]
     capabilities: Vec<Capability>,
-    /// How many instances there are
+    /// The number of instances
     #[arg(long, short, alias = "instances", value_name = "COUNT")]
     replicas: Option<u32>,
-    /// Its memory, such as memory=16Mi
+    /// The memory limit, such as memory=16Mi
     #[arg(long, value_name = "LIMITS", value_parser = parse_limits)]
     resource_limits: Option<u64>,
     /// A file with NAME=VALUE lines for the module; `export`, quotes and comments are removed, and nothing is expanded
@@ -39,7 +39,7 @@ fn parse_limits(limits: &str) -> Result<u64, String> {
         digits.parse().ok()
     });
     mib.ok_or_else(|| {
-        "expected memory=COUNTMi; the other limits are in the manifest's section `resources`".to_owned()
+        "expected memory=COUNTMi; set other limits in the manifest's `resources` section".to_owned()
     })
 }
 
@@ -72,8 +72,8 @@ impl ManifestArgs {
         let problems: Vec<String> = manifest.problems().iter().map(ToString::to_string).collect();
         match problems.is_empty() {
             true => Ok(Some(manifest)),
-            false => Err(Failure::usage(format!("the manifest can't be: {}", problems.join("; ")))
-                .next("change what is named here")),
+            false => Err(Failure::usage(format!("invalid manifest: {}", problems.join("; ")))
+                .next("correct the listed fields")),
         }
     }
 }

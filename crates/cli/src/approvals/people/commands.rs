@@ -50,7 +50,7 @@ pub(in crate::approvals) enum Command {
         /// The person's name, login or ID
         person: String,
     },
-    /// Have a person decide for you while you are away; without a person you are back
+    /// Delegate your decisions during an absence; omit the person to end the delegation
     Delegate(Delegation),
 }
 
@@ -81,7 +81,7 @@ pub(in crate::approvals) struct Delegation {
     /// When the delegation starts, or its first day in UTC [default: now]
     #[arg(long, value_name = "TIME", requires = "person", value_parser = |text: &str| moment(text, "00:00:00"))]
     from: Option<Timestamp>,
-    /// The time at which you are back, such as 2026-08-31T08:00:00Z, or your last day away in UTC
+    /// When the delegation ends, such as 2026-08-31T08:00:00Z, or its last day in UTC
     #[arg(long, value_name = "TIME", requires = "person", value_parser = |text: &str| moment(text, "23:59:59"))]
     until: Option<Timestamp>,
     /// Set or end this person's delegation instead of your own (administrators only)
@@ -165,7 +165,7 @@ async fn delegate(context: &Context, listener: &Listener, delegation: Delegation
             let start = from.map(|from| format!(" from {from}")).unwrap_or_default();
             (Call::put(&path, &body)?, format!("{} decides for {whom}{start} until {until}", delegate.name))
         }
-        None => (Call::delete(&path), format!("no person decides for {whom}")),
+        None => (Call::delete(&path), format!("no delegate is set for {whom}")),
     };
     listener.told(context, &listener.of(call), |_| output::line(&summary)).await
 }

@@ -25,19 +25,19 @@ use crate::chain::rpc::Rpc;
 use crate::chain::sending::{Price, Sender, receipt_of};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 
-/// Who signs.
+/// Signing options.
 #[derive(Debug, Args)]
 pub(super) struct SignArgs {
     /// A file with the secret key that signs and pays; without one the transaction is not signed
     #[arg(long, value_name = "FILE", env = "ACCUMEN_KEY")]
     key: Option<PathBuf>,
-    /// A folder of keys instead, with --alias
+    /// Use this keystore folder instead, with --alias
     #[arg(long, value_name = "DIR", requires = "alias", conflicts_with = "key")]
     keystore: Option<PathBuf>,
     /// The key's name in that folder
     #[arg(long, value_name = "NAME", requires = "keystore")]
     alias: Option<String>,
-    /// Gas that the transaction may use at most
+    /// The transaction's gas limit
     #[arg(long, value_name = "GAS")]
     gas: Option<u64>,
 }
@@ -58,7 +58,7 @@ pub(super) struct DeployOptions {
 pub(super) struct UpgradeOptions {
     #[command(flatten)]
     deploy: DeployOptions,
-    /// A function of the new version that moves the storage over; with it the version becomes active at once
+    /// A storage migration function in the new version; if given, the version is activated immediately
     #[arg(long, value_name = "FUNCTION")]
     migrate_entry: Option<String>,
 }
@@ -68,7 +68,7 @@ pub(super) struct ActivateOptions {
     /// The contract's address
     #[arg(long, value_name = "ADDRESS")]
     addr: Address,
-    /// The version, from 1
+    /// The version number, starting at 1
     #[arg(long, value_name = "NUMBER")]
     version: u32,
     #[command(flatten)]
@@ -84,7 +84,7 @@ pub(super) struct CallOptions {
     /// The function
     #[arg(long, value_name = "FUNCTION")]
     entry: String,
-    /// An argument; may be repeated. A value that is JSON is taken as such, any other one as a text
+    /// An argument; may be repeated. The value is parsed as JSON if valid, otherwise used as a string
     #[arg(long = "arg", value_name = "NAME:VALUE", value_parser = parse_argument)]
     arguments: Vec<(String, Value)>,
 }
@@ -102,10 +102,10 @@ pub(super) struct QueryOptions {
     /// The contract's address
     #[arg(long, value_name = "ADDRESS")]
     contract: Address,
-    /// A key of its storage
+    /// The storage key to read
     #[arg(long, required_unless_present = "entry", conflicts_with = "entry")]
     key: Option<String>,
-    /// A function instead
+    /// The function to call instead
     #[arg(long, value_name = "FUNCTION")]
     entry: Option<String>,
     /// An argument of the function; may be repeated
@@ -115,11 +115,11 @@ pub(super) struct QueryOptions {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ScopeCommand {
-    /// Refuse calls of a contract
+    /// Reject calls to a contract
     Pause(ScopeOptions),
-    /// Take them again
+    /// Resume a paused contract
     Unpause(ScopeOptions),
-    /// Show whether it is paused, and the record of what it may do on Accumulate
+    /// Show whether a contract is paused, and its permissions on Accumulate
     Show {
         /// The contract's address
         #[arg(long, value_name = "ADDRESS")]
@@ -259,8 +259,8 @@ pub(super) async fn scope(rpc: Rpc, command: ScopeCommand) -> Result<Value, Fail
     };
     let done = sign.perform(&rpc, || Action::Pause { contract, paused }).await?;
     done.ok_or_else(|| {
-        Failure::usage("only the owner of a contract pauses it, so the transaction must be signed")
-            .next("name the owner's key with --key, or with --keystore and --alias")
+        Failure::usage("only a contract's owner can pause it, so the transaction must be signed")
+            .next("specify the owner's key with --key, or with --keystore and --alias")
     })
 }
 
@@ -281,7 +281,7 @@ pub(super) fn audit(file: &Path, rules: Option<u32>) -> Outcome {
     let limits = Limits { pages_max: Config::default().wasm.pages_max, ..Limits::default() };
     let latest = Schedule::LATEST.version;
     let schedule = Schedule::of_version(rules.unwrap_or(latest))
-        .ok_or_else(|| Failure::usage(format!("this build knows rules versions 1 to {latest}")))?;
+        .ok_or_else(|| Failure::usage(format!("this build supports rules versions 1 to {latest}")))?;
     match check_module(&code, &limits, schedule) {
         Ok(found) => {
             let functions: Vec<&str> = found.exports.iter().map(|export| export.name.as_str()).collect();

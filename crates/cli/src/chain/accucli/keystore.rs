@@ -17,14 +17,14 @@ use crate::terminal::local::parse_agent_name;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum KeysCommand {
-    /// Make a key and print it
+    /// Generate a key and print it
     Gen,
     /// Save a key to a file that only you can read
     Save {
         /// The file
         #[arg(long, value_name = "FILE")]
         file: PathBuf,
-        /// The key: 64 hex digits, or 128
+        /// The key, as 64 or 128 hex digits
         #[arg(long = "priv", value_name = "HEX", env = "ACCUMEN_PRIVATE_KEY", hide_env_values = true)]
         secret: String,
     },
@@ -38,13 +38,13 @@ pub(super) enum KeysCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Make the folder
+    /// Create the keystore folder
     Init {
         /// The folder
         #[arg(long, value_name = "DIR")]
         path: PathBuf,
     },
-    /// Make a key
+    /// Generate a key
     Gen {
         /// The folder
         #[arg(long, value_name = "DIR")]
@@ -53,7 +53,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "NAME", value_parser = parse_agent_name)]
         alias: String,
     },
-    /// Take a key
+    /// Import a key
     Import {
         /// The folder
         #[arg(long, value_name = "DIR")]
@@ -61,7 +61,7 @@ pub(super) enum Command {
         /// The key's name
         #[arg(long, value_name = "NAME", value_parser = parse_agent_name)]
         alias: String,
-        /// The key: 64 hex digits, or 128
+        /// The key, as 64 or 128 hex digits
         #[arg(long = "priv", value_name = "HEX", env = "ACCUMEN_PRIVATE_KEY", hide_env_values = true)]
         secret: String,
     },
@@ -77,7 +77,7 @@ pub(super) fn run_keys(command: KeysCommand) -> Outcome {
     let answer = match command {
         KeysCommand::Gen => {
             let key = SecretKey::random().map_err(|error| Failure::usage(error.to_string()))?;
-            whole(&key, json!({ "note": "keep the private key: it is not shown again" }))
+            whole(&key, json!({ "note": "save the private key: it will not be shown again" }))
         }
         KeysCommand::Save { file, secret } => {
             let key = parse(&secret)?;
@@ -132,14 +132,14 @@ pub(super) fn path(folder: &Path, alias: &str) -> Result<PathBuf, Failure> {
 fn must_be_there(folder: &Path) -> Result<(), Failure> {
     match folder.is_dir() {
         true => Ok(()),
-        false => Err(Failure::usage(format!("{} is no folder", folder.display()))
-            .next("make it with `accucli keystore init --path DIR`")),
+        false => Err(Failure::usage(format!("{} is not a folder", folder.display()))
+            .next("create it with `accucli keystore init --path DIR`")),
     }
 }
 
 fn make_folder(path: &Path) -> Result<(), Failure> {
     crate::terminal::local::make_folder(path)
-        .map_err(|error| Failure::usage(format!("cannot make {}: {error}", path.display())))
+        .map_err(|error| Failure::usage(format!("cannot create {}: {error}", path.display())))
 }
 
 fn parse(secret: &str) -> Result<SecretKey, Failure> {

@@ -21,9 +21,9 @@ use crate::terminal::exit::{Exit, Failure, Outcome};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Sign with keys of a folder
+    /// Sign a transaction with keys from a keystore
     Sign(SignOptions),
-    /// Submit what is signed
+    /// Submit a signed transaction
     Submit {
         /// The signed transaction: base64, JSON, or @FILE
         #[arg(long, value_name = "ENVELOPE")]
@@ -36,13 +36,13 @@ pub(super) enum Command {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-What is not signed yet has a principal and a body:
+An unsigned transaction has a principal and a body:
   {\"principal\":\"acc://alice.acme/tokens\",\"body\":{\"type\":\"sendTokens\",\"to\":[{\"url\":\"acc://bob.acme/tokens\",\"amount\":\"5\"}]}}")]
 pub(super) struct SignOptions {
     /// The transaction: base64, JSON, or @FILE
     #[arg(long, value_name = "ENVELOPE")]
     envelope: String,
-    /// The folder of the keys
+    /// The keystore folder
     #[arg(long, value_name = "DIR")]
     keystore: std::path::PathBuf,
     /// A key's name in that folder; may be repeated
@@ -51,10 +51,10 @@ pub(super) struct SignOptions {
     /// The key page that has the keys
     #[arg(long, value_name = "ACCOUNT")]
     page: AccountUrl,
-    /// The page's version [default: asked of --l0, or 1]
+    /// The key page's version [default: queried from --l0, or 1]
     #[arg(long, value_name = "NUMBER")]
     page_version: Option<u64>,
-    /// An endpoint of the network to ask for the page's version
+    /// The network endpoint to query for the key page's version
     #[arg(long, value_name = "URL", conflicts_with = "page_version")]
     l0: Option<String>,
 }
@@ -103,13 +103,13 @@ async fn sign(options: SignOptions) -> Outcome {
         Given::Signed(envelope) => envelope,
         Given::Draft { principal, memo, body } => {
             let draft = Draft { principal, memo, body };
-            let first = signers.next().ok_or_else(|| Failure::usage("no key is named"))?;
+            let first = signers.next().ok_or_else(|| Failure::usage("no key specified"))?;
             let signature = first.sign(&draft, version, timestamp);
             draft.envelope(&signature.map_err(|error| Failure::usage(error.to_string()))?)
         }
     };
     let [transaction] = &envelope.transaction[..] else {
-        return Err(Failure::usage("the envelope has not exactly one transaction"));
+        return Err(Failure::usage("the envelope must contain exactly one transaction"));
     };
     let hash = transaction.hash();
     let further = signers.map(|signer| Signature::Ed25519(signer.cosign(hash, version, timestamp)));
@@ -146,7 +146,7 @@ fn read(given: &str) -> Result<Given, Failure> {
             .map_err(|error| Failure::usage(format!("the envelope is neither JSON nor base64: {error}")))?,
     };
     serde_json::from_slice(&json).map_err(|_| {
-        Failure::usage("the envelope is no transaction that this program knows")
+        Failure::usage("the envelope is not a supported transaction")
             .next("`accucli tx sign --help` has an example")
     })
 }

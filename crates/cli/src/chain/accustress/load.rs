@@ -77,15 +77,15 @@ pub(super) async fn run(
     talk: &dyn Fn(&str),
 ) -> Result<Figures, Failure> {
     let senders = senders(node, plan).await?;
-    talk(&format!("{} accounts get tokens", senders.len()));
+    talk(&format!("funding {} accounts", senders.len()));
     fund(node, payer, &senders, plan).await?;
-    talk(&format!("{} contracts are deployed", plan.contracts));
+    talk(&format!("deploying {} contracts", plan.contracts));
     let contracts: Arc<[Address]> = deploy(&senders, plan.contracts).await?.into();
     let ledger = Arc::new(Ledger::default());
     let Block { height } = node.rpc.call("getBlockHeader", json!({})).await?;
     let (client, api_key) = (node.client()?, node.api_key.clone());
     let reader = tokio::spawn(read_receipts(client, api_key, Arc::clone(&ledger), height + 1));
-    talk(&format!("{} transactions are sent, one every {:?}", plan.total, plan.interval));
+    talk(&format!("sending {} transactions, one every {:?}", plan.total, plan.interval));
     let start = Instant::now();
     let mut workers = JoinSet::new();
     for (index, sender) in (0..).zip(senders) {
@@ -93,9 +93,9 @@ pub(super) async fn run(
         workers.spawn(Box::pin(send(sender, plan, (index, start), contracts, ledger)));
     }
     while let Some(worker) = workers.join_next().await {
-        worker.map_err(|error| Failure::new(Exit::Unreachable, format!("a worker broke off: {error}")))??;
+        worker.map_err(|error| Failure::new(Exit::Unreachable, format!("a worker failed: {error}")))??;
     }
-    talk("the last receipts are on their way");
+    talk("waiting for the remaining receipts");
     // What has none by then is counted as missing.
     drop(
         timeout(RECEIPTS_WAIT_MAX, async {
@@ -142,7 +142,7 @@ async fn fund(node: &Node, payer: Option<SecretKey>, senders: &[Sender], plan: &
             let id = payer.send(Action::Transfer { to, amount: needed }, Price::default()).await?;
             let receipt = payer.receipt(id).await?;
             if let Some(problem) = receipt.error {
-                return Err(Failure::no(format!("an account gets no tokens: {problem}")));
+                return Err(Failure::no(format!("cannot fund an account: {problem}")));
             }
             continue;
         }
@@ -156,8 +156,8 @@ async fn fund(node: &Node, payer: Option<SecretKey>, senders: &[Sender], plan: &
             }
         }
         if balance < needed {
-            return Err(Failure::no(format!("the faucet gave {balance}, and {needed} are needed"))
-                .next("name an account that pays with --key, or send less"));
+            return Err(Failure::no(format!("the faucet provided {balance}, but {needed} are needed"))
+                .next("specify a paying account with --key, or reduce the load"));
         }
     }
     Ok(())
@@ -176,7 +176,7 @@ async fn deploy(senders: &[Sender], count: u32) -> Result<Vec<Address>, Failure>
     }
     for ((_, id), sender) in contracts.iter().zip(senders.iter().cycle()) {
         if let Some(problem) = sender.receipt(*id).await?.error {
-            return Err(Failure::no(format!("a contract can't be deployed: {problem}")));
+            return Err(Failure::no(format!("cannot deploy a contract: {problem}")));
         }
     }
     Ok(contracts.into_iter().map(|(contract, _)| contract).collect())

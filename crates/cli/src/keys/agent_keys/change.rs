@@ -16,16 +16,16 @@ use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::{Agent, AgentRef, parse_agent_name};
 use crate::terminal::output;
 
-/// One key at the server.
+/// A registered key.
 #[derive(Debug, Args)]
 pub(crate) struct KeyArgs {
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, alias = "tenant-id", value_name = "UUID")]
     tenant: Option<TenantId>,
-    /// The agent that has the key: its id, or its name on this machine
+    /// The id or local name of the agent that owns the key
     #[arg(long, alias = "agent-id", value_name = "AGENT", value_parser = AgentRef::parse)]
     agent: AgentRef,
-    /// The key's number among the agent's keys
+    /// The key id, unique per agent
     #[arg(long, value_name = "N")]
     key_id: u32,
 }
@@ -41,34 +41,34 @@ impl KeyArgs {
 /// `bowline keys rotate`.
 #[derive(Debug, Args)]
 pub(crate) struct RotateOptions {
-    /// The tenant; the remembered one if left out
+    /// The tenant [default: the saved tenant]
     #[arg(long, alias = "tenant-id", value_name = "UUID")]
     tenant: Option<TenantId>,
-    /// Make the next key of this agent of this machine, and sign with it from then on
+    /// Generate this local agent's next key, and sign with it from now on
     #[arg(long, value_name = "NAME", value_parser = parse_agent_name, conflicts_with_all = ["agent", "public_key", "proof"])]
     name: Option<String>,
     /// The agent that gets the key
     #[arg(long, alias = "agent-id", value_name = "UUID", required_unless_present = "name")]
     agent: Option<AgentId>,
-    /// The new key's id; the next one if left out
+    /// The new key's id [default: the next id]
     #[arg(long, value_name = "N")]
     new_key_id: Option<u32>,
     /// The new Ed25519 public key, 32 bytes of hex
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex, required_unless_present = "name")]
     public_key: Option<AgentPublicKey>,
-    /// The new key's signature that it is for this rotation, 64 bytes of hex; docs/wire.md says over what
+    /// The new key's proof of possession for this rotation: a 64-byte signature in hex; see docs/wire.md
     #[arg(long, value_name = "HEX", value_parser = Signature::parse_hex)]
     proof: Option<Signature>,
-    /// The time that the proof names, as it was signed
+    /// The proof's timestamp, exactly as signed
     #[arg(long, value_name = "TIME", requires = "proof")]
     proof_time: Option<String>,
-    /// Retire only this older key; all that are in use if left out
+    /// Retire only this older key [default: all keys in use]
     #[arg(long, value_name = "N")]
     old_key_id: Option<u32>,
-    /// Seconds for which the older keys stay valid; an hour if left out
+    /// The grace period for the older keys, in seconds [default: one hour]
     #[arg(long, value_name = "SECONDS", conflicts_with = "revoke_old")]
     overlap_secs: Option<u64>,
-    /// Revoke the older keys at once
+    /// Revoke the older keys immediately
     #[arg(long)]
     revoke_old: bool,
     /// The reason, if they are revoked
@@ -81,10 +81,10 @@ pub(crate) struct RotateOptions {
 pub(crate) struct ValidityOptions {
     #[command(flatten)]
     key: KeyArgs,
-    /// The first moment, RFC 3339, or `none` for no bound
+    /// The start of the validity period (RFC 3339), or `none` for no limit
     #[arg(long, value_name = "TIME", value_parser = parse_bound, required_unless_present = "valid_to")]
     valid_from: Option<Bound>,
-    /// The last moment, RFC 3339, or `none` for no bound
+    /// The end of the validity period (RFC 3339), or `none` for no limit
     #[arg(long, value_name = "TIME", value_parser = parse_bound)]
     valid_to: Option<Bound>,
 }
@@ -108,7 +108,7 @@ fn parse_bound(text: &str) -> Result<Bound, String> {
 pub(crate) struct RevokeOptions {
     #[command(flatten)]
     key: KeyArgs,
-    /// The reason, for the list of keys
+    /// The reason, shown in the key list
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -177,8 +177,9 @@ pub(super) async fn rotate(context: &Context, mut options: RotateOptions) -> Out
     context.refuse_curl()?;
     let path = Agent::path(context.data(), &name);
     let Some(agent) = Agent::load(&path)? else {
-        return Err(Failure::usage(format!("there is no agent {name}: {} is missing", path.display()))
-            .next("make it with `bowline keys generate`, or name the agent with --agent and --public-key"));
+        return Err(Failure::usage(format!("there is no agent {name}: {} is missing", path.display())).next(
+            "create it with `bowline keys generate`, or specify the agent with --agent and --public-key",
+        ));
     };
     let next: SecretKey = Agent::next_key(&path, &agent)?;
     let entry = (context.tenant(options.tenant)?, agent.agent_id, options.new_key_id);
@@ -187,7 +188,7 @@ pub(super) async fn rotate(context: &Context, mut options: RotateOptions) -> Out
     let text = context.client()?.text(&call).await?;
     let answer: answers::Rotated = answers::parse(&text)?;
     Agent { agent_id: agent.agent_id, key_id: answer.key_id, key: next }.replace(&path)?;
-    output::talk(&format!("{} holds key {} from now on", path.display(), answer.key_id));
+    output::talk(&format!("{} now holds key {}", path.display(), answer.key_id));
     report(context, &text)
 }
 

@@ -36,7 +36,7 @@ Example: copy a stream to another server:
 pub(crate) struct Options {
     #[command(flatten)]
     export: export::Options,
-    /// Events in one request at most
+    /// Maximum number of events per request
     #[arg(long, value_name = "COUNT", default_value_t = 500)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=BATCH_EVENTS_MAX))]
     batch: u64,
@@ -46,8 +46,8 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     let path = options.export.file();
     if path == Path::new("-") {
-        return Err(Failure::usage("an import reads its file twice, which standard input can't")
-            .next("write the export to a file and give its name"));
+        return Err(Failure::usage("an import reads its file twice, so it cannot use standard input")
+            .next("write the export to a file and pass the file name"));
     }
     let (report, _) = tokio::task::block_in_place(|| export::check(context, &options.export))?;
     let events = output::counted(report.event_count, "event", "events");
@@ -158,6 +158,6 @@ impl ExportReader {
 fn changed(line: u64, problem: &str) -> Item {
     Item::Broken(
         Failure::usage(format!("the file changed while it was imported: line {line}: {problem}"))
-            .next("import it again when it is whole"),
+            .next("import it again when it is complete"),
     )
 }

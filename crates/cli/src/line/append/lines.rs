@@ -103,7 +103,7 @@ pub(crate) fn interpret(text: &str, number: u64, defaults: &Defaults) -> Result<
         }
         if let Some(missing) = shape.missing().filter(|_| !defaults.are_payloads) {
             return Err(format!(
-                "it has event_type and payload but no {missing}: add that, or say with --event-type that the whole line is a payload"
+                "it has event_type and payload but no {missing}: add that, or pass --event-type to treat the whole line as a payload"
             ));
         }
     }
@@ -191,7 +191,9 @@ fn entity_id(payload: &str, field: &str) -> Result<String, String> {
     let fields: HashMap<Cow<'_, str>, &RawValue> = match payload.starts_with('{') {
         true => serde_json::from_str(payload).map_err(not_json)?,
         false => {
-            return Err(format!("the payload is no object, so it has no field `{field}` for the entity id"));
+            return Err(format!(
+                "the payload is not an object, so it has no field `{field}` for the entity id"
+            ));
         }
     };
     let raw =
@@ -259,7 +261,7 @@ mod tests {
         let meant = Defaults { are_payloads: true, ..defaults(None) };
         assert_eq!(&*interpret(nearly, 7, &meant).unwrap().payload, nearly);
         assert!(read(r#"{"a":1"#).is_err() && read("{} {}").is_err());
-        assert_eq!(read("{oops").unwrap_err(), "not usable as JSON: key must be a string, at column 2");
+        assert_eq!(read("{oops").unwrap_err(), "invalid JSON: key must be a string, at column 2");
     }
 
     #[test]

@@ -21,11 +21,11 @@ const PAGE: u64 = 1_000;
 /// `bowline commitments check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckOptions {
-    /// Only these commitments; all of the stream if left out
+    /// Only these commitments [default: all in the stream]
     batch_id: Vec<BatchId>,
     #[command(flatten)]
     stream: StreamArgs,
-    /// Commitments of every stream that the key may see
+    /// Check every stream that the API key can read
     #[arg(long, conflicts_with_all = ["batch_id", "tenant", "store"])]
     all: bool,
 }
@@ -33,15 +33,15 @@ pub(crate) struct CheckOptions {
 /// `bowline commitments correct`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The wrong commitment stays, marked; the correction covers the same events at the end of the chain."
+    after_help = "The old commitment is kept and marked; the correction covers the same events at the chain's end."
 )]
 pub(crate) struct CorrectOptions {
-    /// The wrong commitment
+    /// The incorrect commitment
     batch_id: BatchId,
     /// The reason, for readers of the chain
     #[arg(long, value_name = "TEXT")]
     reason: String,
-    /// Correct it even if it is right
+    /// Create a correction even if the commitment is valid
     #[arg(long)]
     force: bool,
 }
@@ -107,7 +107,7 @@ fn report(context: &Context, wrong: &[Checked], corrected: u64, count: usize) ->
             _ => format!("; {} replaced", output::counted(corrected, "wrong one is", "wrong ones are")),
         };
         let checked = output::counted(count as u64, "commitment", "commitments");
-        return output::line(&format!("{checked} checked: right{replaced}"));
+        return output::line(&format!("{checked} checked: valid{replaced}"));
     }
     let rows = wrong.iter().map(|one| {
         let range = output::range(one.sequence_start, one.sequence_end);

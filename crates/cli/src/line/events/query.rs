@@ -28,26 +28,27 @@ const COLUMNS: [&str; 4] = ["sequence_number", "time", "event_id", "event_type"]
 
 /// `bowline events query`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-    bowline events query --chain 84532 --where 'score<50,tag1=quality' --by hour\n  \
-    bowline events query --where 'total>=100' --csv total,currency > orders.csv\n\n\
-    The time of a chain's event is that of its block, and of any other event the one at which it got its number.")]
+#[command(
+    after_help = "Examples:\n  bowline events query --chain 84532 --where 'score<50,tag1=quality' --by hour\n  bowline events query \
+ --where 'total>=100' --csv total,currency > orders.csv\n\nChain events use their block's time; other events use the \
+ time at which they were sequenced."
+)]
 pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
-    /// The events of that EVM chain
+    /// Query the events of this EVM chain
     #[arg(long, value_name = "CHAIN_ID", conflicts_with_all = ["tenant", "store"])]
     chain: Option<u64>,
-    /// Only of this event type
+    /// Only events of this type
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
-    /// Conditions on fields of the payload, with commas between them: =, !=, <, <=, >, >=, and ~ for a part of a text
+    /// Comma-separated conditions on payload fields: =, !=, <, <=, >, >=, or ~ for a substring
     #[arg(long = "where", value_name = "CONDITIONS")]
     filter: Option<FieldFilter>,
-    /// Only events of that time or later, as 2025-01-30T12:00:00Z
+    /// Only events at or after this time, such as 2025-01-30T12:00:00Z
     #[arg(long, value_name = "TIME")]
     since: Option<Timestamp>,
-    /// Only events before that time
+    /// Only events before this time
     #[arg(long, value_name = "TIME")]
     until: Option<Timestamp>,
     /// First sequence number
@@ -56,20 +57,20 @@ pub(crate) struct Options {
     /// Last sequence number
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
-    /// Count the events of each span; those that the chain took back do not count
+    /// Count events per interval, excluding retracted ones
     #[arg(long, value_enum, conflicts_with = "csv")]
     by: Option<Span>,
-    /// Print CSV with these fields of the payload as further columns
+    /// Print CSV with these payload fields as additional columns
     #[arg(long, value_name = "FIELDS", value_delimiter = ',')]
     csv: Option<Vec<String>>,
 }
 
-/// A span of time, in UTC.
+/// A time interval, in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Span {
-    /// From the full hour
+    /// Starting on the hour
     Hour,
-    /// From midnight
+    /// Starting at midnight
     Day,
 }
 
@@ -222,7 +223,7 @@ impl<'o> Results<'o> {
     fn finish(self) -> Result<(), Failure> {
         let counts = self.counts.into_iter().filter(|(_, count)| *count > 0);
         match (self.options.by, self.is_json) {
-            (None, _) if self.printed == 0 => output::talk("no event fits"),
+            (None, _) if self.printed == 0 => output::talk("no matching events"),
             (None, _) => {}
             (Some(_), true) => {
                 let spans: Vec<Value> =

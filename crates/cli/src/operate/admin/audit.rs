@@ -30,10 +30,10 @@ pub(super) struct EventsOptions {
     /// Rows read at a time
     #[arg(long, value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch_size: u32,
-    /// Most rows to examine
+    /// Maximum number of rows to examine
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Accepted for compatibility: nothing is changed in any case
+    /// Accepted for compatibility: this command never changes data
     #[arg(long)]
     dry_run: bool,
     /// Accepted for compatibility: there is nothing to force
@@ -46,7 +46,7 @@ pub(super) struct EventsOptions {
 pub(super) struct RootsOptions {
     #[command(flatten)]
     streams: StreamsArgs,
-    /// Accepted for compatibility: nothing is changed in any case
+    /// Accepted for compatibility: this command never changes data
     #[arg(long)]
     dry_run: bool,
     /// Accepted for compatibility: a commitment is never overwritten
@@ -98,7 +98,7 @@ pub(super) async fn events(database: &DatabaseArgs, direct: &DirectStore, option
         output::line(&answer.to_string())?;
     } else {
         output::line(&format!(
-            "{} looked at: {} plain, {} encrypted by their agents for their recipients, {} removed",
+            "{} checked: {} plain, {} encrypted by their agents for their recipients, {} removed",
             output::counted(looked, "event", "events"),
             found.plain,
             found.encrypted,
@@ -172,9 +172,9 @@ pub(super) async fn no_proofs(database: &DatabaseArgs, direct: &DirectStore, tab
             Ok(Exit::Done)
         }
         Some(_) => Err(Failure::no(format!(
-            "the database has a table {table}, which this sequencer neither made nor reads"
+            "the database has a table {table}, which this sequencer did not create and does not read"
         ))
-        .next("re-encrypt it with the tool of the sequencer that made it")),
+        .next("re-encrypt it with the tool of the sequencer that created it")),
     }
 }
 
@@ -190,15 +190,15 @@ pub(super) async fn state_roots(
         output::line(&answer.to_string())?;
     } else {
         let commitments = output::counted(looked, "commitment", "commitments");
-        output::line(&format!("{commitments} looked at, {} wrong", wrong.len()))?;
+        output::line(&format!("{commitments} checked, {} wrong", wrong.len()))?;
         if wrong.is_empty() {
-            output::line("nothing to backfill: every root was computed again and equals the stored one")?;
+            output::line("nothing to backfill: every recomputed root matches the stored one")?;
         }
     }
     match wrong.is_empty() {
         true => Ok(Exit::Done),
-        false => Err(Failure::no(format!("commitments that don't fit: {}", wrong.join("; "))).next(
-            "never delete or overwrite one, others hold its root; see `bowline doctor --check commitments`",
+        false => Err(Failure::no(format!("inconsistent commitments: {}", wrong.join("; "))).next(
+            "never delete or overwrite a commitment, because others hold its root; see `bowline doctor --check commitments`",
         )),
     }
 }

@@ -29,16 +29,16 @@ Exit 0: a block has the anchor; 1: it is committed, and not in a block yet, whic
 pub(super) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
-    /// First sequence number; the one after the last commitment if left out
+    /// First sequence number [default: the one after the last commitment]
     #[arg(long, value_name = "SEQ")]
     sequence_start: Option<u64>,
-    /// Last sequence number; the head if left out, but no more than --max-events
+    /// Last sequence number [default: the head, limited by --max-events]
     #[arg(long, value_name = "SEQ")]
     sequence_end: Option<u64>,
-    /// Events of the commitment at most
+    /// Maximum number of events in the commitment
     #[arg(long, value_name = "COUNT", default_value_t = 1_024, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     max_events: u64,
-    /// Seconds to wait for a block that has the anchor
+    /// Seconds to wait for the anchor to be included in a block
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(0..=3_600))]
     wait_secs: u64,
 }
@@ -90,7 +90,7 @@ impl Anchors {
         let held = direct.store.lease(LEASE).await?.filter(|lease| lease.expires_at > SystemClock.now());
         if let Some(lease) = held {
             output::talk(&format!(
-                "process {} anchors for this database: it is woken, and waited for",
+                "process {} anchors for this database; notifying it and waiting",
                 lease.holder
             ));
         }
@@ -175,7 +175,7 @@ fn report(
         Ok(anchored) => Ok(conclude(anchored.progress)),
         Err(error) => {
             output::talk(&format!(
-                "{}: the commitment is made and valid, and not anchored: {error}",
+                "{}: the commitment was created and is valid, but is not anchored: {error}",
                 error.code()
             ));
             if let Some((_, fix)) = error.advice() {
@@ -190,11 +190,11 @@ fn conclude(progress: Progress) -> Exit {
     match progress {
         Progress::AlreadyAnchored | Progress::Anchored => Exit::Done,
         Progress::Mined => {
-            output::talk("a block has it; whichever process anchors next marks it when it is final");
+            output::talk("included in a block; the next anchoring process will mark it once it is final");
             Exit::Done
         }
         Progress::Sent | Progress::Pending => {
-            output::talk("no block has it yet; whichever process anchors next goes on with it");
+            output::talk("not in a block yet; the next anchoring process will continue with it");
             output::talk("next: see `bowline anchors status`, or run this again with the same range");
             Exit::No
         }

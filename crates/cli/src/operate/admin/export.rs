@@ -32,13 +32,13 @@ pub(super) struct Options {
     /// First sequence number
     #[arg(long, value_name = "SEQ", default_value_t = 1)]
     from: u64,
-    /// Last sequence number; the head if left out
+    /// Last sequence number [default: the head]
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
-    /// Write to this file; standard output if left out
+    /// Write to this file [default: standard output]
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// One array, or an event a line
+    /// A single array, or one event per line
     #[arg(long, value_enum, default_value = "json")]
     format: Format,
 }

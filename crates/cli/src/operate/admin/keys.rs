@@ -46,7 +46,7 @@ pub(super) struct ListOptions {
     /// The tenant
     #[arg(long, value_name = "UUID")]
     tenant_id: TenantId,
-    /// Only of this agent
+    /// Only this agent's keys
     #[arg(long, value_name = "UUID")]
     agent_id: Option<AgentId>,
 }
@@ -71,7 +71,7 @@ pub(super) async fn rotate(database: &DatabaseArgs, direct: &DirectStore, option
     let registered = direct.store.register_agent_key(key).await.map_err(store_failed)?;
     let told = match registered {
         RegisterKey::Created => "registered",
-        RegisterKey::Unchanged => "registered already",
+        RegisterKey::Unchanged => "already registered",
         RegisterKey::Conflict => return Err(conflict(&options)),
         RegisterKey::Revoked => return Err(revoked(&options)),
     };
@@ -111,7 +111,7 @@ async fn revoke_and_register(
         RotatedKey::Revoked(_) => return Err(revoked(&options)),
         RotatedKey::Outdated(_) | RotatedKey::UnknownOld(_) => {
             return Err(Failure::no(format!("agent {agent_id} has a newer key than {new_key_id}"))
-                .next("take the next id and a new key; `list-agent-keys` shows those that are used"));
+                .next("use the next id and a new key; `list-agent-keys` shows the ids in use"));
         }
     };
     let retired: Vec<u32> = retired.iter().map(|key| key.key_id).collect();
@@ -132,12 +132,12 @@ async fn revoke_and_register(
 }
 
 fn conflict(options: &RotateOptions) -> Failure {
-    Failure::no(format!("agent {} has another key {}", options.agent_id, options.new_key_id))
-        .next("take the next id; `list-agent-keys` shows those that are used")
+    Failure::no(format!("agent {} already has a different key {}", options.agent_id, options.new_key_id))
+        .next("use the next id; `list-agent-keys` shows the ids in use")
 }
 
 fn revoked(options: &RotateOptions) -> Failure {
-    Failure::no(format!("this key of agent {} was revoked", options.agent_id)).next("make a new key")
+    Failure::no(format!("this key of agent {} was revoked", options.agent_id)).next("generate a new key")
 }
 
 pub(super) async fn list(database: &DatabaseArgs, direct: &DirectStore, options: ListOptions) -> Outcome {

@@ -19,13 +19,13 @@ use crate::verify::store::StorePlace;
 /// `bowline backup create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The store is the one of the settings (--config, DATABASE_URL, --data) unless --database-url names another. Nodes
-go on writing: the backup is of one moment. The files of the agents and the chain come from the data folder, through
-the node that uses it. The store is never migrated. Only with --include-keys can a lost machine be brought back whole.")]
+Backs up the configured store (--config, DATABASE_URL, --data) unless --database-url specifies another. Nodes can
+keep writing: the backup is a point-in-time snapshot. Agent and chain files come from the data folder, through the
+node that uses it. The store is never migrated. Fully restoring a lost machine requires --include-keys.")]
 pub(crate) struct Options {
     #[command(flatten)]
     destination: DestinationArgs,
-    /// A PostgreSQL database instead of the settings' store
+    /// A PostgreSQL database to use instead of the configured store
     #[arg(long, value_name = "URL")]
     database_url: Option<String>,
     /// Include the data folder's secrets: the sequencer's key and the administrator's
@@ -39,8 +39,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         StorePlace::find(context, &options.destination.settings, None::<PathBuf>, options.database_url)?;
     let source = match place {
         StorePlace::File(path) if !path.is_file() => {
-            return Err(Failure::usage(format!("there is no store: {} is no file", shown(&path)))
-                .next("name the data folder with --data, or a database with --database-url"));
+            return Err(Failure::usage(format!("there is no store: {} is not a file", shown(&path)))
+                .next("specify the data folder with --data, or a database with --database-url"));
         }
         StorePlace::File(path) => BackupSource::Sqlite(path),
         StorePlace::Database(url) => BackupSource::Postgres(url),
@@ -71,8 +71,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         (
             "keys",
             match keys.as_slice() {
-                [] => "not included: --include-keys takes sequencer.key and admin.key along".to_owned(),
-                keys => format!("{}: keep this backup as secret as they are", keys.join(", ")),
+                [] => "not included: --include-keys adds sequencer.key and admin.key".to_owned(),
+                keys => format!("{}: keep this backup as secret as the keys", keys.join(", ")),
             },
         ),
     ];

@@ -23,7 +23,7 @@ pub(crate) struct ListOptions {
 /// `bowline backup prune`.
 #[derive(Debug, Args)]
 pub(crate) struct PruneOptions {
-    /// How many backups stay; at least one
+    /// Number of backups to keep; at least one
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: u32,
     #[command(flatten)]

@@ -21,22 +21,22 @@ use crate::terminal::output;
 use crate::verify::store::{print_findings, warn};
 
 /// The operator's task if revocations could not be carried over.
-const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline api-keys list`, and revoke them again with \
-     `bowline keys revoke` and `bowline api-keys revoke` before clients come back";
+const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline api-keys list`, and revoke them again with `bowline keys revoke` \
+ and `bowline api-keys revoke` before clients reconnect";
 
 /// `bowline backup restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Nodes must be stopped. The backup is read, unpacked beside the store and checked before anything is put in its
-place, at once and for good; so are the files of the agents and the chain. With --replace the old store stays under the name
-that is printed at the end, and keys that were revoked in it stay revoked.")]
+Nodes must be stopped. The backup is read, unpacked next to the store and verified, then moved into place
+atomically and durably; so are the agent and chain files. With --replace, the old store is kept under the name
+printed at the end, and keys that were revoked in it stay revoked.")]
 pub(crate) struct Options {
     /// The backup [default: the newest]
     #[arg(value_parser = parse_id)]
     id: Option<BackupId>,
     #[command(flatten)]
     destination: DestinationArgs,
-    /// A PostgreSQL database instead of the settings' store
+    /// A PostgreSQL database to use instead of the configured store
     #[arg(long, value_name = "URL")]
     database_url: Option<String>,
     /// Set the existing store aside
@@ -95,7 +95,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     #[cfg(feature = "agents")]
     if bowline_coordinator::standby::is_stopped(&config.data) {
         output::talk(
-            "next: `cluster start --verify` founds a new cluster from this node, and rebuilds the other members",
+            "next: `cluster start --verify` bootstraps a new cluster from this node, and rebuilds the other members",
         );
     }
     reported
@@ -126,7 +126,7 @@ fn report(context: &Context, restored: Restored) -> Outcome {
     };
     let absent = restored.manifest.parts.iter().filter(|mark| mark.absent.is_some());
     let parts: Vec<(&str, String)> = absent
-        .map(|mark| (mark.part.as_str(), format!("{}; what is there stays", mark.told())))
+        .map(|mark| (mark.part.as_str(), format!("{}; existing files are kept", mark.told())))
         .chain(restored.parts.iter().map(|placed| (placed.part.as_str(), place_text(placed))))
         .collect();
     let fields = [
@@ -137,7 +137,7 @@ fn report(context: &Context, restored: Restored) -> Outcome {
         (
             "keys",
             match restored.keys.as_slice() {
-                [] => "none placed: the folder's own stay, or the node makes new ones".to_owned(),
+                [] => "none restored: existing keys are kept, or the node generates new ones".to_owned(),
                 keys => keys.join(", "),
             },
         ),
@@ -162,7 +162,7 @@ fn report(context: &Context, restored: Restored) -> Outcome {
 fn place_text(placed: &PlacedPart) -> String {
     match &placed.aside {
         None => "restored".to_owned(),
-        Some(aside) => format!("restored; the former files are in {aside}"),
+        Some(aside) => format!("restored; the previous files are in {aside}"),
     }
 }
 
@@ -175,7 +175,7 @@ fn key_ends_text(ends: &KeyEnds) -> String {
         KeyEnds::CarriedOver(EndedKeys { agent_keys_revoked, agent_keys_shortened, api_keys_revoked }) => {
             let agent_keys = |count: &u64| output::counted(*count, "agent key", "agent keys");
             format!(
-                "carried over: {} and {} revoked, {} with an earlier end",
+                "carried over: {} and {} revoked, {} with an earlier expiry",
                 agent_keys(agent_keys_revoked),
                 output::counted(*api_keys_revoked, "API key", "API keys"),
                 agent_keys(agent_keys_shortened)

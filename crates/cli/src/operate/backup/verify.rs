@@ -27,13 +27,13 @@ pub(crate) struct Options {
     id: Option<BackupId>,
     #[command(flatten)]
     destination: DestinationArgs,
-    /// A PostgreSQL database to load the backup into; nothing stays in it
+    /// A scratch PostgreSQL database to load the backup into; it is left unchanged
     #[arg(long, value_name = "URL")]
     scratch_database_url: Option<String>,
-    /// A folder with room for an unpacked SQLite file [default: the system's temporary one]
+    /// A folder with space for the unpacked SQLite file [default: the system's temporary folder]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
-    /// Skip the signatures
+    /// Skip signature verification
     #[arg(long)]
     quick: bool,
 }
@@ -71,7 +71,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         match &verified.audit {
             Some(report) => store::print_report(report, scope)?,
             None => output::line(
-                "the rows were counted, the store in them was not opened: see --scratch-database-url",
+                "the rows were counted, but the store was not opened: see --scratch-database-url",
             )?,
         }
     }
@@ -81,7 +81,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             "the backup is intact, but a subsystem cannot start from it alone",
         )
         .next("create a backup with this release, from the data folder of the node that runs the subsystem")),
-        false => Err(Failure::no("the backup is intact, and what is in it has faults")
+        false => Err(Failure::no("the backup is intact, but its data has integrity errors")
             .next("use another backup: `bowline backup list`")),
     }
 }

@@ -62,7 +62,7 @@ pub(super) async fn line(
     };
     let backup = match &options.backups {
         Some(place) => backups::newest(place).await,
-        None => Err("no place of backups is named: give --backups PLACE".to_owned()),
+        None => Err("no backup destination specified: pass --backups PLACE".to_owned()),
     };
     let now = SystemClock.now();
     let line = LineFacts {
@@ -120,7 +120,7 @@ impl Answers for Outside {
 async fn value(client: &Client, path: &[&str]) -> Fact<Value> {
     match get(client, path).await? {
         (200, text, _) => {
-            parse_foreign(text.as_bytes()).map_err(|error| format!("it is not understood: {error}"))
+            parse_foreign(text.as_bytes()).map_err(|error| format!("cannot parse the response: {error}"))
         }
         (status, ..) => Err(refusal(&format!("/{}", path.join("/")), status)),
     }
@@ -129,12 +129,12 @@ async fn value(client: &Client, path: &[&str]) -> Fact<Value> {
 /// The same as a type.
 async fn typed<T: DeserializeOwned>(client: &Client, path: &[&str]) -> Fact<T> {
     let value = value(client, path).await?;
-    serde_json::from_value(value).map_err(|error| format!("it is not understood: {error}"))
+    serde_json::from_value(value).map_err(|error| format!("cannot parse the response: {error}"))
 }
 
 /// The fact, if it is there within [`ANSWER_TIME_MAX`].
 async fn in_time<T>(asked: impl Future<Output = Fact<T>>) -> Fact<T> {
-    let late = |_| Err(format!("the node does not answer within {} s", ANSWER_TIME_MAX.as_secs()));
+    let late = |_| Err(format!("the node did not respond within {} s", ANSWER_TIME_MAX.as_secs()));
     tokio::time::timeout(ANSWER_TIME_MAX, asked).await.unwrap_or_else(late)
 }
 
@@ -157,11 +157,11 @@ async fn health(client: &Client) -> (Fact<Answer>, Fact<ClockOffset>) {
     let body = json_value(&text).unwrap_or_default();
     let told: Option<Timestamp> = body["timestamp"].as_str().and_then(|text| text.parse().ok());
     let clock = told.map(|told| ClockOffset::of(told, asked, answered));
-    let says = body["status"].as_str().unwrap_or("not the JSON of a node").to_owned();
+    let says = body["status"].as_str().unwrap_or("not a node's JSON response").to_owned();
     let obstacle = (status != 200 || says != "healthy").then_some(Obstacle::NotANode);
     (
         Ok(Answer { status, says, obstacle, took_ms }),
-        clock.ok_or_else(|| "the node does not tell its time".to_owned()),
+        clock.ok_or_else(|| "the node does not report its time".to_owned()),
     )
 }
 
@@ -212,9 +212,9 @@ async fn figures(context: &Context, client: &Client, options: &Options) -> Resul
 fn refusal(path: &str, status: u16) -> String {
     match status {
         401 | 403 => {
-            format!("{path} answers {status}: give an administrator's key with --api-key or BOWLINE_API_KEY")
+            format!("{path} returned {status}: pass an administrator's key with --api-key or BOWLINE_API_KEY")
         }
-        status => format!("{path} answers {status}"),
+        status => format!("{path} returned {status}"),
     }
 }
 
@@ -247,12 +247,12 @@ async fn inspector(
         return connected.map_err(|error| error.to_string());
     }
     if node.as_ref().is_ok_and(|node| node.store.engine == EngineKind::Postgres) {
-        return Err("the node's line is in PostgreSQL: give --database-url or DATABASE_URL".to_owned());
+        return Err("the node's line is in PostgreSQL: set --database-url or DATABASE_URL".to_owned());
     }
     let file = DataFolder::database_in(context.data());
     if !context.is_local() || !file.is_file() {
         let place = file.display();
-        return Err(format!("there is no {place} on this machine: give --data or --database-url"));
+        return Err(format!("there is no {place} on this machine: pass --data or --database-url"));
     }
     SqliteInspector::open(&file, bowline_node::schema()).await.map_err(|error| error.to_string())
 }

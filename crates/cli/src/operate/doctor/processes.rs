@@ -16,7 +16,7 @@ pub(super) struct ProcessFacts {
 }
 
 pub(super) const CHECKS: &[Check<ProcessFacts>] =
-    &[Check { name: "processes", about: "a process of each role runs", judge: processes }];
+    &[Check { name: "processes", about: "every role has a running process", judge: processes }];
 
 /// The roles that only a system with a Casper network, a chain of contracts or agents needs; their own checks judge
 /// them.
@@ -36,7 +36,7 @@ pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
     };
     let status = look.answers.node(&["status"]).await;
     let asked = status.and_then(|status| {
-        let roles = status["roles"].as_array().ok_or("the node does not tell its roles")?;
+        let roles = status["roles"].as_array().ok_or("the node does not report its roles")?;
         Ok(roles.iter().filter_map(|role| role.as_str().map(str::to_owned)).collect())
     });
     bowline_part::run(CHECKS, &ProcessFacts { connected, asked }, look)
@@ -68,7 +68,7 @@ fn processes(facts: &ProcessFacts) -> Finding {
     };
     let missing: Vec<Role> = needed().into_iter().filter(|role| !runs(role)).collect();
     let finding = match missing.first() {
-        None => Finding::ok("a process of each role runs"),
+        None => Finding::ok("every role has a running process"),
         // `caxton server start` runs these two roles, and needs no other process.
         Some(_) if asked == ["gateway", "agents"] && missing.len() + 1 == needed().len() => {
             Finding::nothing("this system only hosts agents; no process runs triggers")
@@ -78,7 +78,9 @@ fn processes(facts: &ProcessFacts) -> Finding {
             let name = first.application_name;
             Finding::fail(
                 format!("no process has the role {}", words.join(", ")),
-                format!("docker compose up -d {name} (systemctl start bowline-{name}), and the others alike"),
+                format!(
+                    "docker compose up -d {name} (systemctl start bowline-{name}), and likewise for the other roles"
+                ),
             )
         }
     };

@@ -11,7 +11,7 @@ use bowline_store::{Diagnostics, OverdueFollower, StoreError};
 use bowline_types::Timestamp;
 
 pub(super) const CHECKS: &[Check<Fact<Vec<OverdueFollower>>>] =
-    &[Check { name: "progress", about: "followers advance while events wait for them", judge: progress }];
+    &[Check { name: "progress", about: "followers make progress on pending events", judge: progress }];
 
 const OVERDUE_SECS: i64 = 60;
 const OBSERVATION_TIME: Duration = Duration::from_secs(3);

@@ -27,7 +27,7 @@ pub(super) fn frame(server: &str, earlier: &Sample, now: &Sample) -> Vec<String>
                 node.streams.as_ref().into_iter().flat_map(|streams| stream_lines(streams, before, secs)),
             );
         }
-        None => lines.push("streams     need the key of an administrator of every tenant".to_owned()),
+        None => lines.push("streams     require an administrator's key for all tenants".to_owned()),
     }
     lines.extend(part_lines(now));
     lines.truncate(LINES_MAX);
@@ -51,7 +51,7 @@ fn figures(figures: &Figures, secs: f64) -> [String; 2] {
             rate(figures.rate_limited, secs)
         ),
         format!(
-            "latency     ingest {}, store {} (median, 99 %)",
+            "latency     ingest {}, store {} (median, p99)",
             spread(&figures.ingest_seconds),
             spread(&figures.append_seconds)
         ),
@@ -71,7 +71,7 @@ fn node_lines(node: &NodeFacts) -> [String; 3] {
     };
     [
         format!(
-            "queue       {} of {} events wait; {} of {} connections to the store in use",
+            "queue       {} of {} events waiting; {} of {} store connections in use",
             node.queue.pending_events, node.queue.pending_events_max, node.pool.active, node.pool.max
         ),
         format!(
@@ -127,14 +127,14 @@ fn part_lines(now: &Sample) -> Vec<String> {
         let [waiting, running, dead, open] =
             ["waiting", "running", "dead", "breakers_open"].map(|name| number(&jobs[name]));
         lines.push(format!(
-            "deliveries  {waiting} wait, {running} under way, {dead} dead; breakers not closed: {open}"
+            "deliveries  {waiting} waiting, {running} in flight, {dead} dead; breakers not closed: {open}"
         ));
     }
     let anchors = now.node.as_ref().and_then(|node| node.parts.get("anchors"));
     if let Some(anchors) = anchors.filter(|anchors| anchors["configured"] == true) {
         let trouble = anchors["trouble"].as_str().unwrap_or_default();
         let [pending, under_way] = ["pending", "under_way"].map(|name| number(&anchors[name]));
-        lines.push(format!("anchors     {pending} pending, {under_way} under way {trouble}"));
+        lines.push(format!("anchors     {pending} pending, {under_way} in flight {trouble}"));
     }
     lines
 }
@@ -190,7 +190,7 @@ mod tests {
         let lines = frame("http://127.0.0.1:8080", &sample(0, 10), &sample(2, 31));
         assert!(lines.len() <= LINES_MAX && lines.iter().all(|line| line.chars().count() <= LINE_CHARS_MAX));
         let text = lines.join("\n");
-        for part in ["up 1 h 1 min", "10.5/s received", "block 7, 2 behind", "deliveries  3 wait"] {
+        for part in ["up 1 h 1 min", "10.5/s received", "block 7, 2 behind", "deliveries  3 waiting"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

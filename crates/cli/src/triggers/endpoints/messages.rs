@@ -19,16 +19,16 @@ const PROBLEM_CHARS_MAX: usize = 60;
 pub(crate) struct ListOptions {
     #[command(flatten)]
     one: One,
-    /// Only in that state: waiting, running, succeeded, dead, cancelled or parked
+    /// Only in this state: waiting, running, succeeded, dead, cancelled or parked
     #[arg(long, value_name = "WORD")]
     state: Option<String>,
-    /// Only those made at that time or later, as 2025-01-30T12:00:00Z
+    /// Only messages created at or after this time, such as 2025-01-30T12:00:00Z
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Messages at most, 1 to 100
+    /// Maximum number of messages, 1 to 100
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Start after the end of the list before
+    /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
@@ -38,13 +38,13 @@ pub(crate) struct ListOptions {
 pub(crate) struct ReplayOptions {
     #[command(flatten)]
     one: One,
-    /// Messages that were made at that time or later, as 2025-01-30T12:00:00Z
+    /// Replay messages created at or after this time, such as 2025-01-30T12:00:00Z
     #[arg(long, value_name = "TIME")]
     since: String,
-    /// Only those made before that time
+    /// Only messages created before this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Also those that were delivered, and not only dead ones
+    /// Include delivered messages as well as dead ones
     #[arg(long)]
     delivered: bool,
 }
@@ -53,7 +53,7 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Outcome {
     let Some(page) = options.page(context, "messages").await? else { return Ok(Exit::Done) };
     let found: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
     if found.is_empty() {
-        output::talk("there are no such messages");
+        output::talk("no matching messages");
         return Ok(Exit::Done);
     }
     let rows = found.iter().map(|message| {
@@ -74,7 +74,7 @@ pub(super) async fn attempts(context: &Context, options: ListOptions) -> Outcome
     let Some(page) = options.page(context, "attempts").await? else { return Ok(Exit::Done) };
     let found: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
     if found.is_empty() {
-        output::talk("there are no attempts at such messages");
+        output::talk("no matching delivery attempts");
     } else {
         let rows = found.iter().map(|attempt| {
             let said = ["error_message", "response_data"].iter().find_map(|name| attempt[*name].as_str());
@@ -121,9 +121,9 @@ pub(super) async fn replay(context: &Context, options: ReplayOptions) -> Outcome
         output::line(&json!({ "replayed": replayed, "count": count }).to_string())?;
         return Ok(Exit::Done);
     }
-    output::line(&output::counted(count as u64, "message is sent once more", "messages are sent once more"))?;
+    output::line(&output::counted(count as u64, "message will be resent", "messages will be resent"))?;
     if count > 0 {
-        output::talk("next: `bowline queue drain` waits until they have ended");
+        output::talk("next: `bowline queue drain` waits until they have finished");
     }
     Ok(Exit::Done)
 }

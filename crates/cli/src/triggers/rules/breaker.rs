@@ -15,16 +15,16 @@ use crate::terminal::output;
 pub(crate) struct Options {
     #[command(flatten)]
     one: One,
-    /// Close it and forget its failures
+    /// Close the breaker and reset its failure count
     #[arg(long, conflicts_with_all = ["failures", "recovery_secs", "half_open"])]
     reset: bool,
-    /// Failures in a row that open it, 1 to 1000
+    /// Consecutive failures that open the breaker, 1 to 1000
     #[arg(long, value_name = "COUNT")]
     failures: Option<u32>,
-    /// Seconds until it is tried again, 60 to 604800
+    /// Seconds before an open breaker allows a retry, 60 to 604800
     #[arg(long, value_name = "SECONDS")]
     recovery_secs: Option<u32>,
-    /// Deliveries that probe it, 1 to 10
+    /// Number of probe deliveries, 1 to 10
     #[arg(long, value_name = "COUNT")]
     half_open: Option<u32>,
 }
@@ -62,7 +62,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     ])?;
     if breaker["state"] == "open" {
         output::talk(
-            "next: `bowline deliveries list --state dead` says why; fix the receiver, then --reset or wait",
+            "next: `bowline deliveries list --state dead` shows the cause; fix the receiver, then --reset or wait",
         );
     }
     Ok(Exit::Done)

@@ -21,10 +21,10 @@ pub(crate) struct Options {
     /// Only enabled triggers, or with `false` disabled ones
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     enabled: Option<bool>,
-    /// Only of that chain
+    /// Only triggers for this chain
     #[arg(long, value_name = "ID")]
     chain: Option<u64>,
-    /// Triggers at most, 1 to 100
+    /// Maximum number of triggers, 1 to 100
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
     /// The cursor that the previous page printed, or a number of items to skip
@@ -85,7 +85,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     }
     let page: Page = answers::parse(&text)?;
     if page.data.is_empty() {
-        output::talk("there are no such triggers; `bowline triggers create -f FILE` makes one");
+        output::talk("no matching triggers; create one with `bowline triggers create -f FILE`");
         return Ok(Exit::Done);
     }
     let rows = page.data.iter().map(|trigger| {

@@ -34,7 +34,7 @@ struct WhichEvent {
     /// The event's id
     #[arg(long, value_name = "UUID")]
     event: Option<EventId>,
-    /// A made-up event: its payload as a JSON file
+    /// A JSON file with the payload of a test event
     #[arg(long, value_name = "FILE")]
     event_file: Option<PathBuf>,
 }
@@ -57,13 +57,13 @@ pub(crate) struct BacktestOptions {
     which: Which,
     #[command(flatten)]
     organization: OrganizationArgs,
-    /// Only events of that time or later, as 2025-01-30T12:00:00Z
+    /// Only events at or after this time, such as 2025-01-30T12:00:00Z
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only events before that time
+    /// Only events before this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Most events to examine
+    /// Maximum number of events to examine
     #[arg(long, value_name = "COUNT")]
     events: Option<u64>,
     /// Firings to list
@@ -79,10 +79,10 @@ pub(crate) struct BacktestOptions {
 pub(crate) struct TestOptions {
     #[command(flatten)]
     one: One,
-    /// Only that action
+    /// Run only this action
     #[arg(long, value_name = "UUID")]
     action: Option<Uuid>,
-    /// A made-up event: its payload as a JSON file
+    /// A JSON file with the payload of a test event
     #[arg(long, value_name = "FILE")]
     event_file: Option<PathBuf>,
 }
@@ -113,7 +113,7 @@ impl Which {
                 }
                 call_for_one(context, organization, call).await
             }
-            (None, None) => Err(Failure::usage("name a trigger by its id, or give one with --file")),
+            (None, None) => Err(Failure::usage("specify a trigger by id or with --file")),
         }
     }
 }
@@ -203,17 +203,17 @@ pub(super) async fn backtest(context: &Context, options: BacktestOptions) -> Out
     let found = &answer["data"];
     let mut fields = vec![
         ("would have fired", output::counted(found["count"].as_u64().unwrap_or(0), "time", "times")),
-        ("events looked at", cell(&found["events_looked_at"])),
+        ("events examined", cell(&found["events_looked_at"])),
     ];
     if found["retracted"].as_u64().unwrap_or(0) > 0 {
-        fields.push(("on events taken back", cell(&found["retracted"])));
+        fields.push(("on retracted events", cell(&found["retracted"])));
     }
     if found["first"].is_string() {
         fields.push(("first", cell(&found["first"])));
         fields.push(("last", cell(&found["last"])));
         fields.push((
             "when",
-            format!("{}  a bar is {} s", cell(&found["sparkline"]), cell(&found["bucket_secs"])),
+            format!("{}  {} s per bar", cell(&found["sparkline"]), cell(&found["bucket_secs"])),
         ));
     }
     output::fields(fields)?;
@@ -231,7 +231,7 @@ pub(super) async fn backtest(context: &Context, options: BacktestOptions) -> Out
         );
     }
     if let Some(cursor) = found["cursor"].as_str() {
-        output::talk(&format!("there are more events; go on with --cursor {cursor}"));
+        output::talk(&format!("there are more events; continue with --cursor {cursor}"));
     }
     Ok(Exit::Done)
 }

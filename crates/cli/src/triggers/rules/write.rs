@@ -19,7 +19,7 @@ The file is JSON:
   {\"name\": \"low scores\", \"chain_id\": 84532, \"registry\": \"reputation\",
    \"conditions\": [{\"condition_type\": \"score_threshold\", \"field\": \"score\", \"operator\": \"<\", \"value\": 50}],
    \"actions\": [{\"action_type\": \"rest\", \"config\": {\"url\": \"https://example.org/hook\"}}]}
-`bowline triggers dry-run -f FILE --event ID` tries it out before it is there.")]
+`bowline triggers dry-run -f FILE --event ID` tests it before you create it.")]
 pub(crate) struct CreateOptions {
     #[command(flatten)]
     file: FileArgs,
@@ -34,7 +34,7 @@ pub(crate) struct UpdateOptions {
     one: One,
     #[command(flatten)]
     file: FileArgs,
-    /// Only if it still has that revision
+    /// Only if the trigger is still at this revision
     #[arg(long, value_name = "NUMBER")]
     if_revision: Option<u64>,
 }
@@ -78,8 +78,8 @@ pub(super) async fn update(context: &Context, options: UpdateOptions) -> Outcome
     let answer: Value = answers::parse(&text)?;
     let waiting = answer["data"]["waiting_deliveries"].as_u64().unwrap_or(0);
     if waiting > 0 && !context.is_json() {
-        let waiting = output::counted(waiting, "delivery waits", "deliveries wait");
-        output::line(&format!("{waiting}, to be sent as the trigger is now"))?;
+        let waiting = output::counted(waiting, "delivery is waiting", "deliveries are waiting");
+        output::line(&format!("{waiting} and will use the updated trigger"))?;
     }
     Ok(Exit::Done)
 }
@@ -106,7 +106,7 @@ pub(super) async fn switch(context: &Context, one: One, enabled: bool) -> Outcom
         output::line(&text)?;
     } else if enabled {
         output::line(&format!(
-            "trigger {id} is enabled: it is matched from now on, and parked deliveries go on"
+            "trigger {id} is enabled: it matches events from now on, and parked deliveries resume"
         ))?;
     } else {
         let answer: Value = answers::parse(&text)?;

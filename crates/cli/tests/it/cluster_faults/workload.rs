@@ -94,7 +94,10 @@ impl Workload {
                 .as_array()
                 .unwrap()
             {
-                assert_eq!(letter["problem"], "the process ended twice while it was handled", "{letter}");
+                assert_eq!(
+                    letter["problem"], "the process terminated twice while handling this message",
+                    "{letter}"
+                );
                 team.change("agent-letters/replay", json!({ "message_ids": [letter["message_id"]] })).await;
                 team.until_idle(&ledger).await;
             }

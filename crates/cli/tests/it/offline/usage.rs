@@ -18,7 +18,7 @@ fn wrong_usage_is_2_and_no_server_is_3_with_a_next_step() {
     assert_eq!(run(&["head", "--tenant", "x"]).code, Some(2));
     let ran = run(&["tail"]);
     assert_eq!(ran.code, Some(2));
-    assert!(ran.stderr.contains("no stream is named"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("no stream is specified"), "{}", ran.stderr);
 
     for command in [&["head"][..], &["tail", "--tenant", ID, "--store", ID], &["keys", "sequencer"]] {
         let ran = run(command);
@@ -36,7 +36,7 @@ fn append_without_a_server_keeps_its_agent_and_stream() {
     let run = || bowline(folder.path(), &["--url", &closed_url(), "append", "lines"]);
     let (first, second) = (run(), run());
     assert_eq!((first.code, second.code), (Some(3), Some(3)));
-    assert!(first.stderr.contains("made agent") && !second.stderr.contains("made agent"));
+    assert!(first.stderr.contains("created agent") && !second.stderr.contains("created agent"));
     let stream = |text: &str| text.lines().find(|line| line.starts_with("appending to")).map(str::to_owned);
     assert!(stream(&first.stderr).is_some());
     assert_eq!(stream(&first.stderr), stream(&second.stderr));

@@ -62,7 +62,7 @@ fn a_foreign_key_a_cut_file_and_no_file_have_their_own_endings() {
     evidence.write("cut.ndjson", &text[..text.len() / 2]);
     let ran = evidence.run(&["verify", "export", "cut.ndjson"]);
     assert_eq!(ran.code, Some(1));
-    assert!(ran.stderr.contains("cut off") && ran.stderr.contains("next: "), "{}", ran.stderr);
+    assert!(ran.stderr.contains("truncated") && ran.stderr.contains("next: "), "{}", ran.stderr);
 
     assert_eq!(evidence.run(&["verify", "export", "missing.ndjson"]).code, Some(2));
 }
@@ -80,7 +80,7 @@ fn a_proof_holds_for_its_event_and_the_given_root() {
         ran.stdout
     );
     let ran = evidence.run(&["verify", "proof", "proof.json", "--root", &root]);
-    assert!(ran.stdout.contains("nothing is proven of an event"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("no event was verified"), "{}", ran.stdout);
 
     let other = root.replace(&root[2..6], if &root[2..6] == "0000" { "1111" } else { "0000" });
     assert_eq!(evidence.run(&["verify", "proof", "proof.json", "--root", &other]).code, Some(1));

@@ -34,7 +34,7 @@ fn iso(value: &Value) -> Result<Value, Error> {
     let seconds = i64::try_from(value.clone()).ok().and_then(|seconds| seconds.checked_mul(1_000_000));
     let moment = seconds
         .map(Timestamp::from_micros)
-        .ok_or_else(|| Error::new(ErrorKind::InvalidOperation, "iso takes seconds since 1970"))?;
+        .ok_or_else(|| Error::new(ErrorKind::InvalidOperation, "iso expects a Unix time in seconds"))?;
     Ok(Value::from(moment.to_string()))
 }
 
@@ -53,7 +53,7 @@ fn tojson(value: &Value, indent: Option<Value>, named: Kwargs) -> Result<Value, 
         },
     };
     if indented_bytes(value, spaces, OUTPUT_BYTES_MAX + 1) > OUTPUT_BYTES_MAX {
-        let problem = format!("tojson would make more than {OUTPUT_BYTES_MAX} bytes");
+        let problem = format!("tojson would produce more than {OUTPUT_BYTES_MAX} bytes");
         return Err(Error::new(ErrorKind::InvalidOperation, problem));
     }
     filters::tojson(value, indent, Kwargs::from_iter(std::iter::empty::<(&str, Value)>()))

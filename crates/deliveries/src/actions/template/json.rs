@@ -132,7 +132,7 @@ impl TemplateReader {
         self.leaves += 1;
         if depth > DEPTH_MAX || self.leaves > LEAVES_MAX {
             if self.problems.is_empty() {
-                let problem = format!("deeper than {DEPTH_MAX} levels, or of more than {LEAVES_MAX} values");
+                let problem = format!("has more than {DEPTH_MAX} levels or more than {LEAVES_MAX} values");
                 self.refuse(path, problem);
             }
             return JsonTemplate::Fixed(Value::Null);

@@ -60,8 +60,9 @@ impl<'a> Rendering<'a> {
         let made =
             1_usize.checked_shl(cost.doublings).map_or(usize::MAX, |factor| named.saturating_mul(factor));
         if made > EXPRESSION_OUTPUT_BYTES_MAX {
-            let problem =
-                format!("an expression may come to more than {EXPRESSION_OUTPUT_BYTES_MAX} bytes on its way");
+            let problem = format!(
+                "an expression's intermediate result could be more than {EXPRESSION_OUTPUT_BYTES_MAX} bytes"
+            );
             return Err(TemplateError(problem));
         }
         self.charge_work(made.saturating_mul(cost.steps))?;
@@ -91,7 +92,7 @@ impl<'a> Rendering<'a> {
                 Ok(())
             }
             None => {
-                let problem = "its expressions read too much: name fewer and smaller values";
+                let problem = "its expressions read too much data: use fewer or smaller values";
                 Err(TemplateError(problem.to_owned()))
             }
         }

@@ -100,9 +100,10 @@ impl Session {
         let mut stream = BufReader::new(Box::new(stream) as Box<dyn Connection>);
         let line = read_line(&mut stream).await?;
         let greeting = line.strip_prefix("INFO ").and_then(|text| serde_json::from_str(text).ok());
-        let greeting: Greeting = greeting.ok_or_else(|| refused("no NATS server answers there"))?;
+        let greeting: Greeting =
+            greeting.ok_or_else(|| refused("no NATS server responds at this address"))?;
         if !greeting.headers {
-            return Err(refused("the server takes no headers: it must be NATS 2.2 or newer"));
+            return Err(refused("the server does not support headers: NATS 2.2 or newer is required"));
         }
         Ok(Self { stream, greeting, is_secure: false })
     }
@@ -115,7 +116,7 @@ impl Session {
         let Greeting { tls_required, tls_available, .. } = self.greeting;
         if is_wanted && !(tls_required || tls_available) {
             return Err(refused(
-                "the server has no TLS, which an address with tls://, or a certificate, asks for",
+                "the server does not support TLS, which a tls:// URL or a certificate requires",
             ));
         }
         Ok(is_wanted || tls_required)
@@ -128,13 +129,13 @@ impl Session {
     pub(super) async fn secured(self, trust: Arc<ClientConfig>, host: &str) -> Result<Self, Failure> {
         // It would count as said under TLS, and anyone on the way may have said it.
         if !self.stream.buffer().is_empty() {
-            return Err(refused("the server said more than its greeting before TLS began"));
+            return Err(refused("the server sent unexpected data before the TLS handshake"));
         }
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(|error| refused(&error.to_string()))?;
         let stream = TlsConnector::from(trust).connect(name, self.stream.into_inner()).await;
         let stream =
-            stream.map_err(|error| Failure::passing(FailureCode::Connect, format!("no TLS: {error}")))?;
+            stream.map_err(|error| Failure::passing(FailureCode::Connect, format!("TLS failed: {error}")))?;
         Ok(Self { stream: BufReader::new(Box::new(stream)), greeting: self.greeting, is_secure: true })
     }
 
@@ -186,7 +187,7 @@ impl Session {
             }
         };
         if status.split(' ').nth(1) == Some(NO_RESPONDERS) {
-            let problem = format!("no stream takes messages of the subject {}", message.subject);
+            let problem = format!("no stream accepts messages on the subject {}", message.subject);
             return Err(Failure::passing(FailureCode::Nats, problem));
         }
         let answer = snippet(&body).unwrap_or_default();
@@ -198,12 +199,12 @@ impl Session {
                 };
                 Err(Failure::new(
                     FailureCode::Nats,
-                    format!("the stream answers {code}: {description}"),
+                    format!("the stream returned {code}: {description}"),
                     fault,
                 ))
             }
             Ok(Stored { seq: Some(_), error: None }) => Ok(answer),
-            _ => Err(refused("what answered is no stream")),
+            _ => Err(refused("the response did not come from a stream")),
         }
     }
 
@@ -214,7 +215,8 @@ impl Session {
             format!("NATS/1.0\r\nNats-Msg-Id: {message_id}\r\nBowline-Event-Id: {event_id}\r\n\r\n");
         let bytes = headers.len() + body.len();
         if bytes > self.greeting.max_payload {
-            let problem = format!("it has {bytes} bytes, and the server takes {}", self.greeting.max_payload);
+            let problem =
+                format!("the message has {bytes} bytes; the server's limit is {}", self.greeting.max_payload);
             return Err(Failure::of_event(FailureCode::Nats, problem));
         }
         let mut begin = String::new();
@@ -258,7 +260,7 @@ impl Session {
                     // Sizes end the line: that of the headers, if there are any, and that of all.
                     let mut sizes = words.rev().map_while(|word| word.parse::<usize>().ok());
                     let bytes = sizes.next().filter(|bytes| *bytes <= ANSWER_BYTES_MAX);
-                    let bytes = bytes.ok_or_else(|| lost("the server's answer is too long"))?;
+                    let bytes = bytes.ok_or_else(|| lost("the server's response is too long"))?;
                     let headers = if operation == "HMSG" { sizes.next().unwrap_or_default() } else { 0 };
                     return self.message(headers.min(bytes), bytes).await;
                 }
@@ -285,7 +287,7 @@ async fn read_line(stream: &mut BufReader<Box<dyn Connection>>) -> Result<String
     let read = stream.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await;
     read.map_err(|error| lost(&error.to_string()))?;
     if !line.ends_with(b"\n") {
-        return Err(lost("the server ended the connection, or a line without an end"));
+        return Err(lost("the server closed the connection or sent an unterminated line"));
     }
     Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
 }
@@ -309,7 +311,7 @@ fn refusal(text: &str) -> Failure {
     } else {
         Fault::Passing { retry_after: None }
     };
-    Failure::new(FailureCode::Nats, format!("the server answers {text}"), fault)
+    Failure::new(FailureCode::Nats, format!("the server returned {text}"), fault)
 }
 
 #[cfg(test)]

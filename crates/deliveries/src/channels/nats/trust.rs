@@ -38,10 +38,10 @@ pub(super) fn of_certificate(text: &str) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(text.as_bytes()) {
         let certificate = certificate.map_err(|error| format!("can't be read as PEM: {error}"))?;
-        roots.add(certificate).map_err(|error| format!("has a certificate that is none: {error}"))?;
+        roots.add(certificate).map_err(|error| format!("contains an invalid certificate: {error}"))?;
     }
     if roots.is_empty() {
-        return Err("has no certificate: take the text of a PEM file".to_owned());
+        return Err("contains no certificate: provide the contents of a PEM file".to_owned());
     }
     Ok(trust_in(roots))
 }

@@ -54,7 +54,7 @@ pub(crate) fn job(row: &PgRow) -> sqlx::Result<JobRecord> {
     };
     Ok(JobRecord {
         job,
-        state: JobState::parse(state).ok_or_else(|| corrupt("state", "not a state of a job"))?,
+        state: JobState::parse(state).ok_or_else(|| corrupt("state", "invalid job state"))?,
         tag: unsigned(row, "tag")?,
         attempts: count(row, "attempts")?,
         attempts_before: count(row, "attempts_before")?,
@@ -90,7 +90,7 @@ pub(crate) fn attempt(row: &PgRow) -> sqlx::Result<AttemptRecord> {
 
 /// A kind of owners.
 pub(crate) fn kind(row: &PgRow, column: &str) -> sqlx::Result<OwnerKind> {
-    OwnerKind::parse(row.try_get(column)?).ok_or_else(|| corrupt(column, "not a kind of owners"))
+    OwnerKind::parse(row.try_get(column)?).ok_or_else(|| corrupt(column, "invalid owner kind"))
 }
 
 /// The columns of a breaker but its key, which [`breaker`] reads.
@@ -101,7 +101,7 @@ pub(crate) fn breaker(row: &PgRow, key: BreakerKey) -> sqlx::Result<BreakerRecor
     let state: &str = row.try_get("state")?;
     Ok(BreakerRecord {
         key,
-        state: BreakerState::parse(state).ok_or_else(|| corrupt("state", "not a state of a breaker"))?,
+        state: BreakerState::parse(state).ok_or_else(|| corrupt("state", "invalid breaker state"))?,
         failure_count: count(row, "failure_count")?,
         last_failure_at: optional_moment(row, "last_failure_at")?,
         last_success_at: optional_moment(row, "last_success_at")?,

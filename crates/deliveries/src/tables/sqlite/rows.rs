@@ -47,7 +47,7 @@ pub(crate) fn job(row: &Row<'_>) -> rusqlite::Result<JobRecord> {
     };
     Ok(JobRecord {
         job,
-        state: JobState::parse(&state).ok_or_else(|| no_word(12, "not a state of a job"))?,
+        state: JobState::parse(&state).ok_or_else(|| no_word(12, "invalid job state"))?,
         tag: unsigned(row, 13)?,
         attempts: row.get(14)?,
         attempts_before: row.get(15)?,
@@ -90,7 +90,7 @@ pub(crate) fn breaker(row: &Row<'_>, key: BreakerKey) -> rusqlite::Result<Breake
     let state: String = row.get(2)?;
     Ok(BreakerRecord {
         key,
-        state: BreakerState::parse(&state).ok_or_else(|| no_word(2, "not a state of a breaker"))?,
+        state: BreakerState::parse(&state).ok_or_else(|| no_word(2, "invalid breaker state"))?,
         failure_count: row.get(3)?,
         last_failure_at: optional_moment(row, 4)?,
         last_success_at: optional_moment(row, 10)?,
@@ -107,13 +107,13 @@ pub(crate) fn breaker(row: &Row<'_>, key: BreakerKey) -> rusqlite::Result<Breake
 /// The key of an owner's breaker: its id, which operators see and write as text, and its kind.
 pub(crate) fn owner_key(row: &Row<'_>) -> rusqlite::Result<BreakerKey> {
     let text: String = row.get(0)?;
-    let id = Uuid::parse_str(&text).map_err(|_| no_word(0, "not the id of an owner"))?;
+    let id = Uuid::parse_str(&text).map_err(|_| no_word(0, "invalid owner ID"))?;
     Ok(BreakerKey::Owner(JobOwner { kind: kind(row, 1)?, id }))
 }
 
 pub(crate) fn kind(row: &Row<'_>, column: usize) -> rusqlite::Result<OwnerKind> {
     let word: String = row.get(column)?;
-    OwnerKind::parse(&word).ok_or_else(|| no_word(column, "not a kind of owners"))
+    OwnerKind::parse(&word).ok_or_else(|| no_word(column, "invalid owner kind"))
 }
 
 /// That a job fits a filter, with its parameters: conditions for those of its parts that are given, so that the planner

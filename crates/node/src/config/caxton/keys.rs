@@ -33,16 +33,13 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
     ("coordination.partition", "the majority always continues, and a minority runs no agents"),
     ("node", "certificates are set in `security.cluster.mtls` and `security.api.tls`"),
     ("upgrade_strategy", "nodes are upgraded one at a time; see `cluster.upgrade` and --canary-duration"),
-    (
-        "security.audit",
-        "the audit log is in the store, and nothing is taken out of it: see `caxton audit query`",
-    ),
-    ("backup", "a node makes no backups by itself: let a timer run `caxton backup create`"),
+    ("security.audit", "the audit log is kept in the store and is never pruned: see `caxton audit query`"),
+    ("backup", "a node does not schedule backups: run `caxton backup create` from a timer"),
     ("health_checks", "`caxton server status` and `bowline doctor` check a node"),
-    ("messaging", "the manifest of an agent has its limits, in `resources`"),
-    ("runtime", "the manifest of an agent has its limits, in `resources`"),
+    ("messaging", "an agent's limits are set in its manifest, under `resources`"),
+    ("runtime", "an agent's limits are set in its manifest, under `resources`"),
     ("observability", "logs go to stderr, and --log-level sets their level"),
-    ("capabilities", "what an agent can do is known as soon as it is deployed"),
+    ("capabilities", "an agent's capabilities are known as soon as it is deployed"),
 ];
 
 /// A setting of the file.
@@ -221,7 +218,7 @@ pub(super) const KEYS: &[Key] = &[
     key("security.agents.sandbox_enforcement", "", |_, value| only(value, "strict")),
     key("security.audit.enabled", "", |_, value| match switch(value)? {
         true => Ok(()),
-        false => Err("what changes agents is always in the audit log".to_owned()),
+        false => Err("changes to agents are always recorded in the audit log".to_owned()),
     }),
     key("backup.destinations", "backup.destination", destination),
 ];
@@ -229,10 +226,10 @@ pub(super) const KEYS: &[Key] = &[
 fn methods(draft: &mut Draft, value: &Value) -> Result<(), String> {
     let methods = texts(value)?;
     if let Some(odd) = methods.iter().find(|method| !["api_key", "jwt"].contains(&method.as_str())) {
-        return Err(format!("there is no method `{odd}`: take api_key and jwt"));
+        return Err(format!("unknown method `{odd}`; expected api_key or jwt"));
     }
     if !methods.iter().any(|method| method == "api_key") {
-        return Err("API keys are always taken: name api_key, too".to_owned());
+        return Err("API keys are always accepted: include api_key".to_owned());
     }
     if !methods.iter().any(|method| method == "jwt") {
         draft.config.api.auth.jwt_secret = None;
@@ -243,7 +240,7 @@ fn methods(draft: &mut Draft, value: &Value) -> Result<(), String> {
 /// The one place of backups: a folder, a bucket's address, or a table with `path`, or with `bucket` and `region`.
 fn destination(draft: &mut Draft, value: &Value) -> Result<(), String> {
     let places = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-    let [place] = places else { return Err("backups go to one place: keep one".to_owned()) };
+    let [place] = places else { return Err("only one backup destination is supported".to_owned()) };
     let member = |name: &str| place[name].as_str();
     let backup = &mut draft.config.backup;
     match (place.as_str().or(member("path")), member("bucket")) {
@@ -262,7 +259,7 @@ fn refused(value: &Value, expected: &str) -> String {
 }
 
 fn text(value: &Value) -> Result<String, String> {
-    value.as_str().map(str::to_owned).ok_or_else(|| refused(value, "a text"))
+    value.as_str().map(str::to_owned).ok_or_else(|| refused(value, "a string"))
 }
 
 /// Any value as text, since variables expand to text.

@@ -158,7 +158,7 @@ fn what_does_not_fit_is_named_with_its_path() {
     assert_eq!(message("api:\n  prot: 1\n"), "unknown setting `api.prot`; did you mean `api.port`?");
     assert_eq!(
         message("api.port: 1\n"),
-        "setting `api.port`: a file nests its settings: write `api: {port: …}`"
+        "setting `api.port`: settings in a file must be nested: write `api: {port: …}`"
     );
     assert!(message("api:\n  port: yes\n").contains("api.port"));
     let strict = load("yaml", "", &[("DB_MIGRATE_ON_STARTUP", "False")]).unwrap_err().to_string();

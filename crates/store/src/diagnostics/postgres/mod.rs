@@ -124,7 +124,7 @@ async fn diagnose(connection: &mut PgConnection, known: &Schema, scope: Scope) -
         counter_locks: seen(counter_locks(connection).await),
         busiest_tenants: seen(busiest_tenants(connection, scope.events_per_stream).await),
         sources: seen(actions::sources(connection).await),
-        damage: Err("the server's files are the server's to check: `pg_amcheck` reads them".to_owned()),
+        damage: Err("use `pg_amcheck` to check the database server's files".to_owned()),
     }
 }
 

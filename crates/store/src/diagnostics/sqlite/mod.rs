@@ -158,7 +158,7 @@ impl Seeing {
         match self.damage.take() {
             Some(damage) => Ok(Some(damage)),
             None if scope.pages => damage(connection).map_err(|error| refuse(&error).to_string()),
-            None => Err("the file is read as a whole with --deep".to_owned()),
+            None => Err("use --deep to check the whole file".to_owned()),
         }
     }
 }

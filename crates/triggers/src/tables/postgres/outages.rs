@@ -153,7 +153,7 @@ fn endpoint(row: &PgRow) -> sqlx::Result<DisabledEndpoint> {
         endpoint_id: row.try_get("trigger_id")?,
         tenant_id: TenantId::new(row.try_get("tenant_id")?),
         name: row.try_get("name")?,
-        reason: OutageReason::parse(reason).ok_or_else(|| corrupt("reason", "not a reason"))?,
+        reason: OutageReason::parse(reason).ok_or_else(|| corrupt("reason", "invalid reason"))?,
         disabled_at: moment(row, "disabled_at")?,
         failing_since: failing_since.map(Timestamp::from_chrono),
     })

@@ -137,7 +137,7 @@ fn list(
 
 fn endpoint(row: &Row<'_>) -> rusqlite::Result<DisabledEndpoint> {
     let reason: String = row.get(3)?;
-    let no_reason = || rusqlite::Error::FromSqlConversionFailure(3, Type::Text, "not a reason".into());
+    let no_reason = || rusqlite::Error::FromSqlConversionFailure(3, Type::Text, "invalid reason".into());
     Ok(DisabledEndpoint {
         endpoint_id: Uuid::from_bytes(fixed(row, 0)?),
         tenant_id: TenantId::from_bytes(fixed(row, 1)?),

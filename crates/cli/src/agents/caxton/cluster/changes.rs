@@ -36,7 +36,7 @@ pub(in crate::agents::caxton) enum Command {
         /// The node [default: this one]
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
-        /// The time for its agents to move
+        /// How long to wait for its agents to move
         #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
         drain_timeout: Duration,
     },
@@ -51,7 +51,7 @@ pub(in crate::agents::caxton) enum Command {
     },
     /// Release messages that `detect-partition --resolve-strategy manual` holds
     ResolvePartition {
-        /// The side whose state counts; a minority commits nothing
+        /// The side whose state is kept; a minority commits nothing
         #[arg(long = "prefer", value_name = "SIDE", value_parser = ["majority"])]
         _prefer: Option<String>,
     },
@@ -103,7 +103,7 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
             return report(
                 site,
                 &result,
-                vec!["The majority's state stands; connected nodes replay their queued messages".to_owned()],
+                vec!["The majority's state is kept; connected nodes replay their queued messages".to_owned()],
             );
         }
     };

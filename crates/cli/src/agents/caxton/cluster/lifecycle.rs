@@ -98,7 +98,7 @@ pub(super) async fn start(site: &Site<'_>, force: bool) -> Outcome {
     if !started.silent.is_empty() {
         site.api.warn(format!("no response from {}", started.silent.join(", ")));
         if started.founder.is_none() && started.silent.len() >= started.nodes.len() {
-            return Err(Failure::no("too few nodes run to form a majority")
+            return Err(Failure::no("too few nodes are running to form a majority")
                 .next("start the other nodes' processes, and repeat this command"));
         }
     }

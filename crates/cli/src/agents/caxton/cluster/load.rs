@@ -79,7 +79,7 @@ pub(super) async fn shed_load(site: &Site<'_>, percentage: u8) -> Outcome {
     let memory: u64 = chosen.iter().map(|agent| count(&agent["memory_bytes"])).sum();
     let suspended = output::counted(chosen.len() as u64, "agent", "agents");
     output::talk(&format!(
-        "{suspended} with {} suspended; `caxton agent resume` brings them back",
+        "{suspended} with {} suspended; resume them with `caxton agent resume`",
         size(memory)
     ));
     Ok(Exit::Done)

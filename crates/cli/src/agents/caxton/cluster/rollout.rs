@@ -46,7 +46,7 @@ enum Command {
     Status,
     /// Return the upgraded nodes to their previous version, or cancel a rolling restart
     Rollback {
-        /// Do not wait until it has finished
+        /// Do not wait for completion
         #[arg(long)]
         detach: bool,
     },

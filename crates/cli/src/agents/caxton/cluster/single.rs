@@ -151,7 +151,8 @@ pub(super) async fn verify(site: &Site<'_>, deep: bool, wanted: Option<String>) 
     }
     output::line(&format!("ERROR: {} state corruption detected", capitalized(&name)))?;
     print_report(&report, scope)?;
-    Err(Failure::no("the store has faults").next("bring a good one back with `caxton backup restore`"))
+    Err(Failure::no("the store has integrity errors")
+        .next("restore an intact backup with `caxton backup restore`"))
 }
 
 #[cfg(test)]

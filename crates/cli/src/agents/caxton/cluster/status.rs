@@ -161,7 +161,7 @@ pub(super) async fn watch(site: &Site<'_>) -> Outcome {
     loop {
         let page = match site.api.ask(get(&["cluster", "events"]).query("cursor", cursor.as_ref())).await {
             Err(failure) if failure.exit == Exit::Unreachable => {
-                site.api.warn("the node does not respond; retrying".to_owned());
+                site.api.warn("the node is not responding; retrying".to_owned());
                 tokio::time::sleep(POLL).await;
                 continue;
             }
