@@ -207,5 +207,5 @@ pub(super) async fn reward(port: Port, params: OfReward) -> Answered<Reward> {
 
 /// Refuses an empty answer: every node has this data.
 fn needed<T>(found: Option<T>) -> Result<T, Refusal> {
-    found.ok_or_else(|| Refusal::new(Code::NodeRequestFailed, "the node's answer is empty"))
+    found.ok_or_else(|| Refusal::new(Code::NodeRequestFailed, "the node's response is empty"))
 }

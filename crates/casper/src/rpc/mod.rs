@@ -187,7 +187,7 @@ impl<'a> Call<'a> {
         };
         match Method::named(&name) {
             Some(method) => Ok((method, name)),
-            None => Err(Refusal::new(Code::MethodNotFound, format!("{name:?} is no method"))),
+            None => Err(Refusal::new(Code::MethodNotFound, format!("{name:?} is not a known method"))),
         }
     }
 }

@@ -339,7 +339,7 @@ impl DictionaryId {
         let other = |wanted: &str, key: &str| {
             Refusal::new(
                 Code::FailedToParseQueryKey,
-                format!("{key:?} is no {wanted}: it has another prefix"),
+                format!("{key:?} is not a valid {wanted}: it has another prefix"),
             )
         };
         match self {

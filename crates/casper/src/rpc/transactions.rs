@@ -74,7 +74,7 @@ async fn execute(port: &Port, transaction: Transaction, invalid: Code) -> Answer
         }
     })?;
     let Some(execution_result) = executed else {
-        return Err(Refusal::new(Code::NodeRequestFailed, "the node's answer is empty"));
+        return Err(Refusal::new(Code::NodeRequestFailed, "the node's response is empty"));
     };
     check_speculation(&execution_result)?;
     Ok(Reply::now(Executed { execution_result }))

@@ -15,8 +15,7 @@ use super::budget::BUDGET_CREDITS_MIN;
 pub struct Config {
     /// Whether anchors, metadata and the operations of contracts are written to the network.
     pub enable_bridge: bool,
-    /// Addresses of the network's API, such as `https://mainnet.accumulatenetwork.io/v3`. They are asked in this order, each if the
-    /// ones before it do not answer.
+    /// URLs of the network's API, such as `https://mainnet.accumulatenetwork.io/v3`, in failover order.
     pub endpoints: Vec<Secret>,
     /// The key page that signs, such as `acc://accumen.acme/book/1`.
     pub key_page: Option<AccountUrl>,
@@ -30,12 +29,11 @@ pub struct Config {
     pub anchor_every_blocks: u64,
     /// Whether metadata of each successful transaction is written.
     pub write_metadata: bool,
-    /// Seconds that an endpoint may take to answer.
+    /// Request timeout in seconds.
     pub call_secs_max: u64,
-    /// Seconds that an endpoint which failed is left alone at first; five times as long at most.
+    /// Initial backoff in seconds for a failed endpoint; it grows to at most five times this.
     pub breaker_open_secs: u64,
-    /// Writes that may wait for the network. Once so many do, the bridge reads no further blocks until some are done; blocks are
-    /// made all the same.
+    /// Maximum pending writes. At the limit, the bridge stops reading blocks until writes complete; block production continues.
     pub outbox_max: usize,
     /// Finished writes of which the network's transaction ids are kept.
     pub history_max: u64,
@@ -58,9 +56,9 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StagerConfig {
-    /// Writes that are stored at once, without waiting.
+    /// Number of buffered writes that triggers an immediate flush to the outbox.
     pub batch_size: usize,
-    /// Milliseconds that a write waits at most before it is stored, and between two looks for new blocks.
+    /// Maximum milliseconds before a write is flushed to the outbox; also the poll interval for new blocks.
     pub flush_interval_ms: u64,
 }
 
@@ -68,15 +66,15 @@ pub struct StagerConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SubmitterConfig {
-    /// Writes under way at once. One key signs one after the other, so more workers wait for more confirmations.
+    /// Maximum writes in flight. Signing is serial, so more workers only overlap the waits for confirmation.
     pub workers: usize,
-    /// Refusals that may pass after which a write is given up, and becomes a dead letter.
+    /// Retryable rejections after which a write becomes a dead letter.
     pub attempts_max: u32,
-    /// Milliseconds until the second attempt; each further pause doubles, and is random by half.
+    /// Initial retry backoff in milliseconds; it doubles with each attempt, with 50% jitter.
     pub backoff_min_ms: u64,
-    /// Milliseconds of the longest pause.
+    /// Maximum retry backoff in milliseconds.
     pub backoff_max_ms: u64,
-    /// Seconds that a worker waits for a transaction to be executed before it turns to others.
+    /// Seconds that a worker waits for a confirmation before it moves on to another write.
     pub confirm_secs_max: u64,
 }
 
@@ -90,7 +88,7 @@ pub struct CreditsConfig {
     pub target: u64,
     /// The ACME token account that pays; `tokens` of the key page's identity if absent.
     pub funding_account: Option<AccountUrl>,
-    /// Seconds between two looks at the credits.
+    /// Poll interval for the credit balance, in seconds.
     pub check_secs: u64,
     /// Credits that this node may spend per UTC day; 0 is unlimited. Metadata waits for the next day once 50% are spent,
     /// contract operations at 80% and anchors at 100%.

@@ -48,7 +48,7 @@ pub(super) type RowKey = (u64, u8, u64);
 
 /// A text that names no row.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} names no row of the bridge: it looks like 12/operation/3/0, 12/metadata/0 or 12/anchor")]
+#[error("{0:?} is not a bridge write ID such as 12/operation/3/0, 12/metadata/0 or 12/anchor")]
 pub struct ParseRowError(String);
 
 /// A transaction that waits for the network.

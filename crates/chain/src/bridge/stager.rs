@@ -191,7 +191,7 @@ impl Stager {
         let found = self.content.rows(&committed, self.bridged_through(staged), &scopes);
         for (id, problem) in found.impossible {
             self.counts.impossible.fetch_add(1, Ordering::Relaxed);
-            self.counts.note(&format!("{id} can't be done: {problem}"));
+            self.counts.note(&format!("{id} was skipped: {problem}"));
         }
         if !found.rows.is_empty() {
             staged.since.get_or_insert_with(Instant::now);

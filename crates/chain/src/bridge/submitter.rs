@@ -356,7 +356,7 @@ impl Submitter {
     }
 
     async fn bury(&self, id: RowId, mut row: Row, problem: String) -> Result<(), StoreError> {
-        self.counts.problem(&format!("{id} is given up: {problem}"));
+        self.counts.problem(&format!("{id} became a dead letter: {problem}"));
         row.problem = problem;
         self.outbox.bury(id, &row).await
     }

@@ -124,7 +124,7 @@ fn call_active(run: &Arc<Run>, mut session: Session, frame: Frame, gas: u64) -> 
 /// Calls a function of this code in the name of a contract.
 fn execute(run: &Arc<Run>, mut session: Session, module: &Module, frame: Frame, gas: u64) -> Ended {
     if frame.entry.starts_with(RESERVED_PREFIX) {
-        let message = format!("{} is no function for calls", frame.entry);
+        let message = format!("{} is reserved and cannot be called", frame.entry);
         return Ended::at_once(session, Stop::failed(ChainCode::Validation, message));
     }
     if frame.value > 0 && !module.exports(PAYABLE) {
@@ -159,7 +159,7 @@ fn execute(run: &Arc<Run>, mut session: Session, module: &Module, frame: Frame, 
 /// The contract, if it may be called now.
 fn find(run: &Run, session: &mut Session, contract: &Address) -> Result<ContractRecord, Stop> {
     if session.stack.len() >= CALL_DEPTH_MAX {
-        let message = format!("more than {CALL_DEPTH_MAX} contracts would be under way at once");
+        let message = format!("the call would nest more than {CALL_DEPTH_MAX} contracts");
         return Err(Stop::failed(ChainCode::TransactionFailed, message));
     }
     let Some(record) = session.contract(run, contract).map_err(Stop::Fault)? else {

@@ -80,7 +80,7 @@ impl Executor {
             Err(Stop::Fault(fault)) => {
                 add(&self.counters.faults, 1);
                 tracing::error!(component = "execution", %contract, %fault, "Query failed on this node");
-                Err(Failure::new(ChainCode::Internal, "the node can't answer the query"))
+                Err(Failure::new(ChainCode::Internal, "the node cannot execute the query"))
             }
         }
     }

@@ -184,7 +184,7 @@ impl Action {
                 nonce: reader.bytes("nonce in bytes", ORIGINAL_NONCE_BYTES_MAX)?.to_vec(),
                 timestamp_ns: reader.i64()?,
             }),
-            other => Err(DecodeError::invalid("action", format_args!("{other} is no kind of action"))),
+            other => Err(DecodeError::invalid("action", format_args!("unknown action type {other}"))),
         }
     }
 }

@@ -49,7 +49,7 @@ impl FromStr for ChainId {
         let fits = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b".-_".contains(&b);
         if text.is_empty() || text.len() > CHAIN_ID_BYTES_MAX || !text.bytes().all(fits) {
             return Err(NameError(format!(
-                "{} is no chain id: 1 to {CHAIN_ID_BYTES_MAX} of a-z, 0-9, '.', '_' and '-'",
+                "{} is not a valid chain id: use 1 to {CHAIN_ID_BYTES_MAX} of a-z, 0-9, '.', '_' and '-'",
                 shown(text, CHAIN_ID_BYTES_MAX)
             )));
         }
@@ -84,7 +84,7 @@ impl FromStr for Namespace {
         let fits = |b: u8| b.is_ascii_alphanumeric() || b"-_~@+".contains(&b);
         if text.is_empty() || text.len() > NAMESPACE_BYTES_MAX || !text.bytes().all(fits) {
             return Err(NameError(format!(
-                "{} is no namespace: 1 to {NAMESPACE_BYTES_MAX} letters, digits and -_~@+, such as accumen",
+                "{} is not a valid namespace: use 1 to {NAMESPACE_BYTES_MAX} letters, digits and -_~@+, such as accumen",
                 shown(text, NAMESPACE_BYTES_MAX)
             )));
         }
@@ -112,7 +112,7 @@ impl FromStr for Address {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        let refuse = |problem: &str| Err(NameError(format!("{text:?} is no address: {problem}")));
+        let refuse = |problem: &str| Err(NameError(format!("{text:?} is not a valid address: {problem}")));
         if text.len() > ADDRESS_BYTES_MAX + 1 {
             // The text is not repeated: it may have any length.
             return Err(NameError(format!("an address has at most {ADDRESS_BYTES_MAX} bytes")));

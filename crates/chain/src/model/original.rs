@@ -61,7 +61,7 @@ pub fn decode_original(bytes: &[u8]) -> Result<Action, DecodeError> {
                 timestamp_ns.replace(number).is_none()
             }
             (name, _) => {
-                let name = name.unwrap_or("a key that is no text");
+                let name = name.unwrap_or("a map key is not a string");
                 return Err(DecodeError::invalid(
                     WHAT,
                     format_args!("{name} is unknown or has a wrong value"),
@@ -182,7 +182,7 @@ fn to_json(value: Cbor) -> Result<Value, DecodeError> {
             }
             Ok(Value::Object(object))
         }
-        _ => refuse("a byte string or a tag is no JSON value"),
+        _ => refuse("a byte string or a tag is not a JSON value"),
     }
 }
 

@@ -157,7 +157,7 @@ fn read_outcome(reader: &mut Reader<'_>) -> Result<Result<Vec<u8>, Failure>, Dec
     }
     let number = reader.i32()?;
     let code = ChainCode::of_number(number)
-        .ok_or_else(|| DecodeError::invalid("failure", format_args!("{number} is no code")))?;
+        .ok_or_else(|| DecodeError::invalid("failure", format_args!("unknown error code {number}")))?;
     let message = reader.text("message in bytes", FAILURE_MESSAGE_BYTES_MAX)?.to_owned();
     Ok(Err(Failure { code, message }))
 }
@@ -242,7 +242,7 @@ impl BridgeOperation {
                 account: Address::read(reader)?,
                 authority: Address::read(reader)?,
             }),
-            other => Err(DecodeError::invalid("operation", format_args!("{other} is no kind of operation"))),
+            other => Err(DecodeError::invalid("operation", format_args!("unknown operation type {other}"))),
         }
     }
 }

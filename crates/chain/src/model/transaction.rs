@@ -50,7 +50,7 @@ pub struct SignedTransaction {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
     /// The sender is no key that a signature proves anything with.
-    #[error("the sender is no usable key: {0}")]
+    #[error("the sender is not a valid key: {0}")]
     Sender(#[from] KeyError),
     /// The signature is not the sender's over this transaction.
     #[error("the signature is not the sender's over this transaction")]

@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             ("this node", "produces blocks".to_owned()),
             ("from block", (promotion.height + 1).to_string()),
             ("epoch", promotion.epoch.to_string()),
-            ("former sequencer", former),
+            ("previous sequencer", former),
         ])?;
         Ok(Exit::Done)
     })

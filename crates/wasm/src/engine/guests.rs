@@ -277,7 +277,7 @@ pub(super) fn define(
     use ValueType::I32;
     let number = |value: Option<Value>| match value {
         Some(Value::I32(number)) => Ok(number),
-        _ => Err(wasmtime::Error::msg("the host's answer has another type")),
+        _ => Err(wasmtime::Error::msg("the host function returned the wrong type")),
     };
     match (function.parameters, function.result) {
         ([I32, I32], Some(I32)) => {
