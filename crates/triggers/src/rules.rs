@@ -7,6 +7,7 @@
 mod bytes;
 mod compare;
 mod decimal;
+mod duration;
 mod event_types;
 mod explain;
 mod facts;

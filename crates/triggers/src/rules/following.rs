@@ -9,10 +9,11 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+use super::duration::{SPAN_PROBLEM, span};
 use super::field_cache::FieldCache;
 use super::fields;
 use super::node::Node;
-use super::parse::{NODES_MAX, SPAN_PROBLEM, compile_conditions, span};
+use super::parse::{NODES_MAX, compile_conditions};
 use super::size::trigger_bytes;
 use super::trigger::{Rule, registry};
 use crate::FieldProblem;

@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
+use super::duration::{SPAN_PROBLEM, span};
 use super::facts::number;
 use super::field_name::FieldName;
 use super::fields::{self, Kind};
@@ -38,12 +39,6 @@ const WINDOW_SIZE_MAX: u64 = 10_000;
 
 /// Events that a rate is compared with at most.
 const RATE_MAX: u64 = 10_000;
-
-/// Seconds that a rate looks back at most.
-const WINDOW_SECS_MAX: i64 = 30 * 24 * 60 * 60;
-
-/// What a span of time may be.
-pub(super) const SPAN_PROBLEM: &str = "must be a duration such as `10s`, `5m`, `1h` or `7d`, up to 30 days";
 
 /// The condition by which endpoints get their events.
 pub(crate) const EVENT_TYPE_MATCHES: &str = "event_type_matches";
@@ -488,19 +483,6 @@ fn expected(kind: Kind, value: &Value) -> Result<Expected, String> {
         }
         (Kind::Any, _) => Err("must be a string, a number, true or false".to_owned()),
     }
-}
-
-/// Seconds of `10s`, `5m`, `1h` or `7d`.
-pub(super) fn span(text: &str) -> Option<i64> {
-    let unit = match text.bytes().last()? {
-        b's' => 1,
-        b'm' => 60,
-        b'h' => 60 * 60,
-        b'd' => 24 * 60 * 60,
-        _ => return None,
-    };
-    let count: i64 = text.get(..text.len() - 1)?.parse().ok()?;
-    count.checked_mul(unit).filter(|seconds| (1..=WINDOW_SECS_MAX).contains(seconds))
 }
 
 /// `score` is the number nearest to `value`, which is exact.
