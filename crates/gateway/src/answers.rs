@@ -50,6 +50,9 @@ pub struct StreamHead {
     /// The time of its last event.
     #[schema(format = "date-time")]
     pub updated_at: Option<String>,
+    /// `evm/CHAIN_ID`, `accumen/CHAIN`, `casper/NETWORK`, `agents`, `approvals` or `notices`; null for an application's stream
+    /// or an empty one.
+    pub name: Option<String>,
 }
 
 /// The streams that a credential may read.

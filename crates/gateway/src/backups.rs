@@ -6,6 +6,8 @@
 use std::fmt::Debug;
 
 use async_trait::async_trait;
+use bowline_line::checks::BackupFacts;
+use bowline_runtime::Fact;
 use bowline_types::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -72,6 +74,11 @@ pub enum BackupRefusal {
 /// Makes and verifies backups beside the node's other work.
 #[async_trait]
 pub trait BackupKeeper: Debug + Send + Sync {
+    /// The time of the newest backup, for the `backups` check.
+    async fn facts(&self) -> Fact<BackupFacts> {
+        Err(crate::examination::FROM_OUTSIDE.to_owned())
+    }
+
     /// The folder or the bucket of the backups.
     fn place(&self) -> &str;
 

@@ -1,25 +1,47 @@
-//! The store's own facts and the findings of the parts' checks, for the findings that a node tells of itself.
+//! Runs the `bowline doctor` checks inside the node.
 //!
-//! They cost the store some work. So one caller at a time gathers them, and the others get the last ones.
+//! Subsystem checks read the same status routes as `doctor`, in process and with the caller's credential. The checks load
+//! the store, so one caller at a time runs them and the others get the cached results.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bowline_line::checks::{ClockOffset, NodeFacts};
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::ConnectInfo;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Request, StatusCode};
+use bowline_http::framed;
+use bowline_line::checks::{BackupFacts, ClockOffset, NodeFacts};
 use bowline_part::{Answers, Examiner, Look};
-use bowline_runtime::{Checked, Clock, Fact};
-use bowline_store::{Scope, StoreFacts};
-use serde_json::Value;
+use bowline_runtime::{Checked, Fact};
+use bowline_store::{Diagnostics, Scope, StoreFacts};
+use bowline_types::parse_foreign;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use tower::Service as _;
 
 use crate::recent::Recent;
+use crate::state::Api;
 
 /// How old the facts may be.
 const AGE_MAX: Duration = Duration::from_secs(30);
 
-/// Time limit of a request that waits for them.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+/// Time limit of a request that waits for them. Confirming a stalled follower takes three seconds.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Time limit of one status route, and of the backup destination.
+const SOURCE_TIME_MAX: Duration = Duration::from_secs(3);
+
+const STATUS_BYTES_MAX: usize = 8 << 20;
+
+/// Headers that are not forwarded: the results cover all tenants and are shared between administrators.
+const DROPPED_HEADERS: [&str; 3] = ["accept-encoding", "content-length", "x-organization-id"];
+
+const UNFINISHED: &str = "the check has not finished; retry, or run `bowline doctor`";
 
 /// The reason of a check that needs more than the node itself.
 pub(crate) const FROM_OUTSIDE: &str = "only `bowline doctor` runs this check, from outside the node";
@@ -29,13 +51,19 @@ pub(crate) const FROM_OUTSIDE: &str = "only `bowline doctor` runs this check, fr
 pub(crate) struct Examined {
     pub(crate) store: Fact<StoreFacts>,
     pub(crate) database_clock: Fact<ClockOffset>,
+    pub(crate) backup: Fact<BackupFacts>,
     pub(crate) of_parts: Vec<Checked>,
 }
 
 impl Examined {
     fn missing(reason: &str) -> Self {
         let reason = reason.to_owned();
-        Self { store: Err(reason.clone()), database_clock: Err(reason), of_parts: Vec::new() }
+        Self {
+            store: Err(reason.clone()),
+            database_clock: Err(reason.clone()),
+            backup: Err(reason),
+            of_parts: Vec::new(),
+        }
     }
 }
 
@@ -43,26 +71,51 @@ impl Examined {
 #[derive(Debug)]
 pub(crate) struct Examination {
     examiner: Option<Arc<dyn Examiner>>,
+    routes: Vec<Router>,
     recent: Recent<Examined>,
 }
 
 impl Examination {
-    /// Nothing is examined yet.
-    pub(crate) fn new(examiner: Option<Arc<dyn Examiner>>) -> Self {
-        Self { examiner, recent: Recent::new(AGE_MAX) }
+    /// `routes` are those of the subsystems.
+    pub(crate) fn new(examiner: Option<Arc<dyn Examiner>>, routes: Vec<Router>) -> Self {
+        Self { examiner, routes, recent: Recent::new(AGE_MAX) }
     }
 
-    /// The last results, or new ones if those are too old.
-    pub(crate) async fn results(&self, node: &NodeFacts, clock: &Arc<dyn Clock>) -> Examined {
+    /// The last results, or new ones if those are too old. `caller` is the request of an administrator of all tenants.
+    pub(crate) async fn results(&self, api: &Api, node: &NodeFacts, caller: &Parts) -> Examined {
         let Some(examiner) = &self.examiner else { return Examined::missing(FROM_OUTSIDE) };
-        let look = || examine(Arc::clone(examiner), Inside(node.clone()), Arc::clone(clock));
-        let found = self.recent.get(WAIT_MAX, look).await;
-        found.unwrap_or_else(|| Examined::missing("the store's results are not available yet"))
+        let look = || {
+            let (examiner, inside) = (Arc::clone(examiner), Inside::new(api, node, caller));
+            Box::pin(async move {
+                let checks = async { examine(examiner.as_ref(), &inside, examiner.inspector().await).await };
+                let (examined, backup) = tokio::join!(checks, newest_backup(&inside.api));
+                Examined { backup, ..examined }
+            })
+        };
+        if let Some(found) = self.recent.get(WAIT_MAX, look).await {
+            return found;
+        }
+        // A slow store must not hide the checks that do not need it.
+        let inside = Inside::new(api, node, caller);
+        Box::pin(examine(examiner.as_ref(), &inside, Err(UNFINISHED.to_owned()))).await
     }
 }
 
-async fn examine(examiner: Arc<dyn Examiner>, answers: Inside, clock: Arc<dyn Clock>) -> Examined {
-    let inspector = examiner.inspector().await;
+async fn newest_backup(api: &Api) -> Fact<BackupFacts> {
+    let Some(backups) = &api.backups else {
+        return Err("no backup destination specified: set backup.destination".to_owned());
+    };
+    let facts = timeout(SOURCE_TIME_MAX, backups.facts()).await;
+    facts.map_err(|_| "the backup destination did not respond in time".to_owned())?
+}
+
+/// Everything except the backups.
+async fn examine(
+    examiner: &dyn Examiner,
+    answers: &Inside,
+    inspector: Fact<Arc<dyn Diagnostics>>,
+) -> Examined {
+    let clock = &answers.api.line.clock;
     let (store, database_clock) = match &inspector {
         Ok(inspector) => {
             let asked = clock.now();
@@ -74,7 +127,7 @@ async fn examine(examiner: Arc<dyn Examiner>, answers: Inside, clock: Arc<dyn Cl
         Err(reason) => (Err(reason.clone()), Err(reason.clone())),
     };
     let look = Look {
-        answers: &answers,
+        answers,
         store: &store,
         inspector: &inspector,
         neighbours: BTreeMap::new(),
@@ -82,18 +135,62 @@ async fn examine(examiner: Arc<dyn Examiner>, answers: Inside, clock: Arc<dyn Cl
         now: clock.now(),
     };
     let of_parts = examiner.examine(&look).await;
-    Examined { store, database_clock, of_parts }
+    Examined { store, database_clock, backup: Err(UNFINISHED.to_owned()), of_parts }
 }
 
-/// The node's answers, without a request: its state alone is at hand here.
-struct Inside(NodeFacts);
+/// The node's responses, without a network connection.
+struct Inside {
+    api: Api,
+    node: NodeFacts,
+    router: Router,
+    headers: HeaderMap,
+    peer: Option<ConnectInfo<SocketAddr>>,
+}
+
+impl Inside {
+    fn new(api: &Api, node: &NodeFacts, caller: &Parts) -> Self {
+        let routes = api.examination.routes.iter().cloned().fold(Router::new(), Router::merge);
+        let mut headers = caller.headers.clone();
+        for name in DROPPED_HEADERS {
+            headers.remove(name);
+        }
+        let peer = caller.extensions.get::<ConnectInfo<SocketAddr>>().copied();
+        Self {
+            api: api.clone(),
+            node: node.clone(),
+            router: framed(routes, api.access.clone()),
+            headers,
+            peer,
+        }
+    }
+
+    async fn get(&self, path: &str) -> Fact<Value> {
+        let mut request = Request::get(path).body(Body::empty()).map_err(|error| error.to_string())?;
+        request.headers_mut().clone_from(&self.headers);
+        if let Some(peer) = self.peer {
+            request.extensions_mut().insert(peer);
+        }
+        // A router is always ready, so `poll_ready` is not needed.
+        let responding = self.router.clone().call(request);
+        let Ok(response) = timeout(SOURCE_TIME_MAX, responding)
+            .await
+            .map_err(|_| format!("{path} did not respond in time"))?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("{path} returned {}", response.status().as_u16()));
+        }
+        let body =
+            to_bytes(response.into_body(), STATUS_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        parse_foreign(&body).map_err(|error| format!("cannot parse the response: {error}"))
+    }
+}
 
 #[async_trait]
 impl Answers for Inside {
     async fn node(&self, path: &[&str]) -> Fact<Value> {
         match path {
-            ["health", "detailed"] => serde_json::to_value(&self.0).map_err(|error| error.to_string()),
-            _ => Err(FROM_OUTSIDE.to_owned()),
+            ["health", "detailed"] => serde_json::to_value(&self.node).map_err(|error| error.to_string()),
+            ["status"] => Ok(json!({ "roles": self.api.roles })),
+            _ => self.get(&format!("/{}", path.join("/"))).await,
         }
     }
 

@@ -174,7 +174,7 @@ impl Api {
             streams: EventStreams::new(streams, stopping),
             told,
             history: History::default(),
-            examination: Examination::new(parts.examiner),
+            examination: Examination::new(parts.examiner, parts.routes.clone()),
             traces: parts.traces,
             key_registry: parts.key_registry,
             backups: parts.backups,

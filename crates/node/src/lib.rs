@@ -6,6 +6,7 @@
 
 mod audit;
 mod backup;
+pub mod checks;
 #[cfg(feature = "agents")]
 mod cluster;
 mod config;

@@ -143,8 +143,10 @@ fn chain(status: &Status, fields: &mut Vec<(&'static str, String)>) {
             fields.push(("account", sender));
         }
     }
-    let endpoints =
-        status.endpoints.iter().map(|endpoint| format!("{} {}", endpoint.name, endpoint.breaker.as_str()));
+    let endpoints = status
+        .endpoints
+        .iter()
+        .map(|endpoint| format!("{} {}", endpoint.name, health(endpoint.breaker.as_str())));
     fields.push(("endpoints", endpoints.collect::<Vec<_>>().join(", ")));
     if is_elsewhere(status)
         && let (Some(id), Some(chosen)) = (status.chosen_chain_id, status.chosen_contract)
@@ -169,4 +171,13 @@ fn transaction(one: &UnderWay) -> [String; 7] {
 
 fn blocked(one: &Blocked) -> [String; 4] {
     [one.stream.to_string(), one.code.clone(), one.since.to_string(), one.message.clone()]
+}
+
+/// An endpoint's health, given the state of its circuit breaker.
+fn health(breaker: &str) -> &'static str {
+    match breaker {
+        "closed" => "healthy",
+        "open" => "failing",
+        _ => "recovering",
+    }
 }

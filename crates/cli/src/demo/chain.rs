@@ -87,7 +87,7 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
     shown.print(context, &nodes, options.serve)?;
     if options.serve {
         output::talk(&format!(
-            "\nThe nodes keep running; the sequencer is on {}. Ctrl-C stops them.",
+            "\nThe nodes keep running; the sequencer is on {0}. Ctrl-C stops them.\nConsole: {0}console",
             nodes.sequencer.url()
         ));
         stop.await;

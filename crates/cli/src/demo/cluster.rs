@@ -65,6 +65,7 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
         output::talk(&format!(
             "\nThe cluster runs until Ctrl-C. Next:\n  {ask} cluster members\n  {ask} cluster watch\n  {ask} agent list"
         ));
+        output::talk(&format!("Console: {}console", node.url()));
         stop.await;
     } else {
         output::talk(&format!("\nNext:\n  {bowline} demo --cluster --serve"));

@@ -72,7 +72,7 @@ impl OwnNode {
         let Self { url, shutdown, running, .. } = self;
         if shown.is_ok() && serves_on {
             output::talk(&format!(
-                "\nThe node keeps running on {url} (API page: {url}docs). Ctrl-C stops it."
+                "\nThe node keeps running on {url} (API page: {url}docs). Ctrl-C stops it.\nConsole: {url}console"
             ));
             stop.await;
         }

@@ -2,9 +2,10 @@
 //!
 //! The numbers are the server's word; `verify export` checks the events behind them.
 
-use bowline_client::answers::{Head, Streams};
+use bowline_client::answers::Head;
 use bowline_client::{Call, answers};
 use clap::Args;
+use serde::Deserialize;
 
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
@@ -16,6 +17,18 @@ use crate::terminal::output;
 pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
+}
+
+#[derive(Deserialize)]
+struct NamedHead {
+    #[serde(flatten)]
+    head: Head,
+    name: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Streams {
+    data: Vec<NamedHead>,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
@@ -31,17 +44,17 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     }
     let heads = match all {
         true => answers::parse::<Streams>(&text)?.data,
-        false => vec![answers::parse::<Head>(&text)?],
+        false => vec![answers::parse::<NamedHead>(&text)?],
     };
     if heads.is_empty() {
         output::talk("there are no streams yet; `bowline append` creates one");
         return Ok(Exit::Done);
     }
-    output::table(["store", "tenant", "head", "committed", "updated at"], heads.iter().map(row))?;
+    output::table(["store", "tenant", "head", "committed", "updated at", "name"], heads.iter().map(row))?;
     Ok(Exit::Done)
 }
 
-fn row(head: &Head) -> [String; 5] {
+fn row(NamedHead { head, name }: &NamedHead) -> [String; 6] {
     let stream = head.stream();
     [
         stream.store_id.to_string(),
@@ -49,5 +62,6 @@ fn row(head: &Head) -> [String; 5] {
         head.head_sequence.to_string(),
         head.committed_sequence.to_string(),
         head.updated_at.clone().unwrap_or_default(),
+        name.as_deref().unwrap_or("-").to_owned(),
     ]
 }

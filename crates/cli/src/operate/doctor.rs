@@ -5,11 +5,7 @@
 //! trouble. The command changes nothing: it opens the database read-only. `skipped` is a check that could not look, `nothing`
 //! one without a subject.
 
-mod backups;
 mod gather;
-mod processes;
-mod progress;
-mod records;
 
 use std::collections::BTreeMap;
 
@@ -67,10 +63,7 @@ pub(crate) struct Options {
 /// Names and subjects of every check there is: the line's, and those of the node's parts.
 fn catalogue() -> Vec<CheckName> {
     let mut checks = bowline_part::names(CHECKS);
-    checks.extend(bowline_part::names(processes::CHECKS));
-    checks.extend(bowline_node::parts().iter().flat_map(|part| part.checks()));
-    checks.extend(bowline_part::names(progress::CHECKS));
-    checks.extend(bowline_part::names(records::CHECKS));
+    checks.extend(bowline_node::checks::names());
     checks
 }
 
@@ -90,12 +83,7 @@ async fn examine(context: &Context, options: &Options) -> Result<Vec<Checked>, F
         now: SystemClock.now(),
     };
     let mut checked = bowline_part::run(CHECKS, &line, &look);
-    checked.extend(processes::examine(&look).await);
-    for part in bowline_node::parts() {
-        checked.extend(part.examine(&look).await);
-    }
-    checked.extend(progress::examine(&look).await);
-    checked.extend(records::examine(&look, options.deep).await);
+    checked.extend(bowline_node::checks::examine(&look, options.deep).await);
     if let (Some(_), Err(reason)) = (&options.database_url, &line.store) {
         fail_unread(&mut checked, reason);
     }

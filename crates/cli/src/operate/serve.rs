@@ -197,6 +197,9 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
             false => format!("roles: {roles}; health: {scheme}://{address}/status"),
         };
         output::talk(&format!("bowline listens on {scheme}://{address} ({engine}); {page}"));
+        if roles.has(Role::GATEWAY) {
+            output::talk(&format!("Console: {scheme}://{address}/console"));
+        }
     }
     let (restart, mut is_signalled) = (node.restart_request(), false);
     let stop_or_restart = async {

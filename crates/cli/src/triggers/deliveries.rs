@@ -189,10 +189,31 @@ async fn show(context: &Context, options: ShowOptions) -> Outcome {
         });
         output::table(["try", "at", "", "http", "took", "to", "said"], rows)?;
     }
+    for line in request_lines(&job["request"]) {
+        output::line(&output::shown(&line, usize::MAX))?;
+    }
     if job["state"] == "dead" {
         output::talk(&format!("next: fix the cause of the error, then `bowline deliveries retry {id}`"));
     }
     Ok(Exit::Done)
+}
+
+/// The request in the layout of an HTTP message. Older servers do not return one.
+fn request_lines(request: &Value) -> Vec<String> {
+    let Some(note) = request["note"].as_str() else { return Vec::new() };
+    if let Some(error) = request["error"].as_str() {
+        return vec![String::new(), format!("The request cannot be reconstructed: {error}")];
+    }
+    let target = format!("{} {}", text_of(&request["method"]), text_of(&request["url"]));
+    let mut lines = vec![String::new(), format!("Request: {note}"), target];
+    for (name, value) in request["headers"].as_object().into_iter().flatten() {
+        lines.push(format!("{name}: {}", text_of(value)));
+    }
+    if let Some(body) = request["body"].as_str() {
+        lines.push(String::new());
+        lines.extend(body.lines().map(str::to_owned));
+    }
+    lines
 }
 
 async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {

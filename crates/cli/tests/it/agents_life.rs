@@ -46,6 +46,8 @@ pub(crate) async fn a_person_deploys_asks_reads_and_proves(site: Arc<TestSite>) 
     let line = async || person.asks("head").await["data"][0].clone();
     until(async || line().await["head_sequence"] == 6).await;
     let stream = line().await;
+    assert_eq!(stream["name"], "agents");
+    assert!(person.types("head").await.must(0).stdout.contains("agents"));
     let [tenant, store] = ["tenant_id", "store_id"].map(|member| stream[member].as_str().unwrap());
     what_is_told_can_be_proven(&site, &person, &format!("--tenant {tenant} --store {store}")).await;
     node.terminate();

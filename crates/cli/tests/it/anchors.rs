@@ -177,7 +177,7 @@ pub(crate) async fn a_person_sees_and_mends_anchors(site: Arc<TestSite>) {
 
     let status = stream.command(&site, "anchors status").await;
     let words =
-        ["anchoring", "31337, block", "(Bowline)", "may commit", "closed", "this node", "anchored     3"];
+        ["anchoring", "31337, block", "(Bowline)", "may commit", "healthy", "this node", "anchored     3"];
     for word in words {
         assert!(status.must(0).stdout.contains(word), "{word} is not in {status:?}");
     }

@@ -107,6 +107,7 @@ pub(crate) async fn what_a_casper_node_sent_is_served_again(site: Arc<TestSite>)
     assert_eq!((&status["events"], &status["blocks"]["gaps"]), (&json!(EVENTS), &json!([])));
     let person = Person::with_key(&site, &node, ADMIN_KEY);
     assert!(person.types("casper status").await.must(0).stdout.contains("0 to 73"));
+    assert!(person.types("head").await.must(0).stdout.contains("casper/casper-net-1"));
     let (tenant_id, store_id) = (status["tenant_id"].as_str().unwrap(), status["store_id"].as_str().unwrap());
     let export = format!("/api/v1/ves/export?tenant_id={tenant_id}&store_id={store_id}");
     let export = node.api().get(&export).await.text;

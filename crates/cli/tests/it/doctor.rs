@@ -219,3 +219,26 @@ pub(crate) async fn a_listener_is_asked_where_it_is_named(site: Arc<TestSite>) {
         assert!(refused.must(2).stderr.contains("--listener"), "{refused:?}");
     }
 }
+
+pub(crate) async fn the_server_reports_the_same_checks_as_doctor(site: Arc<TestSite>) {
+    let backups = site.path("backups");
+    std::fs::create_dir_all(&backups).unwrap();
+    let backups = backups.to_str().unwrap();
+    let node = site.node("data").env("BOWLINE_BACKUP_DESTINATION", backups).start().await;
+    node.until_said("/console").await;
+    let ended = Doctor::of(&site, &node, site.database_url()).says(&["--backups", backups]).await;
+    let findings = async || node.api().get("/health/findings").await.json();
+    until(async || !findings().await.to_string().contains("the check has not finished")).await;
+    // These depend on the machine's load at the moment of the check.
+    let volatile = ["clock_skew", "db_pool", "disk_space", "ingest_latency"];
+    let verdicts = |report: &Value| -> Vec<Value> {
+        let verdict = |check: &Value| match volatile.contains(&check["check"].as_str().unwrap()) {
+            true => json!([check["check"]]),
+            false => json!([check["check"], check["status"], check["has_no_subject"]]),
+        };
+        report["checks"].as_array().unwrap().iter().map(verdict).collect()
+    };
+    let served = verdicts(&findings().await);
+    assert_eq!(served, verdicts(&ended.json(2)));
+    assert!(served.contains(&json!(["backups", "fail", null])), "{served:?}");
+}

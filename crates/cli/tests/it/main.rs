@@ -279,6 +279,7 @@ on_both! {
     }
     doctor {
         what_was_changed_past_the_line_is_found,
+        the_server_reports_the_same_checks_as_doctor,
     }
     explain {
         an_events_life_is_told_and_checked,

@@ -190,7 +190,7 @@ pub(crate) async fn top_shows_a_node_in_80_columns_and_24_lines(site: Arc<TestSi
     let shown = person.types("top --once --interval 1").await;
     let lines: Vec<&str> = shown.must(0).stdout.lines().collect();
     assert!(lines.len() < 24 && lines.iter().all(|line| line.chars().count() <= 80), "{}", shown.stdout);
-    for part in ["healthy", "breakers    all closed", "3 events", appended["store_id"].as_str().unwrap()] {
+    for part in ["healthy", "breakers    all healthy", "3 events", appended["store_id"].as_str().unwrap()] {
         assert!(shown.stdout.contains(part), "{part}: {}", shown.stdout);
     }
     let told = person.asks("top --once --interval 1").await;

@@ -76,6 +76,8 @@ pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<TestSite>) 
     assert_eq!(node.api().without_key().get("/api/v1/indexer/status").await.status, 401);
 
     the_newest_events_come_first(&api).await;
+    let streams = node.api().get("/api/v1/ves/streams").await.json();
+    assert!(streams["data"].to_string().contains(r#""name":"evm/"#), "{streams}");
 
     // A chain that does not answer is away, and the indexer is not ready.
     drop(chain);
@@ -347,7 +349,9 @@ pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<TestSit
     assert!(again.stderr.contains("bowline queue drain"), "{again:?}");
     until(async || ids("succeeded").await == dead[..1]).await;
     let shown = person.types(&["deliveries", "show", &dead[0]]).await;
-    let tries = shown.must(0).stdout.lines().filter(|line| line.contains("127.0.0.1:")).count();
+    let (log, request) = shown.must(0).stdout.split_once("Request: Reconstructed").unwrap();
+    assert!(request.contains(&format!("webhook-id: {}", dead[0])), "{shown:?}");
+    let tries = log.lines().filter(|line| line.contains("127.0.0.1:")).count();
     assert_eq!(tries, 2, "{shown:?}");
     // Forgetting takes a yes, and takes the dead unless another state is named.
     person.types(&["deliveries", "purge", "--trigger", &trigger]).await.must(2);

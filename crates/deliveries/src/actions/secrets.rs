@@ -23,7 +23,7 @@ const LISTS: [&str; 1] = ["signing_secrets"];
 const ADDRESSES: [&str; 2] = ["url", "server_url"];
 
 /// Headers that are no key to anything.
-const HARMLESS_HEADERS: [&str; 11] = [
+pub(super) const HARMLESS_HEADERS: [&str; 11] = [
     "accept",
     "accept-charset",
     "accept-encoding",

@@ -16,6 +16,7 @@ use serde_json::{Map, Value};
 use super::escape;
 use super::fitting::fitted;
 use super::limits::{ReceiverLimit, ReceiverLimits};
+use crate::RequestView;
 use crate::actions::{AttemptInput, Renderer, SettingsReader, Template};
 use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer, snippet};
 use crate::{Config, FieldProblem, TemplateNames};
@@ -125,6 +126,31 @@ impl EmailAction {
         endpoint[..endpoint.floor_char_boundary(512)].to_owned()
     }
 
+    /// The subject and the body.
+    async fn render(&self, renderer: &Renderer, input: &AttemptInput) -> Result<(String, String), Failure> {
+        let (subject, body) = (Arc::clone(&self.subject), Arc::clone(&self.body));
+        let rendered = renderer.render(input, move |rendering| {
+            let subject = fitted(&subject, rendering, SUBJECT_UNITS_MAX, escape::plain)?;
+            let body = body.render(rendering, escape::plain);
+            let body =
+                body.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+            // A line's end would begin another header.
+            Ok((subject.replace(char::is_control, " "), body))
+        });
+        rendered.await
+    }
+
+    /// The request for this input, not yet masked.
+    pub(crate) async fn describe(
+        &self,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<RequestView, Failure> {
+        let (subject, body) = self.render(renderer, input).await?;
+        let to: Vec<String> = self.to.iter().map(ToString::to_string).collect();
+        Ok(RequestView::message("SMTP", [("to", to.join(", ")), ("subject", subject)], body))
+    }
+
     /// Sends it once, if the organization's rate leaves room for it.
     pub(crate) async fn deliver(
         &self,
@@ -137,16 +163,7 @@ impl EmailAction {
             let problem = "no mail server: set SMTP_URL and SMTP_FROM for the workers";
             return Outcome::Failed(Failure::of_action(FailureCode::SmtpServerMissing, problem));
         };
-        let (subject, body) = (Arc::clone(&self.subject), Arc::clone(&self.body));
-        let rendered = renderer.render(input, move |rendering| {
-            let subject = fitted(&subject, rendering, SUBJECT_UNITS_MAX, escape::plain)?;
-            let body = body.render(rendering, escape::plain);
-            let body =
-                body.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
-            // A line's end would begin another header.
-            Ok((subject.replace(char::is_control, " "), body))
-        });
-        let message = match rendered.await {
+        let message = match self.render(renderer, input).await {
             Ok((subject, body)) => self.message(relay, subject, body, input),
             Err(failure) => return Outcome::Failed(failure),
         };

@@ -28,6 +28,7 @@ use self::stdio::StdioServer;
 use self::transport::CheckingClient;
 use super::programs::Programs;
 use super::webhook::{destination_of, plain_address};
+use crate::RequestView;
 use crate::actions::{AttemptInput, JsonTemplate, Renderer, Rendering, SettingsReader};
 use crate::guard::{GuardedClient, not_sent};
 use crate::outcome::{Failure, FailureCode, Fault, ReceiverAnswer, snippet};
@@ -114,6 +115,16 @@ impl McpAction {
     /// How long one attempt may take.
     pub(crate) fn time_max(&self) -> Duration {
         self.time_max
+    }
+
+    /// The request for this input, not yet masked.
+    pub(crate) async fn describe(
+        &self,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<RequestView, Failure> {
+        let arguments = Value::Object(self.render(renderer, input).await?);
+        Ok(RequestView::message("tools/call", [("tool", self.tool_name.clone())], arguments.to_string()))
     }
 
     /// Calls it once.

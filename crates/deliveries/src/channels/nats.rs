@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use self::session::{Message, Session};
 use super::body::Body;
+use crate::RequestView;
 use crate::actions::{AttemptInput, Renderer, SettingsReader, Template};
 use crate::guard::GuardedClient;
 use crate::outcome::{Failure, FailureCode, ReceiverAnswer};
@@ -135,16 +136,8 @@ impl NatsAction {
         matches!(self.body, Body::Event)
     }
 
-    /// Sends it once.
-    ///
-    /// # Errors
-    /// Why the server, or a stream, does not have the message.
-    pub(crate) async fn deliver(
-        &self,
-        http: &GuardedClient,
-        renderer: &Renderer,
-        input: &AttemptInput,
-    ) -> Result<ReceiverAnswer, Failure> {
+    /// The subject and the body.
+    async fn render(&self, renderer: &Renderer, input: &AttemptInput) -> Result<(String, String), Failure> {
         let (template, body) = (Arc::clone(&self.subject), self.body.template());
         let rendered = renderer.render(input, move |rendering| {
             let subject = template.render(rendering, part);
@@ -158,6 +151,30 @@ impl NatsAction {
             return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
         }
         let body = self.body.text(body, input).unwrap_or_default();
+        Ok((subject, body))
+    }
+
+    /// The request for this input, not yet masked.
+    pub(crate) async fn describe(
+        &self,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<RequestView, Failure> {
+        let (subject, body) = self.render(renderer, input).await?;
+        Ok(RequestView::message("PUBLISH", [("subject", subject)], body))
+    }
+
+    /// Sends it once.
+    ///
+    /// # Errors
+    /// Why the server, or a stream, does not have the message.
+    pub(crate) async fn deliver(
+        &self,
+        http: &GuardedClient,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<ReceiverAnswer, Failure> {
+        let (subject, body) = self.render(renderer, input).await?;
         let late = |_| {
             let problem = format!("no response within {} s", Self::TIME_MAX.as_secs());
             Failure::passing(FailureCode::Timeout, problem)

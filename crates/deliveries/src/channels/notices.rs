@@ -162,6 +162,27 @@ impl NoticeAction {
         &self.endpoint
     }
 
+    /// The request for this input.
+    pub(crate) async fn request(
+        &self,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<HttpRequest, Failure> {
+        let (service, message) = (self.service, Arc::clone(&self.message));
+        let dedup_key = self.event.as_ref().and_then(|event| event.dedup_key.clone());
+        let rendered = renderer.render(input, move |rendering| {
+            let text = fitted(&message, rendering, service.units_max(), service.escape())?;
+            let key = dedup_key.map(|key| fitted(&key, rendering, DEDUP_KEY_UNITS_MAX, escape::plain));
+            Ok((text, key.transpose()?))
+        });
+        let (text, dedup_key) = rendered.await?;
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let body = Some(self.body(&text, dedup_key, input).to_string().into_bytes());
+        let (url, time_max) = (self.url.clone(), Self::TIME_MAX);
+        Ok(HttpRequest { method: Method::POST, url, headers, body, time_max })
+    }
+
     /// Sends it once, if the service's rate leaves room for it.
     pub(crate) async fn deliver(
         &self,
@@ -170,17 +191,11 @@ impl NoticeAction {
         renderer: &Renderer,
         input: &AttemptInput,
     ) -> Outcome {
-        let (service, message) = (self.service, Arc::clone(&self.message));
-        let dedup_key = self.event.as_ref().and_then(|event| event.dedup_key.clone());
-        let rendered = renderer.render(input, move |rendering| {
-            let text = fitted(&message, rendering, service.units_max(), service.escape())?;
-            let key = dedup_key.map(|key| fitted(&key, rendering, DEDUP_KEY_UNITS_MAX, escape::plain));
-            Ok((text, key.transpose()?))
-        });
-        let (text, dedup_key) = match rendered.await {
-            Ok(rendered) => rendered,
+        let request = match self.request(renderer, input).await {
+            Ok(request) => request,
             Err(failure) => return Outcome::Failed(failure),
         };
+        let service = self.service;
         let name = format!("{}:{}", service.word(), self.endpoint);
         let limit = ReceiverLimit { name, spacing: service.spacing() };
         match limits.wait_for(std::slice::from_ref(&limit)).await {
@@ -188,12 +203,7 @@ impl NoticeAction {
             Ok(Some(wait)) => return Outcome::RateLimited(wait),
             Err(error) => return Outcome::Failed(Failure::passing(FailureCode::Store, error.to_string())),
         }
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let body = Some(self.body(&text, dedup_key, input).to_string().into_bytes());
-        let (url, time_max) = (self.url.clone(), Self::TIME_MAX);
-        let answer = match http.send(HttpRequest { method: Method::POST, url, headers, body, time_max }).await
-        {
+        let answer = match http.send(request).await {
             Ok(answer) if answer.status.is_success() => return Outcome::Delivered(answer.answered()),
             Ok(answer) => answer,
             Err(failure) => return Outcome::Failed(failure),

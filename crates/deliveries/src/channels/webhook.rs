@@ -153,16 +153,12 @@ impl WebhookAction {
         &self.timing
     }
 
-    /// Sends it once.
-    ///
-    /// # Errors
-    /// The error.
-    pub(crate) async fn deliver(
+    /// The signed request.
+    pub(crate) async fn request(
         &self,
-        http: &GuardedClient,
         renderer: &Renderer,
         input: &AttemptInput,
-    ) -> Result<ReceiverAnswer, Failure> {
+    ) -> Result<HttpRequest, Failure> {
         let (url, body) = self.render(renderer, input).await?;
         let content_type = match &self.body {
             Body::Nothing => None,
@@ -175,8 +171,20 @@ impl WebhookAction {
             headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static(content_type));
         }
         self.sign(&mut headers, input, body.as_deref().unwrap_or_default());
-        let request =
-            HttpRequest { method: self.method.clone(), url, headers, body, time_max: self.time_max };
+        Ok(HttpRequest { method: self.method.clone(), url, headers, body, time_max: self.time_max })
+    }
+
+    /// Sends it once.
+    ///
+    /// # Errors
+    /// The error.
+    pub(crate) async fn deliver(
+        &self,
+        http: &GuardedClient,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<ReceiverAnswer, Failure> {
+        let request = self.request(renderer, input).await?;
         let answer = http.send(request).await?;
         let status = answer.status.as_u16();
         let is_expected = match self.expected.as_slice() {

@@ -28,6 +28,7 @@ mod receiver;
 mod redis_queue;
 mod redis_server;
 mod redis_workers;
+mod request_view;
 mod rig;
 mod telegram;
 mod test_store;

@@ -8,6 +8,7 @@ use bowline_store::{HeadsQuery, ReadQuery};
 use bowline_types::{StreamId, TenantId, public_tenant};
 
 use super::events::head_json;
+use super::stream_names::StreamNames;
 use crate::state::Api;
 
 /// The end of a page, behind its events.
@@ -129,11 +130,12 @@ impl StreamList {
         while let Some(tenant_id) = self.tenants.last().copied() {
             let query = HeadsQuery { tenant_id, after: self.after, limit: PIECE_ITEMS };
             let heads = self.api.line.reader.heads(query).await?;
+            let names = StreamNames::load(&self.api, &heads).await?;
             for head in heads.iter().filter(|head| self.principal.selects(head.stream)) {
                 if self.count > 0 {
                     text.push(',');
                 }
-                text.push_str(&head_json(head).to_string());
+                text.push_str(&head_json(head, &names).to_string());
                 self.count += 1;
             }
             if heads.len() == PIECE_ITEMS {

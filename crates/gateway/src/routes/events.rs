@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use utoipa::IntoParams;
 
 use super::event_pages::{EventPage, PageEnd, StreamList};
+use super::stream_names::StreamNames;
 use crate::answers;
 use crate::state::Api;
 
@@ -185,13 +186,14 @@ pub(super) async fn entity(
     Ok(json_text(reader.answer(page).await?))
 }
 
-pub(super) fn head_json(head: &StreamHead) -> Value {
+pub(super) fn head_json(head: &StreamHead, names: &StreamNames) -> Value {
     json!({
         "tenant_id": head.stream.tenant_id,
         "store_id": head.stream.store_id,
         "head_sequence": head.head,
         "committed_sequence": head.committed,
         "updated_at": head.updated_at,
+        "name": names.get(head.stream),
     })
 }
 
@@ -206,13 +208,14 @@ pub(super) async fn head(
     let stream = query.stream();
     principal.require_stream(Permission::Read, stream)?;
     Ok(Json(match api.line.reader.head(stream).await? {
-        Some(head) => head_json(&head),
+        Some(head) => head_json(&head, &StreamNames::load(&api, std::slice::from_ref(&head)).await?),
         None => json!({
             "tenant_id": stream.tenant_id,
             "store_id": stream.store_id,
             "head_sequence": 0,
             "committed_sequence": 0,
             "updated_at": null,
+            "name": null,
         }),
     }))
 }

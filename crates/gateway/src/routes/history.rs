@@ -1,10 +1,10 @@
 //! `GET /health/history` and `GET /health/findings`: what this process knows of its own last hour, and of its own health.
 //!
-//! The findings are those of `bowline doctor`. Checks that need more than the node and its store, such as the one of backups, are
-//! skipped with that reason.
+//! The findings are those of `bowline doctor`. Backups and Redis are checked at the addresses in the node's settings.
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::request::Parts;
 use bowline_http::{ApiError, Params, Principal};
 use bowline_line::checks::{Answer, CHECKS, Figures, LineFacts, NodeFacts, Obstacle};
 use bowline_runtime::Checked;
@@ -55,17 +55,19 @@ pub(super) async fn history(
     Ok(Json(NodeHistory { sample_secs: SAMPLE_SECS, samples: api.history.since(query.after) }))
 }
 
-/// Run the `bowline doctor` checks on this node and return each finding with its cause and fix. Store results are up to 30 seconds
+/// Run the `bowline doctor` checks on this node and return each finding with its cause and fix. Results are up to 30 seconds
 /// old.
 #[utoipa::path(get, path = "/health/findings", operation_id = "node_findings", tag = "operate", responses(
-    (status = 200, description = "A check that needs more than the node and its store is `skipped`, with the reason", body = answers::NodeFindings)))]
+    (status = 200, description = "Every check; one that cannot run is `skipped`, with the reason", body = answers::NodeFindings)))]
 pub(super) async fn findings(
     State(api): State<Api>,
     principal: Principal,
+    caller: Parts,
 ) -> Result<Json<Findings>, ApiError> {
     principal.require_everything()?;
     let node = node_facts(&api).await;
-    let Examined { store, database_clock, of_parts } = api.examination.results(&node, &api.line.clock).await;
+    let Examined { store, database_clock, backup, of_parts } =
+        api.examination.results(&api, &node, &caller).await;
     let facts = LineFacts {
         health: Ok(Answer { status: 200, says: "healthy".to_owned(), obstacle: None, took_ms: 0 }),
         ready: Ok(readiness(&api, &node)),
@@ -76,7 +78,7 @@ pub(super) async fn findings(
         node_clock: Err(FROM_OUTSIDE.to_owned()),
         store,
         database_clock,
-        backup: Err(FROM_OUTSIDE.to_owned()),
+        backup,
     };
     let of_line = CHECKS.iter().map(|check| check.run(&facts));
     Ok(Json(Findings { checks: of_line.chain(of_parts).collect() }))
@@ -92,6 +94,11 @@ fn readiness(api: &Api, node: &NodeFacts) -> Answer {
         _ if node.draining => Some(Obstacle::Draining),
         _ => None,
     };
+    let stopped = crate::facts::stopped(&api.facts);
+    if obstacle.is_none() && !stopped.is_empty() {
+        let (says, took_ms) = (stopped.join("; "), node.store.response_time_ms);
+        return Answer { status: 200, says, obstacle: Some(Obstacle::WorkStopped), took_ms };
+    }
     let (status, says) = if obstacle.is_none() { (200, "ready") } else { (503, "not_ready") };
     Answer { status, says: says.to_owned(), obstacle, took_ms: node.store.response_time_ms }
 }

@@ -28,6 +28,7 @@ mod schema_pages;
 mod schemas;
 mod session;
 mod settings;
+mod stream_names;
 
 use axum::extract::State;
 use axum::http::header;

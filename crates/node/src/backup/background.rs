@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bowline_gateway::{Backup, BackupKeeper, BackupRefusal, BackupWork};
-use bowline_runtime::Clock;
+use bowline_line::checks::BackupFacts;
+use bowline_runtime::{Clock, Fact};
 
 use super::keep::newest_as;
 use super::{
@@ -148,6 +149,11 @@ fn shown(manifest: &Manifest) -> Backup {
 
 #[async_trait]
 impl BackupKeeper for BackgroundBackups {
+    async fn facts(&self) -> Fact<BackupFacts> {
+        let destination = self.destination().map_err(|error| error.to_string())?;
+        crate::checks::backup_facts(&destination, &self.options.location).await
+    }
+
     fn place(&self) -> &str {
         &self.options.location
     }

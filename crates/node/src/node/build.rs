@@ -87,6 +87,10 @@ impl Node {
             examiner: Some(Arc::new(SelfExaminer {
                 url: config.store.url.clone(),
                 database: data.database(),
+                #[cfg(feature = "triggers")]
+                redis: config.redis.address(),
+                #[cfg(not(feature = "triggers"))]
+                redis: None,
             })),
         };
         let (assembly, mut surface) = Box::pin(Assembly::build(&config, &parts, host)).await?;

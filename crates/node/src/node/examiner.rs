@@ -12,7 +12,7 @@ use bowline_runtime::{Checked, Fact};
 use bowline_store::{Diagnostics, PostgresInspector, SqliteInspector};
 use bowline_types::Secret;
 
-use crate::parts::{parts, schema};
+use crate::parts::schema;
 
 /// Time limit of a connection to PostgreSQL.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(4);
@@ -24,6 +24,8 @@ pub(super) struct SelfExaminer {
     pub(super) url: Option<Secret>,
     /// The file of the embedded store.
     pub(super) database: PathBuf,
+    /// The Redis URL, if one is configured.
+    pub(super) redis: Option<Secret>,
 }
 
 #[async_trait]
@@ -41,10 +43,10 @@ impl Examiner for SelfExaminer {
     }
 
     async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
-        let mut checked = Vec::new();
-        for part in parts() {
-            checked.extend(part.examine(look).await);
+        let mut neighbours = look.neighbours.clone();
+        if let Some(url) = &self.redis {
+            neighbours.insert("redis", url.reveal().to_owned());
         }
-        checked
+        crate::checks::examine(&Look { neighbours, ..*look }, false).await
     }
 }

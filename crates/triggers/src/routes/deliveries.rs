@@ -18,6 +18,7 @@ use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 use super::TriggerRoutes;
+use super::delivery_request::DeliveryRequest;
 use crate::matching::event_of;
 use crate::trigger_owner;
 
@@ -113,6 +114,9 @@ pub(super) struct Delivery {
     /// The last 50 attempts; absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     log: Option<Vec<Attempt>>,
+    /// The reconstructed request; absent in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<DeliveryRequest>,
 }
 
 /// A delivery attempt.
@@ -223,7 +227,7 @@ pub(super) fn page_of(mut jobs: Vec<JobRecord>, limit: usize, scope: ReadScope) 
 /// Retrieve a delivery, including the event as passed to templates and its last 50 attempts.
 #[utoipa::path(get, path = "/api/v1/deliveries/{id}", operation_id = "get_delivery", tag = "triggers",
     params(("id" = String, Path, description = "The delivery ID, which is its idempotency key")), responses(
-    (status = 200, description = "As in the list, with `event` and `log`", body = Data<Delivery>),
+    (status = 200, description = "As in the list, with `event`, `log` and `request`", body = Data<Delivery>),
     (status = 404, description = "`DELIVERY_NOT_FOUND`")))]
 pub(super) async fn get(
     State(state): State<TriggerRoutes>,
@@ -244,7 +248,10 @@ pub(super) async fn get(
     let event = event_of(state.line.store.as_ref(), &job.job).await?;
     let event = Some(json_or_text(event.as_deref().unwrap_or(&job.job.event)));
     let log = Some(attempts.iter().map(attempt).collect());
-    Ok(data(Delivery { event, log, ..summary(&job) }))
+    let (delivery, last) = (summary(&job), attempts.iter().max_by_key(|made| made.attempt));
+    let view = Box::pin(state.deliveries.reconstruct_request(job, last)).await?;
+    let request = Some(DeliveryRequest::new(view, last.is_some()));
+    Ok(data(Delivery { event, log, request, ..delivery }))
 }
 
 /// Retry a dead, cancelled or succeeded delivery with the same ID.
@@ -389,6 +396,7 @@ fn summary(record: &JobRecord) -> Delivery {
         occurrence: job.occurrence,
         event: None,
         log: None,
+        request: None,
     }
 }
 

@@ -6,6 +6,7 @@
 mod anchored;
 mod breaker;
 mod deliveries;
+mod delivery_request;
 mod endpoint;
 mod endpoint_deliveries;
 mod endpoints;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_client::{Call, Client};
-use bowline_line::checks::{Answer, ClockOffset, Figures, LineFacts, NodeFacts, Obstacle};
-use bowline_node::DataFolder;
+use bowline_line::checks::{Answer, BackupFacts, ClockOffset, Figures, LineFacts, NodeFacts, Obstacle};
+use bowline_node::{DataFolder, DestinationOptions};
 use bowline_part::Answers;
 use bowline_runtime::{Clock, Fact, SystemClock};
 use bowline_store::{Diagnostics, PostgresInspector, Scope, SqliteInspector, StoreFacts};
@@ -18,7 +18,7 @@ use bowline_types::{EngineKind, Timestamp, json_value, parse_foreign};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Options, backups};
+use super::Options;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -61,7 +61,7 @@ pub(super) async fn line(
         None => database(context, options, &node).await,
     };
     let backup = match &options.backups {
-        Some(place) => backups::newest(place).await,
+        Some(place) => newest_backup(place).await,
         None => Err("no backup destination specified: pass --backups PLACE".to_owned()),
     };
     let now = SystemClock.now();
@@ -78,6 +78,12 @@ pub(super) async fn line(
         now,
     };
     Ok((line, inspector))
+}
+
+async fn newest_backup(place: &str) -> Fact<BackupFacts> {
+    let options = DestinationOptions { location: place.to_owned(), ..DestinationOptions::default() };
+    let destination = crate::operate::backup::open(&options).map_err(|failure| failure.cause)?;
+    bowline_node::checks::backup_facts(&destination, place).await
 }
 
 /// The node and its listeners, for the checks of its parts.

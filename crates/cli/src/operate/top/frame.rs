@@ -66,7 +66,7 @@ fn node_lines(node: &NodeFacts) -> [String; 3] {
         .map(|breaker| breaker.name.clone())
         .collect();
     let breakers = match open.is_empty() {
-        true => "all closed".to_owned(),
+        true => "all healthy".to_owned(),
         false => format!("NOT CLOSED: {}", open.join(", ")),
     };
     [

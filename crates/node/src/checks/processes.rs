@@ -45,7 +45,7 @@ pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
 /// The roles without which something stands still.
 fn needed() -> Vec<Role> {
     let mut needed = vec![Role::GATEWAY];
-    for role in bowline_node::parts().iter().map(|part| part.role()) {
+    for role in crate::parts().iter().map(|part| part.role()) {
         if !ON_DEMAND.contains(&role.word) && !needed.contains(&role) {
             needed.push(role);
         }

@@ -10,16 +10,18 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bowline_line::checks::BackupFacts;
-use bowline_node::{Destination, DestinationOptions, newest_backup};
 use bowline_runtime::Fact;
 use bowline_types::Timestamp;
 
+use crate::{Destination, newest_backup};
+
 /// The newest backup in a folder or in `s3://BUCKET/PREFIX`.
-pub(super) async fn newest(place: &str) -> Fact<BackupFacts> {
-    let options = DestinationOptions { location: place.to_owned(), ..DestinationOptions::default() };
-    let destination = crate::operate::backup::open(&options).map_err(|failure| failure.cause)?;
-    let own = newest_backup(&destination).await.map_err(|error| error.to_string())?;
-    let newest = match (own, &destination) {
+///
+/// # Errors
+/// The destination cannot be read.
+pub async fn backup_facts(destination: &Destination, place: &str) -> Fact<BackupFacts> {
+    let own = newest_backup(destination).await.map_err(|error| error.to_string())?;
+    let newest = match (own, destination) {
         (Some(manifest), _) => Some(manifest.created_at),
         (None, Destination::Folder(folder)) => last_written(folder)?,
         (None, Destination::Bucket { .. }) => None,

@@ -24,7 +24,7 @@ pub(super) async fn examine(look: &Look<'_>, is_deep: bool) -> Vec<Checked> {
 async fn scan(look: &Look<'_>, rows_max: u32) -> Fact<Scans> {
     let inspector = look.inspector.clone()?;
     let mut columns = EncodedColumn::LINE.to_vec();
-    columns.extend(bowline_node::parts().iter().flat_map(|part| part.encoded_columns()));
+    columns.extend(crate::parts().iter().flat_map(|part| part.encoded_columns()));
     let mut scans = Vec::new();
     for column in columns {
         scans.push((

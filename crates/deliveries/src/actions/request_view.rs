@@ -1,0 +1,126 @@
+//! Reconstructs a delivery's request for display, with secrets masked.
+//!
+//! Requests are not stored. The code that sends them renders the event again with the action's current settings, and nothing
+//! is sent. The signature is masked too, because a reader could otherwise replay the request.
+
+use std::collections::BTreeMap;
+
+use bowline_store::StoreError;
+
+use super::action::Kind;
+use super::secrets::HARMLESS_HEADERS;
+use super::{Action, Actions, AttemptInput, MASK, url_secrets};
+use crate::Deliveries;
+use crate::guard::HttpRequest;
+use crate::outcome::Failure;
+use crate::tables::{AttemptRecord, JobRecord};
+
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// A request, or its equivalent in another protocol.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RequestView {
+    /// The HTTP method, `SMTP`, `PUBLISH` (NATS) or `tools/call` (MCP).
+    pub method: String,
+    /// The URL, or the receiver's short name in another protocol.
+    pub url: String,
+    /// HTTP headers, or the recipients, subject or tool name.
+    pub headers: BTreeMap<String, String>,
+    /// The body. After 64 KiB it ends with `[truncated]`.
+    pub body: Option<String>,
+}
+
+impl RequestView {
+    pub(crate) fn message<const N: usize>(method: &str, headers: [(&str, String); N], body: String) -> Self {
+        let headers = headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        Self { method: method.to_owned(), url: String::new(), headers, body: Some(body) }
+    }
+
+    fn http(mut request: HttpRequest) -> Self {
+        let mut headers = BTreeMap::new();
+        for (name, value) in &request.headers {
+            let name = name.as_str();
+            let is_secret =
+                name == "webhook-signature" || (value.is_sensitive() && !HARMLESS_HEADERS.contains(&name));
+            let shown = if is_secret { MASK.as_bytes() } else { value.as_bytes() };
+            headers.insert(name.to_owned(), String::from_utf8_lossy(shown).into_owned());
+        }
+        // These fail only for a URL that cannot have credentials.
+        let _ = (request.url.set_password(None), request.url.set_username(""));
+        let body = request.body.map(|body| String::from_utf8_lossy(&body).into_owned());
+        Self { method: request.method.to_string(), url: request.url.to_string(), headers, body }
+    }
+
+    fn masked(self, action: &Action) -> Self {
+        let url = match self.url.is_empty() {
+            true => action.destination.clone(),
+            false => url_secrets::replaced(&self.url, |_, _| Some(MASK.to_owned())),
+        };
+        let headers =
+            self.headers.into_iter().map(|(name, value)| (name, action.echoed.mask(value))).collect();
+        let body = self.body.map(|body| {
+            let mut body = action.echoed.mask(body);
+            if body.len() > BODY_BYTES_MAX {
+                body.truncate(body.floor_char_boundary(BODY_BYTES_MAX));
+                body.push_str("[truncated]");
+            }
+            body
+        });
+        Self { method: self.method, url: action.echoed.mask(url), headers, body }
+    }
+}
+
+impl Actions {
+    async fn describe(&self, action: &Action, input: &AttemptInput) -> Result<RequestView, Failure> {
+        let renderer = &self.renderer;
+        let view = match &action.kind {
+            Kind::Webhook(webhook) => RequestView::http(webhook.request(renderer, input).await?),
+            Kind::Notice(notice) => RequestView::http(notice.request(renderer, input).await?),
+            Kind::Telegram(chat) => RequestView::http(chat.describe(&self.telegram, renderer, input).await?),
+            Kind::Email(email) => email.describe(renderer, input).await?,
+            Kind::Mcp(mcp) => mcp.describe(renderer, input).await?,
+            Kind::Nats(nats) => nats.describe(renderer, input).await?,
+        };
+        Ok(view.masked(action))
+    }
+}
+
+impl Deliveries {
+    /// Reconstructs the request of an attempt, or of the first attempt if none is given. The inner error says why that is not
+    /// possible.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn reconstruct_request(
+        &self,
+        mut record: JobRecord,
+        attempt: Option<&AttemptRecord>,
+    ) -> Result<Result<RequestView, String>, StoreError> {
+        let (job_owner, action_id) = (record.job.owner, record.job.action_id);
+        let deleted = || Ok(Err("the action was deleted or replaced".to_owned()));
+        let Some(owners) = self.0.owners.get(&job_owner.kind) else { return deleted() };
+        let Some(owner) = owners.owner(job_owner.id).await? else { return deleted() };
+        let Some(stored) = owner.actions.iter().find(|action| action.action_id == action_id) else {
+            return deleted();
+        };
+        let Ok(action) = self.0.actions.ready(record.job.tenant_id, stored) else {
+            return Ok(Err("this process cannot read the action's settings or secrets".to_owned()));
+        };
+        let signed_event =
+            if action.kind.sends_the_event() { owners.signed_event(&record.job).await? } else { None };
+        // A list refers to an event instead of containing it.
+        let event = if record.job.event.starts_with('[') { owners.event(&record.job).await? } else { None };
+        if let Some(event) = event {
+            record.job.event = event;
+        }
+        let (attempt, at) = attempt.map_or((1, record.due_at), |made| (made.attempt, made.executed_at));
+        let view = match AttemptInput::new(&record, job_owner, &owner.name, at) {
+            Ok(input) => {
+                self.0.actions.describe(&action, &AttemptInput { attempt, signed_event, ..input }).await
+            }
+            Err(failure) => Err(failure),
+        };
+        Ok(view.map_err(|failure| action.echoed.mask(failure.text())))
+    }
+}

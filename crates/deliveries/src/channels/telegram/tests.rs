@@ -1,0 +1,112 @@
+//! Unit tests of Telegram actions.
+//!
+//! Delivery to a server is covered by the integration tests.
+
+use super::*;
+use crate::actions::Fields;
+
+fn rendered(source: &str, event: &Value, markup: Markup) -> String {
+    let fields = Fields::new(event.as_object().unwrap().clone());
+    let text = render(&Template::parse(source).unwrap(), &mut Rendering::new(&fields), markup).unwrap();
+    let seen = markup.parse(&text).unwrap_or_else(|problem| panic!("{problem}: {text}"));
+    assert!(seen <= MESSAGE_UNITS_MAX, "{seen}");
+    text
+}
+
+/// Each would be refused whole if a tag, an escape or a pair of marks were cut in two.
+#[test]
+fn long_values_are_shortened_and_the_markup_stays() {
+    for letter in ["x", ".", "👍", "<", "&", "\\", "_", "\0"] {
+        for lead in 0..4 {
+            let long = format!("{}{}", "y".repeat(lead), letter.repeat(9_000));
+            let event = json!({"tag1": long, "tag2": "short.", "owner": long});
+            let text = rendered(
+                "*{{ tag1 }}* [{{ tag2 }}](http://x/{{ tag2 }}) _{{ owner }}_ end",
+                &event,
+                Markup::Markdown,
+            );
+            assert!(text.contains("[short\\.]") && text.ends_with("…_ end"), "{letter}: {text}");
+            let text = rendered(
+                "<b>{{ tag1 }}</b> <a href=\"{{ tag2 }}\">{{ tag2 }}</a> {{ owner }} end",
+                &event,
+                Markup::Html,
+            );
+            assert!(text.contains(">short.</a>") && text.ends_with("… end"), "{letter}: {text}");
+            // All room is used.
+            let text = rendered("{{ tag1 }}", &event, Markup::None);
+            assert!(units(&text) >= MESSAGE_UNITS_MAX - 1 && text.ends_with('…'));
+        }
+    }
+    let event = json!({"tag1": "a.".repeat(2_048), "owner": null});
+    assert!(!rendered("{{ tag1 }}", &event, Markup::Markdown).contains('…'), "escapes are not seen");
+    // A text without a letter is refused, too.
+    assert_eq!(rendered("{{ owner }} {{ owner }}", &event, Markup::Markdown), " …");
+    // Nothing between two marks is no other mark.
+    rendered("_{{ owner }}_ __{{ owner }}__ *{{ owner }}*", &event, Markup::Markdown);
+}
+
+#[test]
+fn a_text_that_telegram_refuses_is_the_events_fault_and_a_chat_is_the_actions() {
+    for (description, fault) in [
+        ("Bad Request: can't parse entities: Character '.' is reserved", Fault::Event),
+        ("Bad Request: message is too long", Fault::Event),
+        ("Bad Request: message text is empty", Fault::Event),
+        ("Bad Request: ENTITIES_TOO_LONG", Fault::Event),
+        ("Bad Request: chat not found", Fault::Refused),
+        ("Bad Request: not enough rights to send text messages to the chat", Fault::Refused),
+    ] {
+        let said = json!({ "ok": false, "error_code": 400, "description": description });
+        let answer = HttpAnswer {
+            status: reqwest::StatusCode::BAD_REQUEST,
+            headers: HeaderMap::new(),
+            body: said.to_string().into_bytes(),
+            is_whole: true,
+        };
+        let Err(refused) = judged(&answer, Timestamp::from_micros(0)) else { panic!("{description}") };
+        assert_eq!(refused.failure.fault, fault, "{description}");
+    }
+}
+
+#[test]
+fn the_header_names_the_wait_if_the_body_does_not() {
+    for (body, secs) in [("busy", 7), (r#"{"parameters":{"retry_after":35}}"#, 35)] {
+        let mut headers = HeaderMap::new();
+        headers.insert(reqwest::header::RETRY_AFTER, HeaderValue::from_static("7"));
+        let status = reqwest::StatusCode::TOO_MANY_REQUESTS;
+        let answer = HttpAnswer { status, headers, body: body.into(), is_whole: true };
+        let Err(refused) = judged(&answer, Timestamp::from_micros(0)) else { panic!("{body}") };
+        assert_eq!(refused.failure.fault, Fault::Passing { retry_after: Some(Duration::from_secs(secs)) });
+    }
+}
+
+#[test]
+fn what_telegram_would_refuse_is_refused_when_it_is_saved() {
+    let parse = |config: Value| {
+        let action = TelegramAction::parse(config.as_object().unwrap(), TemplateNames::Any)?;
+        let problems = action.problems();
+        if problems.is_empty() { Ok(action) } else { Err(problems) }
+    };
+    assert!(parse(json!({"chat_id": "-100123", "message_template": "hi"})).is_ok());
+    assert!(
+        parse(json!({"chat_id": 5, "message_template": "hi", "parse_mode": "HTML", "bot_token": "1:a-B_c"}))
+            .is_ok()
+    );
+    for (config, field) in [
+        (json!({"message_template": "hi"}), "config.chat_id"),
+        (json!({"chat_id": "me", "message_template": "hi"}), "config.chat_id"),
+        (json!({"chat_id": "1"}), "config.message_template"),
+        (json!({"chat_id": "1", "message_template": "hi", "parse_mode": "Markdown"}), "config.parse_mode"),
+        (json!({"chat_id": "1", "message_template": "hi", "bot_token": "a/../b"}), "config.bot_token"),
+        (json!({"chat_id": "1", "message_template": "hi", "text": "hi"}), "config.text"),
+        (json!({"chat_id": "1", "message_template": "Score {{ score }}!"}), "config.message_template"),
+        (json!({"chat_id": "1", "message_template": "*{{ score }}"}), "config.message_template"),
+        (
+            json!({"chat_id": "1", "message_template": "<p>hi</p>", "parse_mode": "HTML"}),
+            "config.message_template",
+        ),
+        (json!({"chat_id": "1", "message_template": "x".repeat(4_097)}), "config.message_template"),
+    ] {
+        let problems = parse(config).unwrap_err();
+        assert!(problems.iter().any(|problem| problem.field == field), "{field}: {problems:?}");
+    }
+}

@@ -1,0 +1,63 @@
+//! Names of the streams that the node writes itself.
+//!
+//! A name comes from a public source or from a store ID that is the same in every tenant, so it holds no tenant's data.
+
+use bowline_store::{StoreError, StreamHead};
+use bowline_types::{SourceName, StoreId, StreamId, public_tenant, source_stream};
+
+use crate::state::Api;
+
+/// These IDs are part of signed events and never change.
+const BUILT_IN: [(StoreId, &str); 3] = [
+    (StoreId::from_bytes(*b"bowlin\x80\0\x80\0agents"), "agents"),
+    (StoreId::from_bytes(*b"bowlin\x80\0\x80\0approv"), "approvals"),
+    (StoreId::from_bytes(*b"bowlin\x80\0\x80\0notice"), "notices"),
+];
+
+pub(super) struct StreamNames(Vec<(StreamId, SourceName)>);
+
+impl StreamNames {
+    /// Reads the store only if one of the streams is public.
+    pub(super) async fn load(api: &Api, heads: &[StreamHead]) -> Result<Self, StoreError> {
+        if heads.iter().all(|head| head.stream.tenant_id != public_tenant()) {
+            return Ok(Self(Vec::new()));
+        }
+        let checkpoints = api.line.store.source_checkpoints().await?;
+        // The Casper sidecar keeps no checkpoint.
+        let network = api.settings.get("casper").and_then(|casper| casper["network"].as_str());
+        let casper = network.and_then(|network| format!("casper/{network}").parse::<SourceName>().ok());
+        Ok(Self::new(checkpoints.into_iter().map(|checkpoint| checkpoint.source).chain(casper)))
+    }
+
+    fn new(sources: impl IntoIterator<Item = SourceName>) -> Self {
+        Self(sources.into_iter().map(|source| (source_stream(&source), source)).collect())
+    }
+
+    pub(super) fn get(&self, stream: StreamId) -> Option<&str> {
+        match self.0.iter().find(|(id, _)| *id == stream) {
+            Some((_, source)) => Some(source.as_str()),
+            None => BUILT_IN.iter().find(|(id, _)| *id == stream.store_id).map(|(_, name)| *name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::TenantId;
+
+    use super::*;
+
+    #[test]
+    fn each_source_names_only_its_public_stream() {
+        let sources = ["evm/1", "evm/10", "casper/test", "accumen/test"]
+            .map(|name| name.parse::<SourceName>().unwrap());
+        let names = StreamNames::new(sources.clone());
+        for source in &sources {
+            let stream = source_stream(source);
+            assert_eq!(names.get(stream), Some(source.as_str()));
+            assert_eq!(names.get(StreamId::new(TenantId::random(), stream.store_id)), None);
+        }
+        let approvals = "626f776c-696e-8000-8000-617070726f76".parse().unwrap();
+        assert_eq!(names.get(StreamId::new(TenantId::random(), approvals)), Some("approvals"));
+    }
+}

@@ -1,0 +1,33 @@
+//! The health checks beyond those of the event log.
+//!
+//! `bowline doctor` and `GET /health/findings` both run this list, so they report the same checks.
+
+mod backups;
+mod processes;
+mod progress;
+mod records;
+
+use bowline_part::{CheckName, Look};
+use bowline_runtime::Checked;
+
+pub use self::backups::backup_facts;
+
+/// The checks, in the order in which [`examine`] reports them.
+pub fn names() -> Vec<CheckName> {
+    let mut checks = bowline_part::names(processes::CHECKS);
+    checks.extend(crate::parts().iter().flat_map(|part| part.checks()));
+    checks.extend(bowline_part::names(progress::CHECKS));
+    checks.extend(bowline_part::names(records::CHECKS));
+    checks
+}
+
+/// Runs the selected checks. With `is_deep`, every record is decoded instead of a sample.
+pub async fn examine(look: &Look<'_>, is_deep: bool) -> Vec<Checked> {
+    let mut checked = processes::examine(look).await;
+    for part in crate::parts() {
+        checked.extend(part.examine(look).await);
+    }
+    checked.extend(progress::examine(look).await);
+    checked.extend(records::examine(look, is_deep).await);
+    checked
+}

@@ -1,0 +1,46 @@
+//! The `request` member of a delivery.
+//!
+//! Requests are not stored, so the response always says that this one was reconstructed.
+
+use std::collections::BTreeMap;
+
+use bowline_deliveries::RequestView;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+const ATTEMPTED: &str = "Reconstructed from the event and the action's current settings, which may have changed since the \
+                         last attempt. Secrets are masked; transport and trace headers are omitted.";
+const NOT_ATTEMPTED: &str = "No attempt is recorded. This preview uses the action's current settings. Secrets are masked; \
+                             transport and trace headers are omitted.";
+
+/// The request of a delivery's last attempt, with secrets masked.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub(super) struct DeliveryRequest {
+    /// Always true: the request is rendered again from the event and the action's current settings.
+    reconstructed: bool,
+    /// How this may differ from what was sent.
+    note: &'static str,
+    /// The HTTP method, `SMTP`, `PUBLISH` (NATS) or `tools/call` (MCP).
+    method: Option<String>,
+    /// The URL, or the receiver's short name in another protocol.
+    url: Option<String>,
+    /// HTTP headers, or the recipients, subject or tool name.
+    headers: BTreeMap<String, String>,
+    /// The body. After 64 KiB it ends with `[truncated]`.
+    body: Option<String>,
+    /// Why the request cannot be reconstructed.
+    error: Option<String>,
+}
+
+impl DeliveryRequest {
+    pub(super) fn new(view: Result<RequestView, String>, was_attempted: bool) -> Self {
+        let note = if was_attempted { ATTEMPTED } else { NOT_ATTEMPTED };
+        let empty = Self { reconstructed: true, note, ..Self::default() };
+        match view {
+            Ok(RequestView { method, url, headers, body, .. }) => {
+                Self { method: Some(method), url: Some(url), headers, body, ..empty }
+            }
+            Err(error) => Self { error: Some(error), ..empty },
+        }
+    }
+}
