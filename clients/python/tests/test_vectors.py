@@ -101,6 +101,25 @@ class Vectors(unittest.TestCase):
                 ves.verify_export(lines(broken["text"]))
             self.assertEqual(raised.exception.sequence_number, broken["sequence_number"], broken["what"])
 
+    def test_a_resaved_export_verifies_and_a_damaged_one_does_not(self):
+        valid = VECTORS["exports"]["valid"]
+        for resave in (
+            lambda text: "\ufeff" + text,
+            lambda text: text.replace("\n", "\r\n"),
+            lambda text: "\ufeff\n" + text.replace("\n", " \t\n\r\n") + " ",
+            str.rstrip,
+        ):
+            self.assertEqual(ves.verify_export(lines(resave(valid))), ves.verify_export(lines(valid)))
+            for damaged in (valid[:-2], valid + "x", *(broken["text"] for broken in VECTORS["broken_exports"])):
+                with self.assertRaises(ves.ExportError):
+                    ves.verify_export(lines(resave(damaged)))
+
+    def test_a_utf16_export_names_its_encoding(self):
+        for encoding in ("utf-16-le", "utf-16-be"):
+            for mark in ("\ufeff", ""):
+                with self.assertRaisesRegex(ves.ExportError, "saved as UTF-16"):
+                    ves.verify_export((mark + VECTORS["exports"]["valid"]).encode(encoding).splitlines(keepends=True))
+
     def test_a_webhook_is_believed_if_it_is_signed_and_fresh(self):
         webhook = VECTORS["webhook"]
         secret, headers, body, now = webhook["secret"], webhook["headers"], webhook["body"].encode(), webhook["now"]

@@ -120,10 +120,10 @@ export async function verifyExport(
   let verifier: Verifier | undefined;
   let report: ExportReport | undefined;
   let number = 0;
-  for await (const bytes of lines(chunks)) {
-    if (report) throw new ExportError("the file goes on after its end line", number + 1);
+  for await (const [position, bytes] of originalLines(chunks)) {
+    if (report) throw new ExportError("the file goes on after its end line", position);
     if (bytes.at(-1) !== 0x0a) break;
-    number += 1;
+    number = position;
     let text = "";
     try {
       text = decoder.decode(bytes);
@@ -146,6 +146,38 @@ export async function verifyExport(
   if (report) return report;
   verifier?.chain.finish(false);
   throw new ExportError("the file is cut off", number);
+}
+
+const UTF16_STARTS = ["255,254", "254,255", "123,0", "0,123"];
+const UTF8_MARK = "239,187,191";
+const WHITESPACE: ReadonlySet<number | undefined> = new Set([0x09, 0x0a, 0x0c, 0x0d, 0x20]);
+
+/** Numbers the lines and undoes what an editor changes between values. A truncated line stays unterminated. */
+async function* originalLines(chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): AsyncGenerator<[number, Uint8Array]> {
+  let number = 0;
+  for await (let line of lines(chunks)) {
+    number += 1;
+    if (number === 1) {
+      if (UTF16_STARTS.includes(line.subarray(0, 2).join())) {
+        throw new ExportError("the file was saved as UTF-16; convert it to UTF-8 and verify it again", 1);
+      }
+      if (line.subarray(0, 3).join() === UTF8_MARK) line = line.subarray(3);
+    }
+    let length = line.length;
+    while (WHITESPACE.has(line[length - 1])) length -= 1;
+    if (length === 0) continue;
+    const value = line.subarray(0, length);
+    yield [number, line.at(-1) === 0x0a || isJson(value) ? concat(value, Uint8Array.of(0x0a)) : value];
+  }
+}
+
+function isJson(line: Uint8Array): boolean {
+  try {
+    JSON.parse(new TextDecoder().decode(line));
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 /** Lines with their ends; the last one may lack it. */

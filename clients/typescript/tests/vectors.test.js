@@ -132,3 +132,28 @@ test("only a stored payload may be ambiguous", () => {
     assert.throws(() => ves.parseStored(text), SyntaxError, text);
   }
 });
+
+test("a re-saved export verifies and a damaged one does not", async () => {
+  const { valid } = vectors.exports;
+  // The first chunk ends inside the byte order mark.
+  const verify = (text) => ves.verifyExport([Buffer.from(text).subarray(0, 1), Buffer.from(text).subarray(1)]);
+  for (const resave of [
+    (text) => `\ufeff${text}`,
+    (text) => text.replaceAll("\n", "\r\n"),
+    (text) => `\ufeff\n${text.replaceAll("\n", " \t\n\r\n")} `,
+    (text) => text.trimEnd(),
+  ]) {
+    assert.deepEqual(await verify(resave(valid)), await verify(valid));
+    for (const damaged of [valid.slice(0, -2), `${valid}x`, ...vectors.broken_exports.map(({ text }) => text)]) {
+      await assert.rejects(verify(resave(damaged)), ves.ExportError);
+    }
+  }
+});
+
+test("a UTF-16 export names its encoding", async () => {
+  for (const mark of ["\ufeff", ""]) {
+    const content = Buffer.from(mark + vectors.exports.valid, "utf16le");
+    await assert.rejects(ves.verifyExport([content]), /saved as UTF-16/);
+    await assert.rejects(ves.verifyExport([content.swap16()]), /saved as UTF-16/);
+  }
+});

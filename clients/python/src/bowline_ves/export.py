@@ -6,9 +6,11 @@ file vouches for itself: then it is shown to be whole and consistent, and not wh
 
 from __future__ import annotations
 
+import codecs
 import hashlib
+import json
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -88,8 +90,8 @@ def verify_export(
     """
     verifier: _Verifier | None = None
     content, number = hashlib.sha256(), 0
-    read = iter(lines)
-    for number, line in enumerate(read, 1):
+    read = _original_lines(lines)
+    for number, line in read:
         if not line.endswith(b"\n"):
             break
         try:
@@ -119,6 +121,26 @@ def verify_export(
     if verifier is not None:
         verifier.chain.finish(reaches_head=False)
     raise ExportError("the file is cut off", number)
+
+
+def _original_lines(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+    """Numbers the lines and undoes what an editor changes between values. A truncated line stays unterminated."""
+    for number, line in enumerate(lines, 1):
+        if number == 1:
+            if line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, b"{\0", b"\0{")):
+                raise ExportError("the file was saved as UTF-16; convert it to UTF-8 and verify it again", 1)
+            line = line.removeprefix(codecs.BOM_UTF8)
+        value = line.rstrip(b" \t\n\f\r")
+        if value:
+            yield number, (value + b"\n" if line.endswith(b"\n") or _is_json(value) else value)
+
+
+def _is_json(line: bytes) -> bool:
+    try:
+        json.loads(line)
+    except (ValueError, RecursionError):
+        return False
+    return True
 
 
 class _Verifier:
