@@ -107,15 +107,15 @@ test("an administrator sets a manager and schedules a delegation", async () => {
 
 test("the form sends typed data, once, even if the first response is lost", async () => {
   await signInAs("requester");
-  await unfold("Ask for something");
-  await page.getByLabel("What it is about").fill("Monitors");
+  await unfold("New request");
+  await page.getByLabel("Title").fill("Monitors");
   await page.getByLabel("Amount").fill("0250.5");
   await page.getByLabel("Category").selectOption("IT");
   await page.getByLabel("Urgent").selectOption("no");
   await page.route("**/workflow-instances", (route) => route.fetch().then(() => route.abort()), { times: 1 });
-  await button(page, "Begin it as a draft").click();
+  await button(page, "Create draft").click();
   await page.locator("details .problem").waitFor();
-  await button(page, "Begin it as a draft").click();
+  await button(page, "Create draft").click();
   await fact("250.5");
   await unfold("Edit the data");
   await page.getByLabel("Amount").fill("300");
@@ -139,7 +139,7 @@ test("an approver cannot approve content that changed unnoticed", async () => {
   await open(page, `approval?id=${id}`);
   await offer("300");
   await page.getByLabel("Comment").fill("Commenting reloads the page");
-  await button(page, "Only comment").click();
+  await button(page, "Add comment").click();
   await review();
   await offer("30,000");
   await confirm("Approve");
@@ -178,7 +178,7 @@ test("a blocked request is reassigned, and only its whole proof is approved", as
   await told(page, "Votes so far");
   const { version } = await api(`workflow-instances/${id}`);
   await api(`workflow-instances/${id}/transition`, { toState: 10, version }, "controller");
-  await button(page, "Check it in this browser").click();
+  await button(page, "Verify in this browser").click();
   await told(page, "Status of the request: APPROVED");
   const proof = await api(`compliance-proofs/instance/${id}`, {});
   expect(proof.format).toBe("bowline-approval-proof/2");
@@ -201,26 +201,28 @@ test("an administrator cancels a request whose workflow has no such step", async
   await page.getByLabel("Reason").fill("No longer needed");
   await confirm("Cancel the request");
   await heading("Chairs cancelled");
-  await button(page, "Check it in this browser").click();
+  await button(page, "Verify in this browser").click();
   await told(page, "Status of the request: CANCELLED");
 });
 
 test("the designer preserves what it does not change, and warns about a reused name", async () => {
   await open(page, `workflow?id=${workflowId}`);
   await told(page, "The outcome of “Rejected” is inferred as rejected");
-  await page.getByLabel("What it is for").fill("Office supplies");
+  await page.getByLabel("Description").fill("Office supplies");
   await page.getByLabel("Maximum").fill("5000");
   for (const part of ["Review", "Submit", "Small", "Large", "Approve"]) {
     await button(page, part).click();
     await page.locator(".card [name=name]").dispatchEvent("input");
   }
-  await told(page, "It can be published");
+  await told(page, "Ready to publish");
   await confirm("Publish version 2");
   await heading("Purchase version 2");
   const published = await api(`workflows/${workflowId}`);
   expect(published).toMatchObject(TEMPLATE);
   expect([published.fields[0].max, published.states[4].outcome]).toEqual([5000, "rejected"]);
   await open(page, "workflow");
+  await told(page, "Enter a name to validate");
+  expect(await page.locator("main :is(.problem, .state.bad)").count()).toBe(0);
   await page.locator("[name=name]").first().fill("purchase");
   await told(page, "already has this name");
 });

@@ -16,7 +16,7 @@ function screensOf(site: Site): Record<string, [string, string]> {
   const { ofStream, call } = site;
   const tenant = `tenant_id=${site.stream.tenant_id}`;
   return {
-    home: ["", "3 deliveries were given up"],
+    home: ["", "3 deliveries failed"],
     find: ["text=Tell", DEFUSED],
     streams: ["", "25 events"],
     events: [`${ofStream}&open=${site.eventId}`, DEFUSED],
@@ -65,11 +65,11 @@ function screensOf(site: Site): Record<string, [string, string]> {
     trail: [tenant, DEFUSED],
     people: [tenant, DEFUSED],
     profile: [`${tenant}&id=${site.requesterId}`, DEFUSED],
-    mailbox: [tenant, "It sends no messages"],
+    mailbox: [tenant, "Notifications are disabled"],
     settings: [tenant, "administrator"],
     audit: [tenant, "administrator"],
     cluster: ["", "This node is unclustered"],
-    backups: ["", "No backup is there"],
+    backups: ["", "No backups yet"],
     configuration: ["", "batch_events_max"],
     check: [ofStream, "Drop files here"],
   };
@@ -78,7 +78,13 @@ function screensOf(site: Site): Record<string, [string, string]> {
 function faultsOfPage(): string[] {
   // biome-ignore lint/performance/useDomNodeTextContent: only the text that is drawn counts
   const shown = document.body.innerText;
+  const prose = [...document.querySelectorAll("pre, .events code")].reduce(
+    (text, data) => text.replace(data.textContent, ""),
+    shown,
+  );
   return [
+    /.*(`|\bnull\b).*/.exec(prose)?.[0],
+    (document.querySelector("main")?.offsetTop ?? 0) > 180 && "the header is too tall",
     document.documentElement.scrollWidth > innerWidth && `it is ${document.documentElement.scrollWidth} pixels wide`,
     document.querySelector("main img, main script, main iframe") && "a text became markup",
     /[\u202e\u0430]/.test(shown) && "a deceiving character is shown as it is",

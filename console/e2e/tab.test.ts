@@ -47,7 +47,7 @@ test("a reader scrolls to any row; new events wait behind a button; Back finds t
   await button(page, "3 new").waitFor();
   expect(await row.boundingBox()).toEqual(place);
   await row.click();
-  await told(page, "Its life");
+  await told(page, "Timeline");
   await page.goBack();
   await button(page, "3 new").waitFor();
   await row.waitFor();
@@ -82,7 +82,7 @@ test("a page that lost its node says so, keeps its rows, and catches up", async 
   await told(page, /^live$/);
   front.state.isDown = true;
   front.cut();
-  await told(page, "The node does not answer since");
+  await told(page, "The node has been unreachable since");
   const kept = head;
   await grow(5);
   await newest(page, kept);
@@ -114,7 +114,7 @@ test("on a slow network the page says that it loads, and an error is no empty li
   await page.locator("main[aria-busy] .events").waitFor();
   await fail();
   await told(page, "INTERNAL_ERROR");
-  expect(await page.getByText("No letter matches").count()).toBe(0);
+  expect(await page.getByText("No dead letters found").count()).toBe(0);
   await page.unrouteAll();
 });
 

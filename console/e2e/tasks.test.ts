@@ -64,33 +64,34 @@ test("Home and an event's life lead to a failed delivery, and Home names the slo
   await open(page, "home");
   await page.locator("dd", { hasText: /^pricing, .*slow$/ }).waitFor();
   await page.getByRole("link", { name: "See why the last one failed" }).click();
-  await told(page, /given up after 1 attempt\. .*unknown currency XTS/);
+  await told(page, /Failed permanently after 1 attempt\. .*unknown currency XTS/);
   await page.getByRole("link", { name: /^number \d+$/ }).click();
-  await page.locator("li.wrong", { hasText: "Attempt to deliver failed" }).waitFor();
+  await page.locator("li.wrong", { hasText: "Delivery attempt failed" }).waitFor();
   await page.getByRole("link", { name: "See why the delivery failed" }).click();
-  await heading("A delivery dead");
+  await heading("Delivery dead");
 });
 
 test("a failed delivery says why, and is sent again alone or by a filter", async () => {
   await open(page, "deliveries?state=dead");
   await row("Tell billing").getByText("unknown currency XTS").click();
-  await heading("A delivery dead");
+  await heading("Delivery dead");
   await told(page, "HTTP 422");
   await told(page, "unknown currency XTS");
-  await told(page, "webhook-signature");
-  await confirm("Deliver it again", "Deliver");
-  await told(page, /It failed again\. The reason: .*unknown currency XTS/);
+  await told(page, /webhook-signature: \S*\*{3}/);
+  await told(page, /POST http:.*127\.0\.0\.1/);
+  await confirm("Redeliver", "Redeliver");
+  await told(page, /Delivery failed again\. The reason: .*unknown currency XTS/);
   site.billing.isBroken = false;
-  await confirm("Deliver it again", "Deliver");
-  await heading("A delivery succeeded");
+  await confirm("Redeliver", "Redeliver");
+  await heading("Delivery succeeded");
   await page.goBack();
   await page.getByLabel("Time").selectOption("24h");
   await page.waitForURL(/range=24h/);
   await open(page, "deliveries?state=dead&range=24h");
-  await button(page, "Deliver all of them again…").click();
+  await button(page, "Redeliver all…").click();
   await told(page, "Send 2 deliveries again?");
-  await button(page, "Deliver").click();
-  await told(page, "2 deliveries are sent again. 2 arrived.");
+  await button(page, "Redeliver").click();
+  await told(page, "2 deliveries requeued. 2 succeeded.");
   expect((await site.ask("api/v1/deliveries?state=dead")).data).toEqual([]);
 });
 
@@ -98,24 +99,24 @@ test("an event is found by its id and proven; a changed byte fails at its step; 
   await open(page, "home");
   await find(site.eventId.toUpperCase());
   await heading("Event 8");
-  await button(page, "Check").click();
-  await verdict(/^It holds in itself/);
+  await button(page, "Verify").click();
+  await verdict(/^Internally consistent/);
   await told(page, "it is not authenticated");
-  const event = await saved("Save the event");
+  const event = await saved("Download event");
   await open(page, `check?${site.ofStream}`);
   await drop(event.replace("XTS", "XTT"));
-  await verdict(/^It does not hold/);
+  await verdict(/^Verification failed/);
   expect(await page.locator("li.wrong").innerText()).toContain("The payload has the hash that the agent signed");
   await page.getByLabel("public keys").fill((await site.ask("api/v1/sequencer/keys")).keys[0].public_key);
   await button(page, "Remember these keys").click();
-  await button(page, "Export it and check it here").click();
-  await verdict(/^It holds$/);
+  await button(page, "Export and verify").click();
+  await verdict(/^Verified$/);
   const [later] = await site.append([{ eventType: "note" }]);
   await site.client.commit(site.stream);
   await open(page, `event?id=${later}`);
   await page.reload();
-  await button(page, "Check").click();
-  await verdict(/^It holds$/);
+  await button(page, "Verify").click();
+  await verdict(/^Verified$/);
   await told(page, "The stream continues the history that you checked last");
 });
 
@@ -139,16 +140,16 @@ test("an approval with a wallet's signature is proven to an auditor", async () =
   );
   await open(page, `approval?tenant_id=${site.stream.tenant_id}&id=${id}`);
   await told(page, "Already decided by Zoe");
-  const proof = await saved("Save the proof");
+  const proof = await saved("Download proof");
   await open(page, "check");
   await drop(proof);
-  await verdict(/^It /);
+  await verdict(/^(Verified|Internally consistent)/);
   expect(await page.locator(".steps").innerText()).toMatch(/done The wallet of Zoe signed this step, too/);
   await told(page, "Zoe decided for “Approved”");
   await told(page, /Comment: “fine”\. Signed by Zoe: approval\.transition/);
   expect(await page.locator("main").innerText()).not.toContain("`");
   await drop(proof.replace("A van", "A car"));
-  await verdict(/^It does not hold/);
+  await verdict(/^Verification failed/);
 });
 
 test("a transaction is opened by a hash in mixed case, and a search says what it tried", async () => {
@@ -156,7 +157,7 @@ test("a transaction is opened by a hash in mixed case, and a search says what it
   await heading(/^Transaction 0x/);
   await told(page, "NewFeedback");
   await find("no-such-thing");
-  await told(page, /Nothing is named no-such-thing among events, .*triggers/);
+  await told(page, /No results for no-such-thing among events, .*triggers/);
 });
 
 test("an entity is found by its id, also behind later events and without its type", async () => {
@@ -173,14 +174,32 @@ test("an entity is found by its id, also behind later events and without its typ
 test("a filtered CSV has its events alone, and numbers of 64 bits stay whole", async () => {
   await site.append([{ eventType: "meter.read", payload: { total: U64_MAX, count: 2 ** 53 } }]);
   await open(page, `events?${site.ofStream}&event_type=meter.read`);
-  const lines = (await saved("Save as CSV")).trim().split("\r\n");
+  const lines = (await saved("Export CSV")).trim().split("\r\n");
   expect(lines).toHaveLength(2);
   expect(lines[1]).toContain(`""count"":9007199254740992,""total"":""${U64_MAX}""`);
   await open(page, "agent?id=importer");
-  await page.getByText("Ask it something").click();
-  await page.getByLabel("Content, as JSON").fill(`{"n":${U64_MAX}}`);
-  await button(page, "Ask").click();
+  await page.getByText("Send a request").click();
+  await page.getByLabel("Content (JSON)").fill(`{"n":${U64_MAX}}`);
+  await button(page, "Send").click();
   await told(page, `"n": ${U64_MAX}`);
+});
+
+test("on a phone the menu opens on demand and closes after navigation", async () => {
+  await open(page, "home");
+  await page.setViewportSize({ width: 390, height: 740 });
+  const sections = page.getByRole("navigation", { name: "Sections" });
+  await sections.waitFor({ state: "hidden" });
+  await button(page, "Menu").click();
+  await sections.getByRole("link", { name: "Chains" }).click();
+  await row("anvil").getByText("healthy").waitFor();
+  await sections.waitFor({ state: "hidden" });
+  await page.setViewportSize({ width: 1440, height: 900 });
+});
+
+test("streams are listed by name", async () => {
+  await open(page, "streams?find=evm/");
+  await page.getByRole("link", { name: "evm/31337" }).click();
+  await heading("Events: evm/31337");
 });
 
 test("the keyboard leads to the slow agent", async () => {
@@ -193,23 +212,23 @@ test("the keyboard leads to the slow agent", async () => {
   await button(page, "Show").click();
   await row("pricing").getByText("slow", { exact: true }).waitFor();
   await page.locator("tbody tr:first-child").getByRole("link", { name: "pricing" }).press("Enter");
-  await button(page, "What does its time go into?").click();
-  await page.getByRole("heading", { name: "Its time in the last 5 minutes" }).waitFor();
-  await told(page, "Waited on average");
+  await button(page, "Show profile").click();
+  await page.getByRole("heading", { name: "Profile of the last 5 minutes" }).waitFor();
+  await told(page, "Mean queue time");
 });
 
 test("an administrator makes and revokes a key, and makes and verifies a backup", async () => {
   await open(page, `settings?tenant_id=${site.stream.tenant_id}`);
-  await page.getByText("Make an API key").click();
+  await page.getByText("Create an API key").click();
   await page.getByLabel("Agent", { exact: true }).fill(site.author.agentId);
-  await button(page, "Make the key").click();
+  await button(page, "Create key").click();
   await told(page, "This is the only time that the key is shown.");
   await button(page, "Revoke…").click();
   await button(page, "Revoke").click();
   await page.getByRole("cell", { name: "revoked" }).waitFor();
   await open(page, "backups");
-  await button(page, "Make one now…").click();
-  await button(page, "Make the backup").click();
+  await button(page, "Create backup…").click();
+  await button(page, "Create backup").click();
   await button(page, "Verify").click();
   await until("the backup is verified", async () =>
     /Verifying \S+\s+(done|succeeded)/.test(await page.locator("main").innerText()),
@@ -219,7 +238,7 @@ test("an administrator makes and revokes a key, and makes and verifies a backup"
 test("an agent is suspended, stopped, restarted, replaced, rolled back and deleted", async () => {
   const version = async (number: number) => (await site.ask("api/v1/agents/pricing")).version === number;
   await open(page, "agent?id=pricing");
-  await told(page, "It pauses until it is resumed.");
+  await told(page, "Pauses the agent.");
   await button(page, "Suspend").click();
   await heading("pricing suspended");
   await confirm("Stop");
@@ -227,7 +246,7 @@ test("an agent is suspended, stopped, restarted, replaced, rolled back and delet
   await button(page, "Resume").click();
   await heading(/^pricing (loaded|running)$/);
   await confirm("Restart");
-  await told(page, "It is restarted.");
+  await told(page, "Agent restarted.");
   const buffer = repositoryFile("crates/agents/modules/echo.wasm");
   await page.locator("#files").setInputFiles({ name: "echo.wasm", mimeType: "application/wasm", buffer });
   await button(page, "Deploy").click();
@@ -235,7 +254,7 @@ test("an agent is suspended, stopped, restarted, replaced, rolled back and delet
   await confirm("Roll back");
   await until("the first version runs", () => version(1));
   await open(page, "deployments");
-  expect(await button(page, "Take it back…").count()).toBe(0);
+  expect(await button(page, "Roll back…").count()).toBe(0);
   await open(page, "agent?id=pricing");
   await confirm("Delete");
   await heading("Agents");
@@ -244,7 +263,7 @@ test("an agent is suspended, stopped, restarted, replaced, rolled back and delet
 
 test("all agents are held back and stopped, a task is put out, and messages that were given up are deleted", async () => {
   await open(page, "tasks");
-  await page.getByText("Put a task out").click();
+  await page.getByText("Create a task").click();
   await page.getByLabel("Organization").fill(site.stream.tenant_id);
   await page.getByLabel("Capability").fill("deliver");
   await button(page, "Call for proposals").click();
@@ -253,27 +272,27 @@ test("all agents are held back and stopped, a task is put out, and messages that
   await confirm("Delete all", "Delete");
   await told(page, /^None\.$/);
   await open(page, "agents");
-  for (const act of ["Stop all agents", "Start all agents", "Hold messages back", "Let messages through"]) await confirm(act);
-  await button(page, "Hold messages back…").waitFor();
+  for (const act of ["Stop all agents", "Start all agents", "Pause messaging", "Resume messaging"]) await confirm(act);
+  await button(page, "Pause messaging…").waitFor();
 });
 
 test("a dead letter is retried and deleted, a consumer moved and deleted, and a commitment recomputed", async () => {
   await open(page, "letters");
-  await confirm("Retry all of them", "Retry");
+  await confirm("Retry all", "Retry");
   await told(page, /^1 refused$/);
   await open(page, `letter?id=${site.letterId}`);
   await button(page, "Retry").click();
   await page.locator(".outcome").getByText("refused", { exact: true }).waitFor();
   await confirm("Delete");
-  await told(page, "No letter matches.");
+  await told(page, "No dead letters found.");
   await open(page, `consumers?tenant_id=${site.stream.tenant_id}`);
   await page.getByText("Change", { exact: true }).click();
-  await page.getByLabel("Go on from").selectOption("number");
-  await page.getByLabel("Number", { exact: true }).fill("9");
-  await confirm("Put the cursor there", "Put it there");
-  await told(page, "It goes on behind event 8.");
+  await page.getByLabel("Resume from").selectOption("number");
+  await page.getByLabel("Sequence", { exact: true }).fill("9");
+  await confirm("Reset cursor", "Reset");
+  await told(page, "Delivery resumes after event 8.");
   await confirm("Delete");
-  await told(page, "The tenant has no consumer.");
+  await told(page, "No consumers.");
   await open(page, `commitments?${site.ofStream}`);
   await button(page, "Recompute").first().click();
   await page.locator(".outcome").getByText("valid").waitFor();
@@ -281,23 +300,23 @@ test("a dead letter is retried and deleted, a consumer moved and deleted, and a 
 
 test("an endpoint is tested and gets its messages once more; a trigger is changed, switched off and deleted", async () => {
   await open(page, `endpoint?id=${site.endpointId}`);
-  await button(page, "Send it a test event").click();
+  await button(page, "Send test event").click();
   await told(page, /200 after/);
   await page.locator("[name=state]").selectOption("succeeded");
-  await page.getByLabel("Made since").fill("2020-01-01T00:00");
-  await confirm("Send them", "Send");
-  await told(page, /messages? (is|are) sent once more/);
+  await page.getByLabel("Created since").fill("2020-01-01T00:00");
+  await confirm("Replay", "Send");
+  await told(page, /messages? requeued/);
   await open(page, `editor?id=${site.triggerId}`);
   await page.getByLabel("Name", { exact: true }).fill("Tell accounts");
   await button(page, "Save").click();
   await heading("Tell accounts enabled");
-  await button(page, "Switch it off").click();
+  await button(page, "Disable").click();
   await heading("Tell accounts disabled");
   await confirm("Delete");
   await heading("Triggers");
   await open(page, "deliveries");
-  await button(page, "Show its depth").click();
-  await told(page, "Under way");
+  await button(page, "Show queue depth").click();
+  await told(page, "In flight");
 });
 
 test("an invited person requests, documents and comments, takes a rejected request up again, and retires a workflow", async () => {
@@ -306,34 +325,34 @@ test("an invited person requests, documents and comments, takes a rejected reque
   const { invitation } = (await site.ask(`${api}/users/${eve.id}/invite`, "")).data;
   await open(page, `accept?invitation=${invitation}`);
   await page.getByLabel("New password").fill(PASSWORD);
-  await button(page, "Take the invitation").click();
+  await button(page, "Accept invitation").click();
   await heading("Approvals");
-  await page.getByText("Ask for something").click();
+  await page.getByText("New request").click();
   await page.locator("[name=workflowId]").selectOption(site.workflowId);
-  await page.getByLabel("What it is about").fill("A desk");
-  await button(page, "Begin it as a draft").click();
+  await page.getByLabel("Title").fill("A desk");
+  await button(page, "Create draft").click();
   await heading("A desk Draft");
   await page.getByLabel("Add a document").setInputFiles({ name: "desk.txt", mimeType: "text/plain", buffer: Buffer.from("oak") });
-  expect(await saved("Save")).toBe("oak");
+  expect(await saved("Download")).toBe("oak");
   await page.getByLabel("Comment").fill("It is urgent");
-  await button(page, "Only comment").click();
+  await button(page, "Add comment").click();
   await page.locator(".steps").getByText("It is urgent").waitFor();
   await confirm("Submit");
   await heading("A desk Pending");
-  await page.getByText("Ask a person to look at it").click();
+  await page.getByText("Assign a reviewer").click();
   await page.locator("[name=userId]").selectOption({ label: "Bob" });
-  await button(page, "Ask").click();
+  await button(page, "Assign").click();
   await page.locator("dd", { hasText: "Bob" }).waitFor();
   const id = new URLSearchParams(page.url().split("?")[1]).get("id");
   const bob = await site.ask(`${api}/auth/login`, { organizationId: site.stream.tenant_id, login: "bob", password: PASSWORD });
   await site.ask(`${api}/workflow-instances/${id}/transition`, { toState: 11 }, bob.data.token);
   await open(page, `approval?id=${id}`);
-  await button(page, "Take it up again").click();
+  await button(page, "Reopen as draft").click();
   await heading("A desk Draft");
   await open(page, "trail");
-  expect(await saved("Save the next 5,000 as CSV, unfiltered")).toContain("approval.started");
+  expect(await saved("Export the next 5,000 as CSV (unfiltered)")).toContain("approval.started");
   await open(page, `workflow?id=${site.workflowId}`);
-  await page.getByLabel("What it is for").fill("Things for the office");
+  await page.getByLabel("Description").fill("Things for the office");
   await confirm("Publish version 2");
   await heading("Purchase version 2");
   await confirm("Retire");

@@ -21,9 +21,9 @@ export default async function (): Promise<void> {
     await take("approval", `approval?tenant_id=${site.stream.tenant_id}&id=${site.approvedId}`);
     await page.emulateMedia({ colorScheme: "dark" });
     await take("events", `events?${site.ofStream}&open=${site.eventId}`, () =>
-      button(page, "Check")
+      button(page, "Verify")
         .click()
-        .then(() => told(page, "It holds")),
+        .then(() => told(page, "Verified")),
     );
     await page.emulateMedia({ colorScheme: "light" });
     await until("the plots have three samples", async () => {

@@ -110,7 +110,7 @@ export function address(route: AnyRoute, parameters: unknown = {}): URL {
     const value = String(rest.get(name) ?? "");
     rest.delete(name);
     // A link must not lead a request to another route.
-    if (/^\.{0,2}$/.test(value)) throw new Error(`The address of this page names no ${name}.`);
+    if (/^\.{0,2}$/.test(value)) throw new Error(`The URL is missing the parameter ${name}.`);
     return encodeURIComponent(value);
   });
   const whole = path.startsWith("/") ? path.slice(1) : path.replace(/^(approvals\/)?/, "$1api/v1/");
@@ -139,7 +139,7 @@ export async function send(method: Method, url: URL, body: unknown, options: Opt
     if (signal?.aborted) throw error;
     return undefined;
   });
-  if (!isOfNode(response)) throw new ApiError("The node does not answer.");
+  if (!isOfNode(response)) throw new ApiError("The node is unreachable.");
   if (!response.ok && !allowed.includes(response.status)) throw refusal(response, await response.text().catch(brokeOff));
   return response;
 }
@@ -150,5 +150,5 @@ async function ask(method: Method, url: URL, body: unknown, options?: Options): 
 }
 
 function brokeOff(): never {
-  throw new ApiError("The answer broke off.");
+  throw new ApiError("The response was interrupted.");
 }

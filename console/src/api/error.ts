@@ -3,22 +3,22 @@
 import { isObject } from "./json";
 
 const REMEDIES: Record<string, string> = {
-  AGENT_NOT_FOUND: "Load the list again: the agent was deleted, or belongs to another organization.",
-  AGENT_STATE_CONFLICT: "Load the page again: the agent's state has changed, or a deployment of it is under way.",
-  ADMIN_IP_DENIED: "Ask from an address in the node's api.admin_ip_allowlist (ADMIN_IP_ALLOWLIST).",
-  BACKTESTS_BUSY: "Wait as long as the message says.",
-  COMMITMENT_CORRECTED: "Look at the commitment that replaces it.",
-  DEAD_LETTER_NOT_FOUND: "Load the list again: the letter was retried or deleted.",
+  AGENT_NOT_FOUND: "Reload the list. The agent was deleted or belongs to another organization.",
+  AGENT_STATE_CONFLICT: "Reload the page. The agent's state changed, or a deployment is in progress.",
+  ADMIN_IP_DENIED: "Connect from an address in the node's api.admin_ip_allowlist (ADMIN_IP_ALLOWLIST).",
+  BACKTESTS_BUSY: "Retry after the stated delay.",
+  COMMITMENT_CORRECTED: "Use the commitment that replaces it.",
+  DEAD_LETTER_NOT_FOUND: "Reload the list. The dead letter was retried or deleted.",
   DELIVERY_NOT_ENDED: "Wait until the delivery has ended.",
-  EVENT_NOT_FOUND: "Check the id and the stream.",
+  EVENT_NOT_FOUND: "Check the ID and the stream.",
   EXPORT_TOO_LARGE: "Narrow the filters, and export in parts.",
   IDEMPOTENCY_KEY_REUSED: "An earlier attempt already created this request. Open it from your drafts to change it.",
-  NO_SENDER: "Ask an administrator of the organization: this page has a form for it there.",
-  NOT_COMMITTED: "Commit the events that no commitment covers yet: bowline commitments create",
+  NO_SENDER: "Ask an administrator to set up a notification channel on this page.",
+  NOT_COMMITTED: "Commit the remaining events with `bowline commitments create`.",
   SIGNATURE_REQUIRED: "Only you have your signing key: decide with `bowline approvals --signing-key FILE approve ID`.",
-  SUBSYSTEM_DISABLED: "Set what the message names in the node's configuration, and restart it.",
-  TRANSITION_NOT_ALLOWED: "Load the page again: another person may have been faster.",
-  TRIGGER_NOT_FOUND: "Load the list again: the trigger was deleted, or belongs to another organization.",
+  SUBSYSTEM_DISABLED: "Enable this setting in the node's configuration and restart the node.",
+  TRANSITION_NOT_ALLOWED: "Reload the page. Someone else may have acted first.",
+  TRIGGER_NOT_FOUND: "Reload the list. The trigger was deleted or belongs to another organization.",
   VERSION_CONFLICT:
     "Nothing was recorded: someone acted on this request after you opened it. Review it as it is now, then try again.",
 };
@@ -26,13 +26,13 @@ const REMEDIES: Record<string, string> = {
 function remedyOf(status: number, code: string): string {
   const known = REMEDIES[code];
   if (known !== undefined) return known;
-  if (status === 0) return "See that the node runs and that this device reaches it. The page asks again by itself.";
-  if (status === 401) return "Sign in again. A node keeps an administrator's key in admin.key of its data folder.";
-  if (status === 403) return "Sign in with a key that has the permission, the tenant and the store.";
-  if (status === 404) return "Check the ids. A node may also be built without this subsystem.";
-  if (status === 429 || status === 503) return "Try again in a few seconds; the home page says what the node lacks.";
-  if (status >= 500) return "Look for the request's id in the node's log, then try again.";
-  return "Change the field that the message names.";
+  if (status === 0) return "Check that the node is running and reachable. The page retries automatically.";
+  if (status === 401) return "Sign in again. The admin key is in the file admin.key in the node's data directory.";
+  if (status === 403) return "Sign in with a key that has the required permission for this tenant and store.";
+  if (status === 404) return "Check the IDs. The node may also have been built without this subsystem.";
+  if (status === 429 || status === 503) return "Try again in a few seconds. Home shows the node's health.";
+  if (status >= 500) return "Search the node's log for the request ID, then try again.";
+  return "Correct the input and try again.";
 }
 
 /** The node refused a request, or did not answer; then the status is 0. */

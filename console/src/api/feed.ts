@@ -152,10 +152,10 @@ class Tab {
         this.#take(frames.map(eventOf));
         this.#announce(frames);
       }
-      throw new ApiError("The node ended the connection.");
+      throw new ApiError("The node closed the connection.");
     } catch (error) {
       if (connection.signal.aborted) return;
-      throw error instanceof ApiError ? error : new ApiError(`The connection broke: ${messageOf(error)}`);
+      throw error instanceof ApiError ? error : new ApiError(`Connection lost: ${messageOf(error)}`);
     } finally {
       clearInterval(heartbeat);
       connection.abort();
@@ -181,7 +181,7 @@ async function* framesOf(response: Response): AsyncGenerator<string[]> {
     const read = frames.map((frame) => ({ kind: fieldOf(frame, "event"), data: fieldOf(frame, "data") }));
     yield read.filter(({ kind }) => kind === "event").map(({ data }) => data);
     const error = read.find(({ kind }) => kind === "error");
-    if (error) throw new ApiError(`The node ended the connection: ${error.data}`);
+    if (error) throw new ApiError(`The node closed the connection: ${error.data}`);
   }
 }
 

@@ -117,3 +117,8 @@ export async function lastUntil(stream: Stream, head: number, moment: number, op
   }
   return low;
 }
+
+/** The node names the streams that it writes itself. A client's stream is identified by its store. */
+export function streamName({ name, store_id }: Schema["StreamHead"]): string {
+  return name ?? `store ${store_id.slice(0, 8)}`;
+}

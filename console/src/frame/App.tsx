@@ -8,7 +8,7 @@ import { useStore } from "../store";
 import { announcement } from "../ui/browser";
 import { Dialog, Question } from "../ui/forms";
 import { Facts } from "../ui/lists";
-import { Copyable, Empty, Heading, Link, Problem, Time } from "../ui/values";
+import { Copyable, Empty, Heading, Link, Problem, Sentence, Time } from "../ui/values";
 import { Header } from "./Header";
 import { ENTRIES, isOfPeople, mayOpen, targetOf } from "./menu";
 import { Absent } from "./page";
@@ -29,7 +29,7 @@ export function App() {
   return (
     <>
       <button type="button" class="skip" onClick={() => main.current?.focus()}>
-        Skip to the content
+        Skip to content
       </button>
       <Header name={shown.name} />
       <LostNode />
@@ -37,9 +37,9 @@ export function App() {
         <Content key={shown.key} shown={shown} />
       </main>
       <footer>
-        <a href="docs">The API</a> · <a href="console/licences.txt">Licences</a> ·{" "}
+        <a href="docs">API reference</a> · <a href="console/licences.txt">Licences</a> ·{" "}
         <button type="button" class="plain" onClick={() => setHelping(true)}>
-          Keys of the keyboard
+          Keyboard shortcuts
         </button>
       </footer>
       {isHelping && <Help onClose={() => setHelping(false)} />}
@@ -58,7 +58,7 @@ function Content({ shown }: { shown: Screen }) {
     case "unknown":
       return (
         <>
-          <Heading text="There is no such page" />
+          <Heading text="Page not found" />
           <Link to="home">Home</Link>
         </>
       );
@@ -93,14 +93,16 @@ function Failure({ title, error }: { title: string; error: unknown }) {
       <>
         <Heading text={title} />
         <Empty>{error.message}.</Empty>
-        <p>{error.remedy}</p>
+        <p>
+          <Sentence text={error.remedy} />
+        </p>
         {error.message.includes("agents.enabled") && <Copyable text="agents: { enabled: true }" />}
       </>
     );
   }
   return (
     <>
-      <Heading text="This page can't be shown" />
+      <Heading text="Could not load this page" />
       <Problem error={error} />
       <button type="button" onClick={show}>
         Try again
@@ -114,7 +116,7 @@ function LostNode() {
   if (since === undefined) return null;
   return (
     <div class="lost-node" role="alert">
-      The node does not answer since <Time at={since} />. This page shows what it had then, and asks again by itself.
+      The node has been unreachable since <Time at={since} />. Showing the last known data while reconnecting.
     </div>
   );
 }
@@ -130,8 +132,8 @@ function Announcer() {
 function Help({ onClose }: { onClose: () => void }) {
   const pages = ENTRIES.filter(({ key }) => key).map(({ key, text }) => [`g ${key}`, text]);
   return (
-    <Dialog title="Keys of the keyboard" onClose={onClose}>
-      <Facts of={{ "/ or Ctrl K": "Find an id, a name or a hash", ...Object.fromEntries(pages), "?": "This list" }} />
+    <Dialog title="Keyboard shortcuts" onClose={onClose}>
+      <Facts of={{ "/ or Ctrl K": "Search by ID, name or hash", ...Object.fromEntries(pages), "?": "This list" }} />
       <button type="button" onClick={onClose}>
         Close
       </button>

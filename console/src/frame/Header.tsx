@@ -1,5 +1,6 @@
 // The header: sections and their pages, the search, the time range with its zone, the state of the connection, and signing out.
 
+import { useState } from "preact/hooks";
 import { person, session } from "../api/client";
 import { lostSince } from "../api/connection";
 import { useStore } from "../store";
@@ -8,10 +9,14 @@ import { Action, Select, valuesOf } from "../ui/forms";
 import { State } from "../ui/values";
 import { type Entry, mayOpen, pageNamed, SECTIONS, targetOf } from "./menu";
 import { go, here, place, RANGES } from "./place";
-import { show } from "./router";
+import { screen, show } from "./router";
 
 export function Header({ name }: { name: string }) {
   const isLost = useStore(lostSince) !== undefined;
+  // The phone menu is open for one visit, so any navigation closes it.
+  const visit = useStore(screen).key;
+  const [menuVisit, setMenuVisit] = useState<number | undefined>(undefined);
+  const isExpanded = menuVisit === visit;
   const { parameters } = here();
   const holds = ({ pages }: Entry) => Object.hasOwn(pages, name);
   const isOpen = (entry?: Entry) => mayOpen(targetOf(entry));
@@ -19,11 +24,19 @@ export function Header({ name }: { name: string }) {
   const entries = section?.entries.filter(isOpen) ?? [];
   const change = (changes: Record<string, string | undefined>) => go(name, { ...here().parameters, ...changes });
   return (
-    <header>
+    <header class={isExpanded ? undefined : "collapsed"}>
       <div class="bar">
         <a class="brand" href={place("home")}>
           Bowline
         </a>
+        <button
+          type="button"
+          class="menu"
+          aria-expanded={isExpanded}
+          onClick={() => setMenuVisit(isExpanded ? undefined : visit)}
+        >
+          Menu
+        </button>
         <nav aria-label="Sections">
           {SECTIONS.filter((one) => isOpen(one.entries[0])).map((one) => (
             <a key={one.text} href={place(targetOf(one.entries[0]))} aria-current={one === section ? "true" : undefined}>
@@ -38,7 +51,7 @@ export function Header({ name }: { name: string }) {
         {(session.isOpen || person.isOpen) && <Action text="Sign out" run={signOut} />}
       </div>
       <div class="bar second">
-        <nav aria-label="Pages of the section">
+        <nav aria-label="Pages in this section">
           {entries.length > 1 &&
             entries.map((entry) => (
               <a
@@ -82,14 +95,14 @@ function Search() {
   return (
     <form class="find" role="search" onSubmit={submit}>
       <label>
-        <span class="unseen">Find</span>
+        <span class="unseen">Search</span>
         <input
           id="find"
           name="text"
           type="search"
           autoComplete="off"
           spellcheck={false}
-          placeholder="Find an id, name or hash  /"
+          placeholder="Search ID, name or hash  /"
         />
       </label>
     </form>

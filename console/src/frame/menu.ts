@@ -47,7 +47,7 @@ export interface Entry {
 export const SECTIONS: { text: string; entries: Entry[] }[] = [
   { text: "Home", entries: [{ text: "Home", key: "h", pages: { home, find } }] },
   {
-    text: "Line",
+    text: "Events",
     entries: [
       { text: "Streams", key: "l", pages: { streams, events, event, commitments, anchor } },
       { text: "Dead letters", key: "d", pages: { letters, letter } },
@@ -83,7 +83,7 @@ export const SECTIONS: { text: string; entries: Entry[] }[] = [
       { text: "Conversations", pages: { conversations, conversation, message } },
       { text: "Tasks", pages: { tasks, task } },
       { text: "Cascades", pages: { cascades } },
-      { text: "Given up", pages: { undelivered } },
+      { text: "Undelivered", pages: { undelivered } },
       { text: "Deployments", pages: { deployments } },
       { text: "Cluster", pages: { cluster } },
     ],
@@ -94,8 +94,8 @@ export const SECTIONS: { text: string; entries: Entry[] }[] = [
       { text: "Approvals", key: "a", pages: { approvals, approval, person: asPerson, accept } },
       { text: "Workflows", pages: { workflows, workflow } },
       { text: "People", pages: { people, profile } },
-      { text: "Who did what", pages: { trail } },
-      { text: "Messages", pages: { mailbox } },
+      { text: "Audit trail", pages: { trail } },
+      { text: "Notifications", pages: { mailbox } },
     ],
   },
   {
@@ -107,7 +107,7 @@ export const SECTIONS: { text: string; entries: Entry[] }[] = [
       { text: "Configuration", pages: { configuration } },
     ],
   },
-  { text: "Check it yourself", entries: [{ text: "Check it yourself", key: "c", pages: { check } }] },
+  { text: "Verify files", entries: [{ text: "Verify files", key: "c", pages: { check } }] },
 ];
 
 export const ENTRIES = SECTIONS.flatMap(({ entries }) => entries);

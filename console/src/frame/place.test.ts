@@ -26,5 +26,5 @@ test("requests stay below the proxy's path and on their route", () => {
     "https://ops.example/a/b/api/v1/deliveries/..%2Fx?limit=0",
   );
   expect(address("approvals/audit").pathname).toBe("/a/b/approvals/api/v1/audit");
-  expect(() => address("deliveries/{id}", { id: ".." })).toThrow("names no id");
+  expect(() => address("deliveries/{id}", { id: ".." })).toThrow("missing the parameter id");
 });

@@ -13,7 +13,7 @@ import { checkFiles } from "../verify/evidence";
 import { hashesOf, pin, pinnedKeys, trustedWith } from "../verify/pins";
 
 export const check = page({
-  title: "Check it yourself",
+  title: "Verify files",
   load: async () => pinnedKeys().join("\n"),
   View({ data: remembered, parameters, signal }) {
     const form = useRef<HTMLFormElement>(null);
@@ -29,15 +29,15 @@ export const check = page({
     const remember = () => {
       const keys = hashesOf(given().keys);
       pin(keys);
-      if (keys.length === 0) return "This browser remembers no key and no checkpoint.";
-      return `This browser remembers ${some(keys.length, "key", "keys")}, and from now on the last commitment that you check of each stream.`;
+      if (keys.length === 0) return "Saved keys and checkpoints were cleared.";
+      return `This browser remembers ${some(keys.length, "key", "keys")} and will save the last verified commitment of each stream.`;
     };
     const stream = parameters.store_id === undefined ? undefined : streamOf(parameters);
     const name = `${parameters.store_id}.bowline.ndjson`;
     const exported = async () => new File([await getBytes("ves/export", streamOf(parameters), { signal })], name);
     return (
       <>
-        <Heading text="Check it yourself" />
+        <Heading text="Verify files" />
         <p>
           Find out whether a file from a Bowline node is genuine and unchanged: the proof of an approval or of a contract's
           storage, the export of a stream, or an event together with its receipt or proof. Your browser checks it, and uploads
@@ -51,27 +51,27 @@ export const check = page({
                 <span>
                   Store <Id of={stream.store_id} />
                 </span>
-                <Action text="Export it and check it here" run={async () => verify([await exported()])} />
-                <Action text="Save the export" run={async () => save(await exported(), name)} />
+                <Action text="Export and verify" run={async () => verify([await exported()])} />
+                <Action text="Download export" run={async () => save(await exported(), name)} />
               </div>
             )}
             <form ref={form} class="fields">
               <TextArea
-                label="Sequencers' public keys that you trust"
+                label="Trusted sequencer public keys"
                 name="keys"
                 rows={2}
                 value={remembered}
                 hint="The sequencer is the node that numbers and signs events. Get its key (64 hex digits) from its operator, not from the file. Without a key, a file that was forged as a whole is not detected."
               />
               <TextArea
-                label="Roots that you trust (optional)"
+                label="Trusted roots (optional)"
                 name="roots"
                 rows={2}
                 hint="A root is one hash over many events, and shows that history was not rewritten since. Take it from an anchor on a chain or a commitment that you kept; for a contract's storage, take a block's state root."
               />
             </form>
             <div class="actions">
-              {files.length > 0 && <Action text="Check the same files again" run={() => verify(files)} />}
+              {files.length > 0 && <Action text="Verify again" run={() => verify(files)} />}
               <Action text="Remember these keys" run={remember} />
             </div>
           </div>

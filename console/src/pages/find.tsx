@@ -2,7 +2,7 @@
 
 import { address, get } from "../api/client";
 import { hasStatus, unless } from "../api/error";
-import { allStreams, entitiesNamed, streamOf, tenantsOf } from "../api/streams";
+import { allStreams, entitiesNamed, streamName, streamOf, tenantsOf } from "../api/streams";
 import type { Schema } from "../api/types";
 import { page, type Visit } from "../frame/page";
 import { type Given, place } from "../frame/place";
@@ -35,11 +35,9 @@ async function searches(
       const life =
         /^[0-9a-f-]{8,36}$/.test(wanted) &&
         (await unless([400, 404], get("ves/events/{event_id}/explain", { event_id: wanted }, visit)));
-      return life
-        ? [[`Event ${life.sequence_number ?? "that was refused"}`, "event", { id: life.event_id, ...streamOf(life) }]]
-        : [];
+      return life ? [[`Event ${life.sequence_number ?? "(rejected)"}`, "event", { id: life.event_id, ...streamOf(life) }]] : [];
     },
-    "Events and transactions of EVM chains": async () => {
+    "EVM events and transactions": async () => {
       const { data } = await get("events", { search: wanted, limit: FOUND_MAX }, visit);
       const own = data.find((event) => String(event.transaction_hash).toLowerCase() === `0x${wanted}`);
       if (own) return [[`Transaction 0x${wanted}`, "transaction", { chain: String(own.chain_id), hash: `0x${wanted}` }]];
@@ -51,8 +49,8 @@ async function searches(
     },
     Streams: async () =>
       streams
-        .filter((one) => isNamed(one.tenant_id, one.store_id))
-        .map((one) => [`${one.tenant_id} ${one.store_id}`, "events", streamOf(one)]),
+        .filter((one) => isNamed(one.name ?? "", one.tenant_id, one.store_id))
+        .map((one) => [`${streamName(one)}, tenant ${one.tenant_id.slice(0, 8)}`, "events", streamOf(one)]),
     Triggers: async () =>
       (await get("triggers", limit, visit)).data
         .filter((one) => isNamed(one.id, one.name))
@@ -72,7 +70,7 @@ async function searches(
         .filter((one) => isNamed(one.id, one.eventType))
         .map(({ id, eventType, version }) => [`${eventType} version ${version}`, "schema", { id }]),
     ),
-    "Agents' keys": ofTenants(async (query) =>
+    "Agent keys": ofTenants(async (query) =>
       (await get("agents/keys", query, visit)).data
         .filter((one) => isNamed(one.agent_id, one.public_key))
         .map((one) => [`${one.agent_id} key ${one.key_id}`, "keys", query]),
@@ -83,13 +81,13 @@ async function searches(
         (await get("agents", limit, visit)).data
           .filter((one) => isNamed(one.agent_id, one.name))
           .map((one) => [one.name, "agent", { id: one.agent_id }])),
-    "The latest conversations of agents":
+    "Recent conversations":
       subsystems.includes("agents") &&
       (async () =>
         (await get("conversations", limit, visit)).data
           .filter((one) => isNamed(one.conversation_id))
           .map(({ conversation_id: id }) => [id, "conversation", { id }])),
-    "The chain of contracts":
+    "Contract chain":
       subsystems.includes("chain") &&
       (async () => {
         if (wanted.startsWith("acc://")) return [[wanted, "contract", { address: wanted }]];
@@ -112,7 +110,7 @@ function answerOf(kind: string, search: Promise<Hit[]>): Promise<{ kind: string;
 }
 
 export const find = page({
-  title: "Find",
+  title: "Search",
   async load(visit) {
     const text = (visit.parameters.text ?? "").trim();
     const wanted = text.toLowerCase().replace(/^0x/, "");
@@ -132,11 +130,13 @@ export const find = page({
   },
   View({ data, parameters: { text } }) {
     const shown = data.filter(({ hits, error }) => hits.length > 0 || error);
-    const tried = data.filter(({ error }) => !error).map(({ kind }) => kind.toLowerCase());
+    const tried = data
+      .filter(({ error }) => !error)
+      .map(({ kind }) => kind.replace(/^[A-Z][a-z]/, (start) => start.toLowerCase()));
     return (
       <>
-        <Heading text="Find" />
-        {data.length === 0 && <Empty>Give an id, a name or a hash.</Empty>}
+        <Heading text="Search" />
+        {data.length === 0 && <Empty>Enter an ID, name or hash.</Empty>}
         {shown.map(({ kind, hits, error }) => (
           <section key={kind}>
             <h2>{kind}</h2>
@@ -162,13 +162,13 @@ export const find = page({
         ))}
         {data.length > 0 && data.every(({ hits }) => hits.length === 0) && (
           <Empty>
-            Nothing is named {text} among {tried.join(", ")}. Entities were looked for in the {STREAMS_MAX} streams that were
-            written last, among the types of their latest events. For another entity, open its stream and fill in "Entity id".
+            No results for {text} among {tried.join(", ")}. Entity search covers recent entity types in the {STREAMS_MAX} most
+            recently updated streams. For another entity, open its stream and fill in "Entity ID".
           </Empty>
         )}
         <p>
           <Link to="streams" with={{ find: text }}>
-            Look for a stream
+            Search streams
           </Link>
         </p>
         <CommandLine command={shell`bowline explain ${text ?? "ID"}`} url={address("events", { search: text })} />

@@ -20,24 +20,22 @@ const SAMPLES_MAX = 360;
 const FAILURES_SHOWN = 5;
 /** Agents that are compared: one answer of the API. */
 const AGENTS_MAX = 100;
-/** Checks whose subjects have an entry of their own here, with a link to their page. */
-const LINKED = ["dead_letters", "job_letters", "breakers"];
 /** The page that shows the subject of a check, with the text of the link to it. */
 const SUBJECTS: Record<string, Subject> = {
-  queue_depth: ["See the deliveries that wait", "deliveries", { state: "waiting" }],
+  queue_depth: ["See pending deliveries", "deliveries", { state: "waiting" }],
   endpoints: ["See the endpoints", "endpoints"],
   consumers: ["See the consumers", "consumers"],
   agents_slow: ["See the slowest agents", "agents", { order: "slow" }],
-  agents_failures: ["See the agents that fail", "agents", { order: "failing" }],
+  agents_failures: ["See failing agents", "agents", { order: "failing" }],
   agents_mailboxes: ["See the fullest mailboxes", "agents", { order: "full" }],
   agents_memory: ["See the largest agents", "agents", { order: "large" }],
   agents_letters: ["See the messages", "undelivered"],
 };
 const PLOTS = [
-  ["Events a second", "received_per_sec", ""],
-  ["Rejected a second", "rejected_per_sec", ""],
-  ["Ingest, 95 of 100 within", "ingest_ms", "ms"],
-  ["Commit to disk, 95 of 100 within", "append_ms", "ms"],
+  ["Events per second", "received_per_sec", ""],
+  ["Rejections per second", "rejected_per_sec", ""],
+  ["Ingest latency (p95)", "ingest_ms", "ms"],
+  ["Disk commit latency (p95)", "append_ms", "ms"],
 ] as const;
 
 type Subject = [text: string, to: string, parameters?: Given];
@@ -104,23 +102,23 @@ export const home = page({
         <Facts
           of={{
             Version: status.version,
-            "Up for": duration(status.uptime_secs),
+            Uptime: duration(status.uptime_secs),
             Store: `${ready.engine}, ${ready.database}, ${ready.response_time_ms} ms`,
             Streams: detailed?.streams && `${count(detailed.streams.count)} with ${count(detailed.streams.events)} events`,
           }}
         />
-        <h2>What needs you</h2>
+        <h2>Needs attention</h2>
         <Findings {...data} />
-        <h2>Rates of the last hour</h2>
+        <h2>Metrics for the last hour</h2>
         <Rates history={data.history} />
         {failures && failures.length > 0 && (
           <>
-            <h2>The last deliveries that were given up</h2>
+            <h2>Recent failed deliveries</h2>
             <DeliveryTable deliveries={failures} />
           </>
         )}
         {agents && <Agents {...agents} />}
-        <h2>This process</h2>
+        <h2>Process</h2>
         <Process {...data} />
         <CommandLine command="bowline doctor" url={address("/health/findings")} />
       </>
@@ -141,7 +139,7 @@ function findingsOf({ ready, status, checks, letters, queue, failures }: Home): 
   const add = (holds: unknown, finding: Finding) => holds && found.push(finding);
   const look = (to: string, parameters = {}) => (
     <Link to={to} with={parameters}>
-      Look at them
+      View all
     </Link>
   );
   if (checks === undefined) {
@@ -154,16 +152,19 @@ function findingsOf({ ready, status, checks, letters, queue, failures }: Home): 
     });
     add(failing.includes("disk"), {
       isBad: true,
-      told: "The disk is full: make room on it, and the node goes on by itself.",
+      told: "The disk is full. The node resumes automatically when space is freed.",
       fix: "df -h",
     });
     add(failing.includes("draining") || status.draining, { told: "The node is shutting down." });
   }
   // A delivery that has failed is dead, or waits for its next attempt.
+  const [refused, dead, open] = [letters?.total ?? 0, queue?.dead ?? 0, queue?.breakers_open ?? 0];
+  // These checks are reported below with links, provided that their counts could be read.
+  const linked: Record<string, number> = { dead_letters: refused, job_letters: dead, breakers: open };
   const failing: Subject = ["See why they fail", "deliveries", { state: queue?.dead ? "dead" : "waiting" }];
   for (const { check, status: outcome, cause, evidence, fix } of checks ?? []) {
     const subject = check === "deliveries" ? failing : SUBJECTS[check];
-    add(["fail", "warn"].includes(outcome) && !LINKED.includes(check), {
+    add(["fail", "warn"].includes(outcome) && !linked[check], {
       isBad: outcome === "fail",
       told: cause.replace(/[^.]$/, "$&."),
       more: subject && (
@@ -176,14 +177,14 @@ function findingsOf({ ready, status, checks, letters, queue, failures }: Home): 
     });
   }
   for (const stopped of ready.stopped ?? []) found.push({ isBad: true, told: stopped, fix: "bowline doctor" });
-  const [refused, dead, open] = [letters?.total ?? 0, queue?.dead ?? 0, queue?.breakers_open ?? 0];
+
   add(refused, {
-    told: `${some(refused, "refused event waits", "refused events wait")} for a decision.`,
+    told: `${some(refused, "rejected event needs", "rejected events need")} review.`,
     more: look("letters", { status: "pending" }),
     fix: "bowline dead-letters list",
   });
   add(dead, {
-    told: `${some(dead, "delivery was", "deliveries were")} given up: a trigger's webhook or message did not arrive, and is not tried again.`,
+    told: `${some(dead, "delivery", "deliveries")} failed and will not be retried automatically.`,
     more: (
       <>
         {failures?.[0] && (
@@ -200,11 +201,11 @@ function findingsOf({ ready, status, checks, letters, queue, failures }: Home): 
     fix: "bowline deliveries list --state dead",
   });
   add(open, {
-    told: `${some(open, "circuit breaker holds", "circuit breakers hold")} deliveries back, because a receiver failed many times in a row.`,
+    told: `${some(open, "circuit breaker is", "circuit breakers are")} open after repeated failures. The affected deliveries are paused.`,
     more: look("deliveries"),
     fix: "bowline deliveries breakers",
   });
-  return found;
+  return found.sort((left, right) => Number(right.isBad ?? false) - Number(left.isBad ?? false));
 }
 
 function Findings(home: Home) {
@@ -213,36 +214,47 @@ function Findings(home: Home) {
   const skipped = checks?.filter((check) => check.status === "skipped").length ?? 0;
   const figure = ({ name, value, threshold }: Schema["FindingFigure"]) => {
     const unit = name.endsWith(", %") ? "\u00a0%" : "";
-    return [name.replace(/, %$/, ""), `${value}${unit}${threshold == null ? "" : ` (the threshold is ${threshold}${unit})`}`];
+    const text = `${value}${unit}${threshold == null ? "" : ` (threshold: ${threshold}${unit})`}`;
+    return [name.replace(/, %$/, ""), value != null && <Sentence text={text} />];
   };
   return (
     <>
-      {found.length === 0 && !home.isChecking && <Empty>Nothing that this page can see.</Empty>}
+      {found.length === 0 && checks && <Empty>No problems found.</Empty>}
+      {!checks && !home.isChecking && (
+        <Empty>The health checks could not be loaded. They require an admin key for all tenants.</Empty>
+      )}
       <ul class="findings">
         {found.map(({ isBad, told, figures = [], more, fix }) => (
           <li>
             <p>
-              <State is={isBad ? "wrong" : "notice"} /> <Sentence text={told} /> {more}
+              <State is={isBad ? "error" : "warning"} /> <Sentence text={told} /> {more}
             </p>
             {figures.length > 0 && <Facts of={Object.fromEntries(figures.map(figure))} />}
-            {fix && <Copyable text={fix} />}
+            {fix &&
+              (!/^(bowline|df) [^`]*$/.test(fix) ? (
+                <p>
+                  <Sentence text={fix} />
+                </p>
+              ) : (
+                <Copyable text={fix} />
+              ))}
           </li>
         ))}
       </ul>
       {home.isChecking && (
         <div aria-busy="true">
-          <Empty>The checks run…</Empty>
+          <Empty>Running checks…</Empty>
         </div>
       )}
       {checks && (
-        <Folded summary={`${count(checks.length - skipped)} checks ran, ${count(skipped)} were skipped`}>
+        <Folded summary={`All health checks: ${count(checks.length - skipped)} checks ran, ${count(skipped)} skipped`}>
           <Table
             caption="Checks"
             rows={checks}
             columns={{
               Check: (one) => one.check,
               Status: (one) => <State is={one.status} />,
-              "What it found": (one) => <Sentence text={one.cause} />,
+              Result: (one) => <Sentence text={one.cause} />,
             }}
           />
         </Folded>
@@ -252,7 +264,7 @@ function Findings(home: Home) {
 }
 
 function Rates({ history }: { history?: Schema["NodeHistory"] }) {
-  if (history === undefined) return <Empty>Only administrators of every tenant see the rates of the node.</Empty>;
+  if (history === undefined) return <Empty>Node metrics require an admin key for all tenants.</Empty>;
   const points = withGaps(history);
   const times = points.map(({ secs }) => secs);
   return (
@@ -261,10 +273,16 @@ function Rates({ history }: { history?: Schema["NodeHistory"] }) {
         const values = points.map(({ sample }) => sample?.[member] ?? null);
         const shown = (value?: number | null) => (value == null ? "–" : `${rounded(value)} ${unit}`.trim());
         const present = values.filter((value) => value !== null);
-        const summary =
-          present.length === 0 ? "no value yet" : `now ${shown(values.at(-1))}, at most ${shown(Math.max(...present))}`;
+        const summary = present.length === 0 ? "no data yet" : `now ${shown(values.at(-1))}, peak ${shown(Math.max(...present))}`;
         return (
-          <Plot key={member} title={title} times={times} series={[{ name: "a second", values }]} unit={unit} summary={summary} />
+          <Plot
+            key={member}
+            title={title}
+            times={times}
+            series={[{ name: "per second", values }]}
+            unit={unit}
+            summary={summary}
+          />
         );
       })}
     </div>
@@ -294,16 +312,16 @@ function Agents({ data: all, next }: Schema["AgentPage"]) {
       <h2>Agents</h2>
       <Facts
         of={{
-          States: statesTold(byState) || "none is deployed",
+          States: statesTold(byState) || "none deployed",
           "Slowest on average": slowest && named(slowest, <AverageTime of={slowest} />),
           "Most failures": failing && named(failing, some(failing.messages_failed, "message", "messages")),
           "Longest queue": fullest && named(fullest, some(fullest.mailbox.messages, "message", "messages")),
         }}
       />
       <p>
-        {next != null && `These are the figures of the first ${AGENTS_MAX} agents. `}
+        {next != null && `These metrics cover the first ${AGENTS_MAX} agents. `}
         <Link to="agents" with={{ order: "slow" }}>
-          All agents, the slowest first
+          All agents, slowest first
         </Link>
       </p>
     </>
@@ -327,14 +345,14 @@ function Process({ status, detailed }: Home) {
           Disk: disk && `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} free`,
           Memory: process && bytes(process.resident_bytes),
           Connections: connections && `${count(connections.open)} of ${count(connections.max)}`,
-          "Events before the disk": queue && `${count(queue.pending_events)} of ${count(queue.pending_events_max)}`,
-          "Without a commitment": streams && count(streams.uncommitted),
-          "Sequencer's key": sequencer && <Id of={sequencer.public_key} length={14} />,
+          "Write queue": queue && `${count(queue.pending_events)} of ${count(queue.pending_events_max)}`,
+          "Uncommitted events": streams && count(streams.uncommitted),
+          "Sequencer key": sequencer && <Id of={sequencer.public_key} length={14} />,
         }}
       />
       {behind.length > 0 && (
         <p>
-          Furthest from their last commitment: <Commas of={behind} each={lag} />
+          Most uncommitted events: <Commas of={behind} each={lag} />
         </p>
       )}
     </>

@@ -17,7 +17,7 @@ type Done = { done: () => Promise<void> };
 
 export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeople: boolean } & Done) {
   const withKey = async ({ key = "" }: Values) => {
-    if (/[^\x21-\x7e]/.test(key)) throw new Error("The key has a character that no key has: copy it again.");
+    if (/[^\x21-\x7e]/.test(key)) throw new Error("The API key contains an invalid character. Copy it again.");
     await session.begin(key === "" ? {} : { "x-api-key": key });
     await done();
   };
@@ -28,15 +28,15 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
       <Form stacked label="With an API key" actions={{ "Sign in": withKey }}>
         <Field label="API key" name="key" id="key" type="password" aria-describedby="key-hint" />
         <p id="key-hint" class="quiet">
-          A node keeps an administrator's key in admin.key of its data folder. Leave it empty if the node asks for none.
+          The admin key is in the file admin.key in the node's data directory. Leave this empty if authentication is disabled.
         </p>
       </Form>
       <details open={isForPeople}>
-        <summary>As a person of an organization, to decide about approvals</summary>
+        <summary>Use a personal account for approvals</summary>
         <AsPerson done={done} />
       </details>
       <p>
-        <Link to="check">Check an export, a receipt or a proof without a key</Link>
+        <Link to="check">Verify an export, receipt or proof without signing in</Link>
       </p>
     </>
   );
@@ -83,8 +83,8 @@ function AsPerson({ done }: Done) {
         <Field label="Password" name="password" type="password" required autoComplete="current-password" />
       </Form>
       <details>
-        <summary>By the organization's OpenID provider</summary>
-        <Form stacked label="At a provider" actions={{ "Go to the provider": () => toProvider(linkedOrganization()) }} />
+        <summary>With single sign-on (OpenID Connect)</summary>
+        <Form stacked label="Single sign-on" actions={{ "Go to the provider": () => toProvider(linkedOrganization()) }} />
       </details>
       <details>
         <summary>With a Casper wallet</summary>
@@ -106,7 +106,7 @@ function ByWallet({ done }: Done) {
   const [asked, setAsked] = useState<Parameters<typeof SignElsewhere>[0] | undefined>(undefined);
   const begin = async ({ publicKey: given }: Values) => {
     setAsked(undefined);
-    if (given === undefined && !hasWallet()) throw new Error("This browser has no Casper Wallet: write the public key of yours.");
+    if (given === undefined && !hasWallet()) throw new Error("Casper Wallet is not installed. Enter your public key.");
     const publicKey = given ?? (await keyOfWallet());
     const { data } = await post("approvals/auth/nonce", {}, { publicKey });
     const onSigned = (signature: string) =>
@@ -120,7 +120,7 @@ function ByWallet({ done }: Done) {
   return (
     <>
       <Form stacked label="With a wallet" actions={{ "Sign in with the wallet": begin }}>
-        <Field label="Public key" name="publicKey" placeholder="the wallet's own, if it is in this browser" />
+        <Field label="Public key" name="publicKey" placeholder="optional with the Casper Wallet extension" />
       </Form>
       {asked && <SignElsewhere {...asked} />}
     </>
@@ -142,7 +142,7 @@ export async function backFromProvider(): Promise<void> {
   sessionStorage.removeItem(PROVIDER);
   // The code must not stay in the history.
   history.replaceState(history.state, "", `${location.pathname}${begun.hash || "#/approvals"}`);
-  if (begun.state !== state) throw new Error("This sign-in was not begun in this tab: begin again.");
+  if (begun.state !== state) throw new Error("This sign-in was not started in this tab. Sign in again.");
   await opened(await post("approvals/auth/openid/finish", {}, { code, error, state }));
 }
 
@@ -169,7 +169,7 @@ export const accept = page({
   View: ({ parameters }) => (
     <>
       <Heading text="Choose a password" />
-      <Form stacked label="Invitation" actions={{ "Take the invitation": takeInvitation }}>
+      <Form stacked label="Invitation" actions={{ "Accept invitation": takeInvitation }}>
         <Field label="Invitation" name="invitation" value={parameters.invitation} required />
         <Field
           label="New password, 12 characters or more"

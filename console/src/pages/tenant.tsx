@@ -23,7 +23,7 @@ export async function tenantsIfAny(visit: Visit): Promise<Tenants | undefined> {
 
 export async function tenantsFor(visit: Visit): Promise<Tenants> {
   const tenants = await tenantsIfAny(visit);
-  if (tenants === undefined) throw new Absent("No tenant that this key may read has an event yet.");
+  if (tenants === undefined) throw new Absent("No events yet in any tenant that this key can read.");
   return tenants;
 }
 

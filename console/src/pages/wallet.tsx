@@ -4,7 +4,7 @@
 import { Field, Form, type Outcome } from "../ui/forms";
 import { Copyable, Id } from "../ui/values";
 
-const REFUSED = "The wallet was not allowed to do that.";
+const REFUSED = "The request was declined in the wallet.";
 
 interface Wallet {
   isConnected(): Promise<boolean>;
@@ -52,12 +52,12 @@ interface Props {
 
 export function SignElsewhere({ text, publicKey, verb, onSigned }: Props) {
   return (
-    <Form stacked label="The wallet's answer" actions={{ [verb]: ({ signature = "" }) => onSigned(signature) }}>
+    <Form stacked label="Wallet signature" actions={{ [verb]: ({ signature = "" }) => onSigned(signature) }}>
       <p>
         Sign this text as a message with the key <Id of={publicKey} length={16} />.
       </p>
       <Copyable text={text} />
-      <Field label="What the wallet answers" name="signature" required />
+      <Field label="Signature" name="signature" required />
     </Form>
   );
 }

@@ -5,7 +5,7 @@ import { type Show, type Step, verdictOf } from "../verify/steps";
 import { Action } from "./forms";
 import { type Children, Folded, Link, Problem, Sentence, State } from "./values";
 
-const SAID = { done: "done", wrong: "wrong", open: "not proven", unable: "not checked", running: "checking" };
+const SAID = { done: "done", wrong: "failed", open: "not proven", unable: "not checked", running: "checking" };
 
 export type Run = (show: Show) => Promise<Step[]>;
 
@@ -74,21 +74,21 @@ function Unauthenticated() {
   if (isSecureContext) return null;
   return (
     <p class="problem">
-      This page came over plain http, so it is not authenticated: whoever is between you and the node could have changed it. Check
-      the same files with <code>bowline verify</code>.
+      This page was loaded over plain HTTP, so it is not authenticated: whoever is between you and the node could have changed it.
+      Check the same files with <code>bowline verify</code>.
     </p>
   );
 }
 
 /** The button for a check of what a page shows; further buttons stand beside it. */
-export function CheckHere({ text = "Check it in this browser", run, children }: { text?: string; run: Run } & Children) {
+export function CheckHere({ text = "Verify in this browser", run, children }: { text?: string; run: Run } & Children) {
   const { start, report } = useCheck();
   return (
     <>
       <div class="actions">
         <Action text={text} run={() => start((show) => run(show))} />
         {children}
-        <Link to="check">Check saved files with keys that you know</Link>
+        <Link to="check">Verify files with trusted keys</Link>
       </div>
       {report}
     </>

@@ -10,19 +10,20 @@ type Chapter = Schema["EventChapter"];
 
 /** Headings for the node's names of chapters. Each names a step, and the state beside it says how the step went. */
 const HEADINGS = new Map([
-  ["created", "Made by its agent"],
-  ["sequenced", "Numbered on its stream"],
-  ["verified", "Check of its signature"],
+  ["created", "Created"],
+  ["sequenced", "Sequenced"],
+  ["verified", "Signature verification"],
   ["committed", "Commitment"],
   ["proven", "Merkle proof"],
-  ["anchored", "Anchor on a chain"],
+  ["anchored", "On-chain anchor"],
+  ["on_the_line", "Published as events"],
   ["matched", "Triggers"],
-  ["attempted", "Attempt to deliver"],
+  ["attempted", "Delivery attempt"],
   ["delivered", "Delivery"],
   ["consumed", "Consumer"],
-  ["handled", "Handling by an agent"],
-  ["node_now", "The node's agents now"],
-  ["agent_now", "The agent now"],
+  ["handled", "Agent processing"],
+  ["node_now", "Current runtime status"],
+  ["agent_now", "Current agent status"],
 ]);
 
 function headingOf({ name }: Chapter): string {
@@ -39,7 +40,7 @@ function stateOf({ name, status, details }: Chapter): string {
 /** The node calls a delivery a job, and a dead one a dead letter, which on these pages is a refused event. */
 function toldOf({ name, told, details }: Chapter): string {
   if (name !== "delivered" || details.state !== "dead") return told;
-  return `It was given up after ${some(Number(details.attempts), "attempt", "attempts")}, and is not tried again by itself.`;
+  return `Failed permanently after ${some(Number(details.attempts), "attempt", "attempts")}. It will not be retried automatically.`;
 }
 
 export function Timeline({ chapters }: { chapters: Chapter[] }) {
@@ -55,6 +56,7 @@ export function Timeline({ chapters }: { chapters: Chapter[] }) {
 function ChapterItem(chapter: Chapter) {
   const { name, at, details } = chapter;
   const state = stateOf(chapter);
+  const present = Object.entries(details).filter(([, value]) => value !== null);
   return (
     <li class={state === "failed" ? "wrong" : state}>
       <strong>{headingOf(chapter)}</strong> <State is={state} /> {at && <Time at={at} />}
@@ -68,11 +70,11 @@ function ChapterItem(chapter: Chapter) {
           </Link>
         </p>
       )}
-      {Object.keys(details).length > 0 && (
+      {present.length > 0 && (
         <Folded summary="Details">
           <Table
             caption={name}
-            rows={Object.entries(details)}
+            rows={present}
             columns={{ Name: ([key]) => key, Value: ([, value]) => (typeof value === "string" ? value : writeExact(value)) }}
           />
         </Folded>

@@ -24,3 +24,6 @@ export function save(file: Blob, name: string): void {
   Object.assign(document.createElement("a"), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 10_000);
 }
+
+/** The media query of `narrow.css`. */
+export const NARROW = "(max-width: 60rem)";

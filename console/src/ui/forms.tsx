@@ -2,11 +2,12 @@
 //
 // Fields keep their own values, so a page that loads its data again leaves what a person has typed.
 
-import type { ComponentChildren, InputHTMLAttributes } from "preact";
+import { type ComponentChildren, type InputHTMLAttributes, toChildArray, type VNode } from "preact";
 import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type Given, go } from "../frame/place";
 import { Store, useStore } from "../store";
-import { type Children, Problem } from "./values";
+import { NARROW } from "./browser";
+import { type Children, Problem, Prose } from "./values";
 
 /** The filled fields of a form. */
 export type Values = Record<string, string | undefined>;
@@ -52,7 +53,7 @@ export function Action({ text, run, dangerous }: { text: string; run: (tell: Tel
         {text}
       </button>
       <div class="outcome" role="status">
-        {outcome}
+        <Prose>{outcome}</Prose>
       </div>
     </div>
   );
@@ -85,14 +86,25 @@ export function Form({ actions, label, stacked, children }: FormProps) {
           ))}
         </div>
       </form>
-      <div role="status">{outcome}</div>
+      <div role="status">
+        <Prose>{outcome}</Prose>
+      </div>
     </>
   );
 }
 
 /** A form whose fields become parameters of a page; `kept` stay as they are. */
 export function Filters({ to, kept, children }: { to: string; kept?: Given } & Children) {
-  return <Form actions={{ Show: (values) => void go(to, { ...kept, ...values }) }}>{children}</Form>;
+  const form = <Form actions={{ Show: (values) => void go(to, { ...kept, ...values }) }}>{children}</Form>;
+  const [isCollapsible] = useState(() => matchMedia(NARROW).matches && toChildArray(children).length > 2);
+  if (!isCollapsible) return form;
+  const active = toChildArray(children).filter((field) => (field as VNode<{ value?: string }>).props?.value).length;
+  return (
+    <details>
+      <summary>Filters{active > 0 && ` (${active} active)`}</summary>
+      {form}
+    </details>
+  );
 }
 
 /** A form without a button, which reports each change. */

@@ -28,7 +28,7 @@ export function guardTexts(): void {
     // Preact keeps the content of a text node in its `props`.
     const text: unknown = vnode.props;
     if (typeof text === "string") {
-      const cut = text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}… (cut)` : text;
+      const cut = text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}… (truncated)` : text;
       Object.assign(vnode, { props: visible(cut) });
     }
     next?.(vnode);

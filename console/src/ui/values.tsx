@@ -1,6 +1,6 @@
 // Single values on a page: links, ids, times, states, JSON, errors, and the same as a command.
 
-import type { ComponentChildren } from "preact";
+import { type ComponentChildren, toChildArray } from "preact";
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { ApiError, messageOf } from "../api/error";
 import { writeExact } from "../api/json";
@@ -30,8 +30,8 @@ export function Link({ to, with: parameters, children }: { to: string; with?: Gi
 }
 
 /** A sentence of the node, which puts names and commands between backticks. */
-export function Sentence({ text }: { text: string }) {
-  return <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</>;
+export function Sentence({ text }: { text?: string | null }) {
+  return <>{text?.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code>{unbroken(part)}</code> : unbroken(part)))}</>;
 }
 
 /** A time in the chosen zone; its title has it in UTC. */
@@ -74,7 +74,7 @@ export function Id({ of: id, length = 8 }: { of?: string | null; length?: number
 export function Copyable({ text }: { text: string }) {
   return (
     <div class="copyable">
-      <code>{text}</code>
+      <code>{unbroken(text)}</code>
       <CopyButton text={() => text}>Copy</CopyButton>
     </div>
   );
@@ -97,7 +97,7 @@ export function CommandLine({
   if (body !== undefined) words.push(`-d ${quoted(writeExact(body))}`);
   return (
     <details class="command-line">
-      <summary>The same on a command line</summary>
+      <summary>CLI and curl equivalents</summary>
       <Copyable text={command} />
       {url && <Copyable text={['curl -H "x-api-key: $BOWLINE_API_KEY"', ...words, quoted(url)].join(" ")} />}
     </details>
@@ -109,13 +109,19 @@ const GOOD = new Set(
   answered completed accepted alive`.split(/\s+/),
 );
 const BAD = new Set(
-  "wrong dead failed open degraded not_ready revoked refused no fail rejected late lost slow expired blocked damaged".split(" "),
+  "error invalid disconnected failing dead failed open degraded not_ready revoked refused no fail rejected late lost slow expired blocked damaged".split(
+    " ",
+  ),
 );
 
 /** A state as a word with a colour; the word says it all. */
 export function State({ is: word }: { is: string }) {
   const key = word.toLowerCase();
-  return <span class={`state ${GOOD.has(key) ? "good" : BAD.has(key) ? "bad" : "other"}`}>{word}</span>;
+  return (
+    <span class={`state ${GOOD.has(key) ? "good" : BAD.has(key) ? "bad" : "other"}`}>
+      {word === "not_ready" ? "not ready" : word}
+    </span>
+  );
 }
 
 /** An error with its code and its remedy. */
@@ -123,7 +129,7 @@ export function Problem({ error }: { error: unknown }) {
   const refusal = error instanceof ApiError ? error : undefined;
   return (
     <div class="problem" role="alert">
-      <strong>{refusal?.code || refusal?.status || "It did not work"}</strong>
+      <strong>{refusal?.code || refusal?.status || "Error"}</strong>
       <p>
         <Sentence text={messageOf(error)} />
         {refusal?.requestId && ` (request ${refusal.requestId})`}
@@ -140,15 +146,18 @@ export function Problem({ error }: { error: unknown }) {
 /** A value of JSON, or a text, without highlighting. A long one is cut, and can be copied or saved whole. */
 export function Json({ value, name }: { value: unknown; name: string }) {
   const text = useMemo(() => (typeof value === "string" ? value : writeExact(value, 2)), [value]);
+  if (value == null) return <Empty>No {name}.</Empty>;
   return (
     <div class="json">
-      <pre tabIndex={0}>{text.slice(0, SHOWN_CHARS_MAX)}</pre>
+      <pre tabIndex={0} class={text.trim().includes("\n") ? "lines" : undefined}>
+        {text.slice(0, SHOWN_CHARS_MAX)}
+      </pre>
       <CopyButton text={() => text} label={`Copy the ${visible(name)}`} />
       {text.length > SHOWN_CHARS_MAX && (
         <p>
           The first {count(SHOWN_CHARS_MAX)} of {count(text.length)} characters.{" "}
           <button type="button" onClick={() => save(new Blob([text]), `${name}.json`)}>
-            Save the whole
+            Download all
           </button>
         </p>
       )}
@@ -168,5 +177,36 @@ export function Folded({ summary, children }: { summary: string } & Children) {
 }
 
 export function Empty({ children }: Children) {
-  return <p class="empty">{children}</p>;
+  return (
+    <p class="empty">
+      <Prose>{children}</Prose>
+    </p>
+  );
+}
+
+/** Renders each string among the children as a `Sentence`. For messages only: data must keep its backticks. */
+export function Prose({ children }: Children) {
+  return <>{toChildArray(children).map((child) => (typeof child === "string" ? <Sentence text={child} /> : child))}</>;
+}
+
+const BREAKER_HEALTH: Record<string, string> = { closed: "healthy", open: "failing", half_open: "recovering" };
+
+/** The health of whatever a circuit breaker protects. */
+export function BreakerHealth({ state }: { state: string }) {
+  return <State is={BREAKER_HEALTH[state] ?? state} />;
+}
+
+const IDENTIFIER = /\b([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?:0x)?[0-9a-f]{32,})\b/i;
+
+/** Keeps each UUID or hash on one line. One that does not fit is truncated, but is still selected and copied in full. */
+function unbroken(text: string): ComponentChildren {
+  return text.split(IDENTIFIER).map((part, at) =>
+    at % 2 === 1 ? (
+      <span class="unbroken" title={part}>
+        {part}
+      </span>
+    ) : (
+      part
+    ),
+  );
 }

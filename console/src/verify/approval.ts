@@ -41,11 +41,11 @@ export interface ApprovalProof {
 }
 
 export async function ofApproval(proof: ApprovalProof, trusted: Trusted, steps: Steps): Promise<void> {
-  await steps.take("Each commitment, which seals a range of events, fits its own hash", () => {
+  await steps.take("Each commitment matches its hash", () => {
     for (const commitment of proof.commitments) {
       verifyCommitment(commitment);
       if (trusted.roots.length > 0 && !trusted.roots.includes(bare(commitment.merkle_root))) {
-        throw new VerificationError(`the root ${commitment.merkle_root} is none of those that you gave`);
+        throw new VerificationError(`the root ${commitment.merkle_root} is not in your trusted list`);
       }
     }
     return `Merkle roots: ${proof.commitments.map((one) => one.merkle_root).join(", ")}`;
@@ -67,7 +67,7 @@ export async function ofApproval(proof: ApprovalProof, trusted: Trusted, steps: 
   }
   await steps.take(`These steps lead to the status ${replay?.status}`, () => replay?.explanation, { result: replay?.status });
   const ofFile = Object.values(proof.sequencer_keys).join(", ");
-  if (!isPinned) steps.open(`The sequencer's key comes from the file itself. Compare it with the one that you know: ${ofFile}`);
+  if (!isPinned) steps.open(`The sequencer's key comes from the file itself. Compare it with a trusted copy: ${ofFile}`);
   if (trusted.roots.length === 0)
     steps.open("The Merkle roots come from the file itself. If you have roots from an anchor on a chain, check again with them.");
   steps.open("This page counts the votes. `bowline verify approval FILE` also checks that every other step was allowed.");
@@ -80,7 +80,7 @@ async function ofStep(proof: ApprovalProof, index: number, trusted: Trusted): Pr
   await verifyEvent(event, unhex(payload.actor.key, 32));
   const isOfApproval = event.entity_type === "approval" && event.entity_id === proof.approval_id;
   if (!isOfApproval || event.source_agent_id !== payload.actor.id)
-    throw new VerificationError("it is of another approval, or of another person");
+    throw new VerificationError("the event belongs to a different request or person");
   if (payload.seen.version !== index)
     throw new VerificationError(`it follows ${payload.seen.version} events, and the proof has ${index} before it`);
   const previous = proof.events[index - 1]?.event;
@@ -91,11 +91,11 @@ async function ofStep(proof: ApprovalProof, index: number, trusted: Trusted): Pr
   await verifyReceipt(receipt, event, await keysFor(receipt, keys));
   const number = receipt.sequenceNumber;
   if (number <= (proof.events[index - 1]?.event.receipt.sequenceNumber ?? 0))
-    throw new VerificationError("it is not behind the one before");
+    throw new VerificationError("the event is out of order");
   const commitment = proof.commitments.find((one) => one.batch_id === batch_id);
   const isCovered =
     commitment?.tenant_id === event.tenant_id && commitment.store_id === event.store_id && number <= commitment.sequence_end;
-  if (!isCovered) throw new VerificationError("no commitment of the file covers it");
+  if (!isCovered) throw new VerificationError("no commitment in the file covers it");
   const inclusion = {
     ...commitment,
     sequence_number: number,
@@ -117,12 +117,12 @@ function deedOf({ event_type, payload: { actor, action } }: ProvenStep["event"],
     ["approval.transition", `decided for ${state === undefined ? `state ${action.toState}` : `“${state}”`}`],
     ["approval.document", `added the document “${action.name}”`],
     ["approval.commented", "commented"],
-    ["approval.withdrawn", "took a decision back"],
-    ["approval.assigned", "asked others to look at it"],
+    ["approval.withdrawn", "withdrew a decision"],
+    ["approval.assigned", "assigned reviewers"],
     ["approval.reassigned", `reassigned the request to ${action.approvers?.map(({ name }) => name).join(", ")}`],
     ["approval.terminated", "cancelled the request as an administrator"],
     ["approval.changed", "changed the request"],
-    ["approval.resubmitted", "took the request up again"],
+    ["approval.resubmitted", "reopened the request"],
   ]);
   return `${actor.name} ${deeds.get(event_type) ?? `recorded ${event_type}`}`;
 }
@@ -150,6 +150,6 @@ export async function ofWallet(approvalId: string, { wallet, ...record }: StepRe
   const holds = publicKey.startsWith("01")
     ? await isSigned(unhex(key, 32), utf8(text), signed)
     : secp256k1.verify(signed, sha256(text), unhex(key, 33), { format: "compact" });
-  if (!holds) throw new VerificationError("the wallet's signature is not of this step");
+  if (!holds) throw new VerificationError("the wallet's signature does not match this step");
   return `key ${publicKey}`;
 }

@@ -35,15 +35,14 @@ export async function ofStateProof(document: Record<string, unknown>, trusted: T
   const proof = (document.proof ?? document) as StateProof;
   const given = document.header ?? document.signedHeader;
   const header = given ? readHeader(String(isObject(given) ? given.signedHeader : given)) : undefined;
-  if (!header && trusted.roots.length === 0)
-    throw new Unable("The proof names no block: paste the root of the state that you know.");
+  if (!header && trusted.roots.length === 0) throw new Unable("The proof has no block header. Enter a trusted state root.");
   const entry = entryOf(bytesOf(proof.key));
-  await steps.take(proof.value === null ? `The state has nothing under ${entry}` : `The state has ${entry}`, () => {
+  await steps.take(proof.value === null ? `The state does not contain ${entry}` : `The state contains ${entry}`, () => {
     const root = stateRoot(proof);
     const led = `the proof leads to the root ${root}`;
     if (header && root !== header.stateRoot) throw new VerificationError(`${led}, and the header has ${header.stateRoot}`);
     if (trusted.roots.length > 0 && !trusted.roots.includes(root))
-      throw new VerificationError(`${led}, which is none of those that you gave`);
+      throw new VerificationError(`${led}, which is not in your trusted list`);
     return proof.value == null ? `root ${root}` : `value ${textOrHex(bytesOf(proof.value))}, root ${root}`;
   });
   if (header) await ofHeader(header, trusted, steps);
@@ -57,7 +56,7 @@ export function checkBlockReceipt(
 ): Promise<Step[]> {
   return Steps.of(show, async (steps) => {
     const read = readHeader(header);
-    await steps.take("The block has this receipt", () => {
+    await steps.take("The block contains this receipt", () => {
       const root = receiptsRoot(receipts);
       if (root !== read.receiptsRoot)
         throw new VerificationError(`the block's receipts have the root ${root}, and its header has ${read.receiptsRoot}`);
@@ -78,23 +77,23 @@ async function ofHeader(
   const isPinned = trusted.keys.length > 0;
   const signed = async () => {
     if (!(await isSigned(unhex(sequencer, 32), hash, signature)))
-      throw new VerificationError("the signature is not that of the header's sequencer");
+      throw new VerificationError("the sequencer's signature on the header is invalid");
     if (isPinned && !trusted.keys.includes(sequencer))
-      throw new VerificationError(`the key ${sequencer} signed it, which is none of those that you gave`);
+      throw new VerificationError(`the key ${sequencer} signed it, which is not in your trusted list`);
     return `chain ${chain}, key ${sequencer}`;
   };
   await steps.take(`The sequencer signed the header of block ${height}`, signed, { isPinned });
-  if (!isPinned) steps.open(`Anyone may sign a header. Compare the sequencer's key with the one that you know: ${sequencer}`);
+  if (!isPinned) steps.open(`Anyone may sign a header. Compare the sequencer's key with a trusted copy: ${sequencer}`);
 }
 
 /** A signed header from its hex: one version byte, fields of fixed length, and the signature. */
 function readHeader(text: string) {
   checkFormat("block header", Number.parseInt(bare(text).slice(0, 2), 16), VERSION);
   const bytes = unhex(text, SIGNED_BYTES);
-  if (bytes[0] !== VERSION) throw new VerificationError(`the header has version ${bytes[0]}, and this page knows ${VERSION}`);
+  if (bytes[0] !== VERSION) throw new VerificationError(`the header has version ${bytes[0]}, but this page supports ${VERSION}`);
   const hashAt = (start: number) => hex(bytes.subarray(start, start + 32));
   const chain = String.fromCharCode(...bytes.subarray(1, 65)).replace(/\0+$/, "");
-  if (!/^[a-z0-9._-]+$/.test(chain)) throw new VerificationError("the header names no chain");
+  if (!/^[a-z0-9._-]+$/.test(chain)) throw new VerificationError("the header has no valid chain ID");
   return {
     chain,
     height: String(new DataView(bytes.buffer).getBigUint64(65)),
@@ -110,7 +109,7 @@ function readHeader(text: string) {
 function stateRoot(proof: StateProof): string {
   checkFormat("state proof", proof.version, VERSION);
   if (proof.version !== VERSION)
-    throw new VerificationError(`the proof has version ${proof.version}, and this page knows ${VERSION}`);
+    throw new VerificationError(`the proof has version ${proof.version}, but this page supports ${VERSION}`);
   if (proof.path.length > PATH_MAX) throw new VerificationError("the path is longer than a key's hash");
   const keyHash = sha256("", bytesOf(proof.key));
   const climb = (node: Bytes, text: string, depth: number) =>
@@ -122,12 +121,12 @@ function stateRoot(proof: StateProof): string {
 function endOf(keyHash: Bytes, { value, path, other }: StateProof): Bytes {
   if (value === undefined) throw new VerificationError("the proof does not say whether there is a value");
   if (value !== null) {
-    if (other) throw new VerificationError("the key is there, and another one in its place");
+    if (other) throw new VerificationError("the proof claims both inclusion and exclusion");
     return tagged(0, keyHash, sha256("", bytesOf(value)));
   }
   if (!other) return new Uint8Array(32);
   const otherHash = unhex(other.key_hash, 32);
-  if (hex(otherHash) === hex(keyHash)) throw new VerificationError("the leaf in the key's place is its own");
+  if (hex(otherHash) === hex(keyHash)) throw new VerificationError("the exclusion proof contains the key itself");
   if (path.some((_, depth) => bit(otherHash, depth) !== bit(keyHash, depth)))
     throw new VerificationError("the other key's leaf is not on this key's path");
   return tagged(0, otherHash, unhex(other.value_hash, 32));
@@ -172,7 +171,7 @@ function operation({ type, contract, account, value, amount }: Schema["OutsideOp
   if (type === "writeData") return concat(Uint8Array.of(0), ...names, sized(bytesOf(value)));
   if (type === "sendTokens") return concat(Uint8Array.of(1), ...names, sized(value), large(amount));
   if (type === "updateAuth") return concat(Uint8Array.of(2), ...names, sized(value));
-  throw new Unable(`This page does not know the operation ${type}.`);
+  throw new Unable(`Unsupported operation ${type}.`);
 }
 
 /** An entry's key in words: the first byte says what kind of entry it is. */

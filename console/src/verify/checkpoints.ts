@@ -34,7 +34,7 @@ export async function ofCheckpoint(
         (one.sequence_end === known.end && bare(one.new_state_root) === known.stateRoot) ||
         (one.sequence_start === known.end + 1 && bare(one.prev_state_root) === known.stateRoot);
       if (!chain.some(isKept))
-        throw new VerificationError(`events 1 to ${known.end} had the state root ${known.stateRoot}, and have another now`);
+        throw new VerificationError(`events 1 to ${known.end} had the state root ${known.stateRoot}, which has since changed`);
       return `state root ${known.stateRoot} at event ${known.end}`;
     });
   }

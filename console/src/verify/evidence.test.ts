@@ -46,14 +46,14 @@ describe.each(["with WebCrypto", "without WebCrypto"])("%s", (platform) => {
       expect(await ending(files.slice(1), trusted)).toBe("wrong");
     }
     expect(await ending([{ ...commitment, sequence_end: 4 }], known)).toBe("wrong");
-    expect(verdictOf(await check([commitment], known)).told).toContain("no key that you know");
+    expect(verdictOf(await check([commitment], known)).told).toContain("no trusted key");
     for (const refused of vectors.refused) expect(await ending([refused], known)).toBe("wrong");
   });
 
   test("an export is whole, or names the event that is wrong", async () => {
     for (const text of Object.values(vectors.exports)) {
       const steps = await check([text], known);
-      expect(verdictOf(steps).told).toBe("It holds");
+      expect(verdictOf(steps).told).toBe("Verified");
       expect(steps.find(({ told }) => told.includes("commitment.committed_at"))?.status).toBe("open");
       expect(await ending([text], { ...known, keys: [agent.public_key] })).toBe("wrong");
     }
@@ -133,4 +133,9 @@ test("a newer format is inconclusive, not wrong", async () => {
     const last = (await check([file], known)).at(-1);
     expect(last).toMatchObject({ status: "unable", told: expect.stringContaining("upgrade") });
   }
+});
+
+test("an export that was re-saved with a byte order mark and CRLF is verified", async () => {
+  const resaved = `\ufeff${vectors.exports.valid.replaceAll("\n", "\r\n")}`;
+  expect(verdictOf(await check([resaved], known)).told).toBe("Verified");
 });

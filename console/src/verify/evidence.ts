@@ -41,9 +41,9 @@ export function checkFiles(files: File[], trusted: Trusted, show: Show): Promise
     const documents: unknown[] = [];
     const warnings: string[] = [];
     for (const file of files) {
-      if ((await file.slice(0, EXPORT_BEGIN.length).text()) === EXPORT_BEGIN) await ofExport(file, trusted, steps);
+      if (await isExport(file)) await ofExport(file, trusted, steps);
       else if (file.size > DOCUMENT_BYTES_MAX)
-        throw new VerificationError(`${file.name} has ${file.size} bytes, and is no export`);
+        throw new VerificationError(`${file.name} has ${file.size} bytes; only exports can be this large`);
       else
         await steps.take(`${file.name} is well-formed, unambiguous JSON`, async () =>
           documents.push(parseStored(await file.text(), (problem) => warnings.push(problem))),
@@ -87,7 +87,7 @@ export function checkEvent(
     await ofProof(proof, event, commitment.merkle_root, trusted, steps);
     await steps.take(STATE_ROOT, () => verifyCommitment(commitment));
     if (chain.length === 0) return ofCheckpoint([commitment], trusted.checkpoints, steps);
-    await steps.take("The commitments between your last check and this event continue each other", () => {
+    await steps.take("The commitments between your last check and this event form an unbroken chain", () => {
       for (const [index, one] of chain.entries()) {
         verifyCommitment(one);
         const before = chain[index - 1];
@@ -95,7 +95,7 @@ export function checkEvent(
           throw new VerificationError(`the chain breaks at event ${one.sequence_start}`);
       }
       const hasOwn = chain.some((one) => one.new_state_root === commitment.new_state_root);
-      if (!hasOwn) throw new VerificationError("the event's commitment is none of them");
+      if (!hasOwn) throw new VerificationError("the event's commitment is not in the chain");
     });
     await ofCheckpoint(chain, trusted.checkpoints, steps);
   });
@@ -105,7 +105,7 @@ async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<voi
   const sequencerKeys = trusted.keys.map((key) => unhex(key, 32));
   let report!: ExportReport;
   await steps.take(
-    "Each event has its number, its payload's hash, its agent's signature and its receipt, and the file is whole",
+    "The file is complete, and all sequence numbers, payload hashes, signatures and receipts are valid",
     async () => {
       report = await verifyExport(pieces(file, steps), { sequencerKeys });
       return `events ${report.sequenceStart} to ${report.sequenceEnd} of store ${report.stream.store_id}, tenant ${report.stream.tenant_id}`;
@@ -121,16 +121,15 @@ async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<voi
     await steps.take(told, () => `${commitments.length} commitments${replaced}; the last root is ${last.merkle_root}`);
   }
   if (trusted.roots.length > 0) {
-    await steps.take("A commitment of the file has a root that you know", () => {
+    await steps.take("A commitment in the file has a trusted root", () => {
       const known = valid.find((one) => trusted.roots.includes(bare(one.merkle_root)));
-      if (!known) throw new VerificationError("none of the file's roots is one that you gave");
-      return `events ${known.sequence_start} to ${known.sequence_end} are those of your root`;
+      if (!known) throw new VerificationError("the file contains no trusted root");
+      return `events ${known.sequence_start} to ${known.sequence_end} match your root`;
     });
   }
   const keys = keysShown(report.sequencerKeys);
-  if (report.sequencerKeysPinned)
-    await steps.take("The receipts are signed with a key that you know", () => keys, { isPinned: true });
-  else steps.open(`The sequencer's key comes from the file itself. Compare it with the one that you know: ${keys}`);
+  if (report.sequencerKeysPinned) await steps.take("The receipts are signed with a trusted key", () => keys, { isPinned: true });
+  else steps.open(`The sequencer's key comes from the file itself. Compare it with a trusted copy: ${keys}`);
   await ofCheckpoint(valid, trusted.checkpoints, steps);
   if (report.agentKeys.size > 0) steps.open(`The file can't show who owns the agents' keys: ${keysShown(report.agentKeys)}`);
   steps.open(`No signature covers these members, so the file's author chose them: ${[...report.unproven.keys()].join(", ")}`);
@@ -142,7 +141,7 @@ async function* pieces(file: File, steps: Steps): AsyncGenerator<Uint8Array> {
     yield new Uint8Array(await file.slice(start, start + PIECE_BYTES).arrayBuffer());
     if (performance.now() - drawnAt < DRAWN_EVERY_MS) continue;
     drawnAt = performance.now();
-    steps.progress(`${Math.floor((100 * start) / file.size)} % of the file are checked`);
+    steps.progress(`${Math.floor((100 * start) / file.size)} % verified`);
   }
 }
 
@@ -168,10 +167,10 @@ async function ofDocuments(documents: Record<string, unknown>[], trusted: Truste
   ];
   const commitment = having<Commitment>("new_state_root", "proof_path");
   if (!event && (receipt || proof)) {
-    throw new VerificationError("a receipt or a proof says something of one event: drop that event's file together with it");
+    throw new VerificationError("a receipt or proof can only be verified with its event: select both files");
   }
   if (!event && !commitment)
-    throw new VerificationError("this is no export, event, receipt, commitment or proof that this page knows");
+    throw new VerificationError("unrecognized file: expected an export, event, receipt, commitment or proof");
   if (event) await ofEvent(receipt ? { ...event, receipt } : event, trusted, steps);
   if (commitment) await steps.take(STATE_ROOT, () => verifyCommitment(commitment));
   if (event && proof) await ofProof(proof, event, (commitment ?? proof).merkle_root, trusted, steps);
@@ -189,13 +188,13 @@ async function ofEvent(event: ProvenEvent, trusted: Trusted, steps: Steps): Prom
       throw new VerificationError(`the event says ${number}, and the receipt ${receipt.sequenceNumber}`);
     return `number ${number}, ${receipt.sequencedAt}`;
   };
-  await steps.take("The sequencer signed that this event has its number, and since when", signed, { isPinned });
+  await steps.take("The sequencer signed the event's sequence number and timestamp", signed, { isPinned });
   if (!isPinned) {
     const key = trusted.nodeKeys.get(`${receipt.sequencerId}:${receipt.sequencerKeyVersion}`) ?? new Uint8Array();
-    steps.open(`The node itself names the sequencer's key. Compare it with the one that you know: ${hex(key)}`);
+    steps.open(`The sequencer's key comes from the node itself. Compare it with a trusted copy: ${hex(key)}`);
   }
   const { agentKey } = trusted;
-  if (!agentKey) return steps.open("The agent's signature needs the agent's public key; an export has it.");
+  if (!agentKey) return steps.open("Verifying the agent's signature requires its public key, which exports include.");
   await steps.take("The agent signed the event", () => verifyEvent(event, unhex(agentKey, 32)));
 }
 
@@ -203,10 +202,17 @@ async function ofProof(proof: Proof, event: SignedEvent, root: string, trusted: 
   const isUnder = () => {
     verifyProof(proof, event, root);
     if (trusted.roots.length > 0 && !trusted.roots.includes(bare(root)))
-      throw new VerificationError("the proof's root is none of those that you gave");
+      throw new VerificationError("the proof's root is not in your trusted list");
     return `leaf ${proof.leaf_index}, ${proof.proof_path.length} hashes up to ${root}`;
   };
   await steps.take("The event is a leaf under the Merkle root", isUnder, { path: [proof.leaf_hash, ...proof.proof_path, root] });
   if (trusted.roots.length === 0)
     steps.open("The root comes with the proof. Compare it with one that you kept, or with the anchor on a chain.");
+}
+
+/** Also recognizes an export that an editor re-saved. The verifier accepts a byte order mark and explains UTF-16. */
+async function isExport(file: File): Promise<boolean> {
+  const start = await file.slice(0, PIECE_BYTES).text();
+  const text = start.replaceAll("\0", "").replace(/^[\s\ufffd]+/, "");
+  return text.startsWith(EXPORT_BEGIN);
 }

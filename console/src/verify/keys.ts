@@ -10,5 +10,5 @@ export async function keysFor(receipt: Receipt, known: string[]): Promise<Sequen
       return new Map([[`${receipt.sequencerId}:${receipt.sequencerKeyVersion}`, key]]);
     }
   }
-  throw new VerificationError("the sequencer's signature over the receipt is wrong, or of another key");
+  throw new VerificationError("the sequencer's signature over the receipt is invalid or was made with a different key");
 }

@@ -88,19 +88,19 @@ export function verdictOf(steps: Step[]): { told: string; meaning: string; kind:
   const has = (status: Step["status"]) => steps.some((step) => step.status === status);
   if (has("wrong")) {
     const meaning =
-      "Do not rely on it. It was changed, is incomplete, or does not fit your keys or roots; the last step says which.";
-    return { told: "It does not hold", meaning, kind: "bad" };
+      "Do not rely on this data. It is modified, incomplete, or does not match your keys or roots. See the last step.";
+    return { told: "Verification failed", meaning, kind: "bad" };
   }
   if (has("unable") || !has("done")) {
-    return { told: "It could not be checked", meaning: "This says nothing about whether it is genuine.", kind: "other" };
+    return { told: "Verification inconclusive", meaning: "This says nothing about whether it is genuine.", kind: "other" };
   }
   if (steps.some((step) => step.isPinned)) {
-    return { told: "It holds", meaning: "It is signed with a key that you gave, and was not changed since.", kind: "good" };
+    return { told: "Verified", meaning: "The data is signed with a trusted key and has not been modified.", kind: "good" };
   }
   const meaning =
-    "Its hashes and signatures fit together, but a forger could make that so with keys of their own. To rule that out, get the " +
+    "The hashes and signatures match, but the data could have been forged with a different key. To rule that out, get the " +
     "sequencer's public key from a source that you trust, and check again with it.";
-  return { told: "It holds in itself; no key that you know was compared", meaning, kind: "other" };
+  return { told: "Internally consistent; no trusted key provided", meaning, kind: "other" };
 }
 
 export function bare(hex: string): string {

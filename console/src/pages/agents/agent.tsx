@@ -52,22 +52,22 @@ export const agent = page({
         <Figures {...found} />
         {isAdmin && <Changes {...found} />}
         {permissions.includes("write") && (
-          <Folded summary="Ask it something">
-            <Form actions={{ Ask: (values) => invoke(agent_id, values) }}>
+          <Folded summary="Send a request">
+            <Form actions={{ Send: (values) => invoke(agent_id, values) }}>
               <Select
-                label="Purpose"
+                label="Performative"
                 name="performative"
                 options={["request", "query-if", "query-ref", "propose", "cfp", "subscribe"]}
                 value="request"
               />
-              <TextArea label="Content, as JSON" name="content" value="null" />
+              <TextArea label="Content (JSON)" name="content" />
             </Form>
           </Folded>
         )}
         <h2>Messages</h2>
-        <Action text="What does its time go into?" run={() => profile(agent_id)} />
-        <h3>Its last messages</h3>
-        <HopTable caption="Messages, the newest first" hops={hops} />
+        <Action text="Show profile" run={() => profile(agent_id)} />
+        <h3>Recent messages</h3>
+        <HopTable caption="Messages, newest first" hops={hops} />
         <h2>Log</h2>
         <Log agentId={agent_id} signal={signal} />
         <h2>Versions</h2>
@@ -97,16 +97,16 @@ function Figures(now: Agent) {
       <Facts
         of={{
           Mailbox: `${count(mailbox.messages)} of ${count(mailbox.messages_max)}, ${bytes(mailbox.bytes)}`,
-          "Average time": <AverageTime of={now} />,
-          "Half within": millis(latency.p50),
-          "99 of 100 within": millis(latency.p99),
+          "Mean latency": <AverageTime of={now} />,
+          "p50 latency": millis(latency.p50),
+          "p99 latency": millis(latency.p99),
           Memory: bytes(now.memory_bytes),
           "Stored data": bytes(now.storage_bytes),
           "Messages handled": count(now.messages_handled),
           "Messages failed": count(now.messages_failed),
           Crashes: count(now.crashes),
           Restarted: some(now.restarts, "time", "times"),
-          "Up for": now.uptime_secs == null ? "no instance now" : duration(now.uptime_secs),
+          Uptime: now.uptime_secs == null ? "not running" : duration(now.uptime_secs),
           "Last message": <Time at={now.last_message_at} />,
           "Gas used": `${count(now.gas_used)} (about one per instruction)`,
           Priority: now.priority,
@@ -124,18 +124,18 @@ const CHANGES = {
   suspend: {
     verb: "Suspend",
     asks: false,
-    cost: "It pauses until it is resumed. Messages wait in its mailbox, so their senders wait or time out; a full mailbox refuses more.",
+    cost: "Pauses the agent. Messages queue until its mailbox is full, and senders may time out.",
   },
-  resume: { verb: "Resume", asks: false, cost: "It takes messages again, and handles those that wait." },
+  resume: { verb: "Resume", asks: false, cost: "Processes queued messages and accepts new ones." },
   restart: {
     verb: "Restart",
     asks: true,
-    cost: "Its instance is made anew, and what it has only in memory is lost. Messages wait meanwhile.",
+    cost: "Starts a new instance. In-memory state is lost; messages stay queued.",
   },
-  stop: { verb: "Stop", asks: true, cost: "It leaves the memory, and new messages to it are refused until it is resumed." },
-  rollback: { verb: "Roll back", asks: true, cost: "The version before the present one runs again. Messages wait meanwhile." },
+  stop: { verb: "Stop", asks: true, cost: "Unloads the agent and rejects new messages until it is resumed." },
+  rollback: { verb: "Roll back", asks: true, cost: "Restores the previous version. Messages stay queued." },
 };
-const DELETE_COST = "Its versions and its stored data are deleted for good. Messages that wait for it are given up.";
+const DELETE_COST = "Permanently deletes all versions and stored data. Queued messages are not delivered.";
 
 /** The changes that the agent's state allows. */
 function Changes({ agent_id, name, state, versions }: Agent) {
@@ -146,7 +146,7 @@ function Changes({ agent_id, name, state, versions }: Agent) {
       await post(`agents/{agent_id}/${path}`, { agent_id });
       await reload();
       // The other changes show in the state or the version.
-      return path === "restart" ? "It is restarted." : undefined;
+      return path === "restart" ? "Agent restarted." : undefined;
     };
     return (
       <div>
@@ -186,10 +186,10 @@ async function invoke(agent_id: string, { performative, content = "null" }: Valu
       <p>
         <strong>{answer.performative}</strong>{" "}
         <Link to="conversation" with={{ id: answer.conversation_id }}>
-          The conversation
+          View conversation
         </Link>
       </p>
-      <Json value={answer.content} name="answer" />
+      <Json value={answer.content} name="response" />
     </>
   );
 }
@@ -201,30 +201,30 @@ async function profile(agent_id: string) {
     .sort((left, right) => right.total_ms - left.total_ms);
   return (
     <>
-      <h3>Its time in the last {PROFILE_SECS / 60} minutes, by kind of message</h3>
+      <h3>Profile of the last {PROFILE_SECS / 60} minutes, by performative</h3>
       <Facts
         of={{
-          "Memory now": bytes(found.memory_bytes),
-          "Memory at most": bytes(found.memory_peak_bytes),
+          "Current memory": bytes(found.memory_bytes),
+          "Peak memory": bytes(found.memory_peak_bytes),
         }}
       />
       <Table
-        caption="Calls by kind of message"
+        caption="Calls by performative"
         rows={[...kinds, { ...found, name: "all" }]}
         columns={{
-          "Kind of message": (one) => one.name,
+          Performative: (one) => one.name,
           Calls: (one) => count(one.calls),
           Failed: (one) => count(one.failed),
-          "Time in all": (one) => millis(one.total_ms),
-          "On average": (one) => millis(one.average_ms),
-          "99 of 100 within": (one) => millis(one.p99_ms),
-          "Waited on average": (one) => millis(one.queued_ms),
+          "Total time": (one) => millis(one.total_ms),
+          "Mean latency": (one) => millis(one.average_ms),
+          "p99 latency": (one) => millis(one.p99_ms),
+          "Mean queue time": (one) => millis(one.queued_ms),
           "Gas used": (one) => count(one.gas_used),
         }}
       />
       <p class="detail">
-        A message first waits in the mailbox, and is then handled; the other times are those of handling. Gas counts the agent's
-        own instructions: a long time with little gas was spent outside of its code, such as in a tool.
+        Latency excludes queue time. Gas counts the agent's own instructions, so high latency with little gas means time spent
+        elsewhere, such as in a tool call.
       </p>
     </>
   );
@@ -234,7 +234,7 @@ function Versions({ versions, candidate }: Agent) {
   return (
     <>
       <Table
-        caption="Versions, the newest first"
+        caption="Versions, newest first"
         rows={versions.toReversed()}
         columns={{
           Version: (one) => (
@@ -251,13 +251,13 @@ function Versions({ versions, candidate }: Agent) {
       />
       {candidate && (
         <>
-          <h3>On trial beside it</h3>
+          <h3>Candidate version</h3>
           <Facts
             of={{
               Handled: count(candidate.messages_handled),
               Failed: count(candidate.messages_failed),
-              "Did something else": count(candidate.differing),
-              "99 of 100 within": millis(candidate.p99_ms),
+              "Differing results": count(candidate.differing),
+              "p99 latency": millis(candidate.p99_ms),
             }}
           />
         </>
@@ -303,8 +303,8 @@ function Log({ agentId, signal }: { agentId: string; signal: AbortSignal }) {
   return (
     <>
       <p role="status">
-        <State is={status.state} /> {status.problem}
-        {status.state === "live" && lines.length === 0 && "It has written nothing yet."}
+        <State is={status.state} /> <Sentence text={status.problem} />
+        {status.state === "live" && lines.length === 0 && "No log entries yet."}
       </p>
       <div
         ref={frame}

@@ -16,11 +16,11 @@ const ORDERED_MAX = 1_000;
 /** Seconds in which a growing share of the messages is handled, after they were held back. */
 const RAMP_SECS = 60;
 const ORDERS = [
-  ["", "as they were deployed"],
-  ["slow", "the slowest first"],
-  ["full", "the fullest mailbox first"],
-  ["large", "the most memory first"],
-  ["failing", "the most failures first"],
+  ["", "deployment order"],
+  ["slow", "slowest first"],
+  ["full", "fullest mailbox first"],
+  ["large", "most memory first"],
+  ["failing", "most failures first"],
 ] as const;
 /** What an order compares; the largest comes first. */
 const COMPARED = new Map<string | undefined, (one: Schema["Agent"]) => number>([
@@ -66,7 +66,7 @@ export const agents = page({
         caption="Agents"
         rows={list.data}
         keyOf={(one) => one.agent_id}
-        empty="No agent matches."
+        empty="No matching agents."
         columns={{
           Name: (one) => (
             <Link to="agent" with={{ id: one.agent_id }}>
@@ -75,8 +75,8 @@ export const agents = page({
           ),
           State: (one) => <State is={one.state} />,
           Mailbox: (one) => `${count(one.mailbox.messages)} of ${count(one.mailbox.messages_max)}`,
-          "Average time of a message": (one) => <AverageTime of={one} />,
-          "99 of 100 within": (one) => millis(one.latency_ms.p99),
+          "Mean latency": (one) => <AverageTime of={one} />,
+          "p99 latency": (one) => millis(one.latency_ms.p99),
           Memory: (one) => bytes(one.memory_bytes),
           Handled: (one) => count(one.messages_handled),
           Failed: (one) => count(one.messages_failed),
@@ -109,7 +109,7 @@ function Legend({ agents: shown }: { agents: Schema["Agent"][] }) {
         </li>
       ))}
       <li>
-        <strong>slow</strong>: A message takes it more than {SLOW_MS} ms on average.
+        <strong>slow</strong>: Mean latency is above {SLOW_MS} ms.
       </li>
     </ul>
   );
@@ -118,7 +118,7 @@ function Legend({ agents: shown }: { agents: Schema["Agent"][] }) {
 /** All agents together, for those who may act on all of them. */
 function Node(node: Schema["AgentNode"]) {
   const { agents: all, mailboxes, memory, letters, breaker } = node;
-  const flow = node.is_stopped ? "stopped" : node.is_draining ? "draining" : breaker.state === "closed" ? "running" : "held back";
+  const flow = node.is_stopped ? "stopped" : node.is_draining ? "draining" : breaker.state === "closed" ? "running" : "paused";
   const turn = (verb: string, question: string, cost: string, request: () => Promise<unknown>) => (
     <Action
       key={verb}
@@ -131,7 +131,11 @@ function Node(node: Schema["AgentNode"]) {
   );
   return (
     <>
-      {node.store.stuck && <p class="problem">{node.store.stuck}</p>}
+      {node.store.stuck && (
+        <p class="problem">
+          <Sentence text={node.store.stuck} />
+        </p>
+      )}
       <Facts
         of={{
           Agents: `${count(all.total)} of ${count(node.agents_max)}`,
@@ -139,19 +143,19 @@ function Node(node: Schema["AgentNode"]) {
           Messages: (
             <>
               <State is={flow} />
-              {flow === "held back" && (
+              {flow === "paused" && (
                 <>
                   {" "}
-                  since <Time at={breaker.since} />: {breaker.admitted_percent} % pass
+                  since <Time at={breaker.since} />: {breaker.admitted_percent} % admitted
                 </>
               )}
             </>
           ),
-          Waiting: `${count(mailboxes.messages)}, ${bytes(mailboxes.bytes)} of ${bytes(mailboxes.bytes_max)}`,
-          "Memory of agents": bytes(memory.agents_bytes),
-          "Memory of the process": `${bytes(memory.used_bytes)} of ${bytes(memory.limit_bytes)}`,
-          "A call, 99 of 100 within": millis(node.latencies.handling.p99_us / 1_000),
-          "Given up": letters > 0 && <Link to="undelivered">{some(letters, "message", "messages")}</Link>,
+          Queued: `${some(mailboxes.messages, "message", "messages")}, ${bytes(mailboxes.bytes)} of ${bytes(mailboxes.bytes_max)}`,
+          "Agent memory": bytes(memory.agents_bytes),
+          "Process memory": `${bytes(memory.used_bytes)} of ${bytes(memory.limit_bytes)}`,
+          "p99 call latency": millis(node.latencies.handling.p99_us / 1_000),
+          Undelivered: letters > 0 && <Link to="undelivered">{some(letters, "message", "messages")}</Link>,
         }}
       />
       <ul class="findings">
@@ -161,33 +165,30 @@ function Node(node: Schema["AgentNode"]) {
               <Link to="agent" with={{ id: one.agent_id }}>
                 {one.agent}
               </Link>{" "}
-              <State is="wrong" /> <Sentence text={one.told} />
+              <State is="error" /> <Sentence text={one.told} />
             </p>
           </li>
         ))}
       </ul>
       <div class="actions">
         {breaker.state === "open"
-          ? turn(
-              "Let messages through",
-              "Let messages through?",
-              `A growing share is handled, and all after ${RAMP_SECS} seconds.`,
-              () => post("agent-node/breaker", {}, { state: "closed", ramp_secs: RAMP_SECS }),
+          ? turn("Resume messaging", "Resume messaging?", `Traffic ramps up to 100% over ${RAMP_SECS} seconds.`, () =>
+              post("agent-node/breaker", {}, { state: "closed", ramp_secs: RAMP_SECS }),
             )
           : turn(
-              "Hold messages back",
-              "Hold all messages back?",
-              "They wait in their mailboxes, and none is lost. A full mailbox refuses further ones.",
+              "Pause messaging",
+              "Pause messaging for all agents?",
+              "Messages stay queued. A full mailbox rejects new messages.",
               () => post("agent-node/breaker", {}, { state: "open" }),
             )}
         {node.is_stopped
-          ? turn("Start all agents", `Start all ${count(all.total)} agents?`, "They handle at once what waits for them.", () =>
+          ? turn("Start all agents", `Start all ${count(all.total)} agents?`, "Queued messages are processed immediately.", () =>
               post("agent-node/start", {}),
             )
           : turn(
               "Stop all agents",
               `Stop all ${count(all.total)} agents of this node now?`,
-              "Calls under way finish. Messages wait until the agents are started again.",
+              "In-flight calls finish. Messages stay queued until the agents are started again.",
               () => post("agent-node/stop", {}),
             )}
       </div>

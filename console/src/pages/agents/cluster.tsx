@@ -49,7 +49,7 @@ function Overview(status: Schema["ClusterStatus"]) {
           Nodes: `${members.filter((member) => member.status === "alive").length} of ${members.length} alive`,
           Expected: status.members_expected > members.length && `${status.members_expected} nodes`,
           Partition: sides.length > 1 && sides.join(" | "),
-          Disk: status.disk_problem,
+          Disk: status.disk_problem && <Sentence text={status.disk_problem} />,
           Replay: status.is_replay_held && <Sentence text="held until `bowline cluster resolve-partition`" />,
           Leader: `${status.leader ?? "none"}, term ${status.term}`,
           Log: `${count(status.log_entries)} entries, ${bytes(status.log_bytes)}`,
@@ -95,7 +95,7 @@ function Rollout({ kind, subject, phase, problem, steps, canary, waiting_for }: 
           [kind === "restart" ? "Reason" : "Version"]: subject,
           Canary: canary,
           "Waiting for": waiting_for.join(", "),
-          Problem: problem,
+          Problem: problem && <Sentence text={problem} />,
         }}
       />
       <Table

@@ -7,7 +7,7 @@ import { Graph } from "../../ui/drawings";
 import { count, shell, some } from "../../ui/format";
 import { Filters, Select } from "../../ui/forms";
 import { Commas, Facts, Table } from "../../ui/lists";
-import { CommandLine, Empty, Heading, Link, State, Time } from "../../ui/values";
+import { CommandLine, Empty, Heading, Link, Sentence, State, Time } from "../../ui/values";
 import { Exchange, HopTable, keyOfHop, Party } from "./hops";
 
 const LISTED = 50;
@@ -19,10 +19,10 @@ const SPANS = [
   ["86400", "day"],
 ] as const;
 
-const stateOf = ({ is_open }: Schema["AgentConversation"]) => <State is={is_open ? "waits for an answer" : "quiet"} />;
+const stateOf = ({ is_open }: Schema["AgentConversation"]) => <State is={is_open ? "awaiting reply" : "idle"} />;
 const linkTo = (id: string) => (
   <Link to="conversation" with={{ id }}>
-    {id}
+    <span class="unbroken">{id}</span>
   </Link>
 );
 
@@ -34,10 +34,10 @@ export const conversations = page({
     <>
       <Heading text="Conversations" />
       <Table
-        caption="Conversations, the newest first"
+        caption="Conversations, newest first"
         rows={data.data}
         keyOf={(one) => one.conversation_id}
-        empty="No agent spoke lately."
+        empty="No recent conversations."
         columns={{
           Conversation: (one) => linkTo(one.conversation_id),
           Participants: ({ participants: all }) =>
@@ -69,8 +69,8 @@ export const conversation = page({
             Messages: count(data.messages),
             Participants: <Commas of={data.participants} each={(name) => <Party name={name} />} />,
             Protocol: data.protocol,
-            Began: <Time at={data.created_at} />,
-            "Branched off from": data.parent && linkTo(data.parent),
+            Started: <Time at={data.created_at} />,
+            "Parent conversation": data.parent && linkTo(data.parent),
           }}
         />
         <Exchange hops={data.hops} />
@@ -84,26 +84,30 @@ export const conversation = page({
 });
 
 export const message = page({
-  title: "A message",
+  title: "Message",
   load: (visit) => get("messages/{message_id}", { message_id: visit.parameters.id }, visit),
   View({ data, parameters: { id } }) {
     const own = data.data.findLast((hop) => hop.message_id === id);
     return (
       <>
-        <Heading text="The way of a message">{own && <State is={own.outcome} />}</Heading>
-        {own?.problem && <p class="problem">{own.problem}</p>}
+        <Heading text="Message trace">{own && <State is={own.outcome} />}</Heading>
+        {own?.problem && (
+          <p class="problem">
+            <Sentence text={own.problem} />
+          </p>
+        )}
         {own && (
           <Facts
             of={{
               From: <Party name={own.sender} />,
               To: <Party name={own.receiver} />,
-              Purpose: own.performative,
+              Performative: own.performative,
               Delivery: own.delivery.replaceAll("_", " "),
               Conversation: linkTo(own.conversation_id),
             }}
           />
         )}
-        <p class="quiet">Its causes, itself, and what it caused.</p>
+        <p class="quiet">The message with its causes and effects.</p>
         <Exchange hops={data.data} />
         <CommandLine command={shell`bowline message trace ${id}`} url={address("messages/{message_id}", { message_id: id })} />
       </>
@@ -112,14 +116,14 @@ export const message = page({
 });
 
 export const cascades = page({
-  title: "Cascades of failures",
+  title: "Failure cascades",
   async load(visit) {
     const last_secs = visit.parameters.last ?? "3600";
     return { last_secs, list: (await get("agent-traces/cascades", { last_secs }, visit)).data };
   },
   View: ({ data: { last_secs, list } }) => (
     <>
-      <Heading text="Cascades of failures" />
+      <Heading text="Failure cascades" />
       <Filters to="cascades">
         <Select label="In the last" name="last" options={SPANS} value={last_secs} />
       </Filters>
@@ -147,15 +151,15 @@ function Cascade({ root, failures, count: others, agents }: Schema["AgentCascade
   return (
     <div class="card">
       <h2>
-        {root.receiver}: {root.problem ?? root.outcome}
+        {root.receiver}: <Sentence text={root.problem ?? root.outcome} />
       </h2>
       <p>
         {others === 0
-          ? "It led to no other failure."
-          : `It led to ${some(others, "further failure", "further failures")}, at ${agents.join(", ")}.`}
+          ? "No downstream failures."
+          : `Caused ${some(others, "downstream failure", "downstream failures")}, at ${agents.join(", ")}.`}
       </p>
-      {failures.length > 0 && <Graph label={`Failures that came of one at ${root.receiver}`} boxes={boxes} edges={edges} />}
-      <HopTable caption={`Failures from ${root.receiver} on`} hops={[root, ...failures]} />
+      {failures.length > 0 && <Graph label={`Failures caused by ${root.receiver}`} boxes={boxes} edges={edges} />}
+      <HopTable caption={`Failures starting at ${root.receiver}`} hops={[root, ...failures]} />
     </div>
   );
 }

@@ -9,7 +9,7 @@ import { pause } from "../../live";
 import { bytes } from "../../ui/format";
 import { Action, confirmed, DropZone, Field, Form, Select, type Tell, TextArea, type Values } from "../../ui/forms";
 import { Table } from "../../ui/lists";
-import { CommandLine, Heading, Link, State, Time } from "../../ui/values";
+import { CommandLine, Heading, Link, Sentence, State, Time } from "../../ui/values";
 import { OwnerField, ownerOf, WithOwners } from "./owner";
 
 const [LISTED, AGENTS_MAX] = [50, 100];
@@ -19,13 +19,13 @@ const [ASKED_EVERY_MS, WATCHED_MS_MAX] = [500, 60_000];
 const MAGIC = "\0asm";
 /** How a next version takes over: for people, and for the API. */
 const STRATEGIES: Record<string, Schema["AgentDeploymentStrategy"]> = {
-  "in one instance after the other": "rolling",
-  "in all instances at once": "immediate",
-  "after a trial on copies of messages": "blue_green",
-  "for 5, 25 and 50 % of conversations first, 5 minutes each": {
+  "Rolling: one instance at a time": "rolling",
+  "Immediate: all instances at once": "immediate",
+  "Blue-green: test on mirrored messages first": "blue_green",
+  "Canary: 5%, 25% and 50%, 5 minutes each": {
     canary: { stages: [5, 25, 50].map((percent) => ({ percent, secs: 300 })) },
   },
-  "not at all: it gets copies for 5 minutes, to compare": { shadow: { secs: 300 } },
+  "Shadow: only mirror messages for 5 minutes": { shadow: { secs: 300 } },
 };
 
 interface Dropped {
@@ -45,13 +45,13 @@ export function Deployment({ agentId }: { agentId?: string }) {
   return (
     <>
       <DropZone
-        text="Drop a .wasm module here, or choose one. Its manifest.json may come along."
+        text="Drop a .wasm module here, or choose one. You can include its manifest.json."
         accept=".wasm,.json"
         onFiles={take}
       />
       {dropped === "no module" && (
         <p class="problem" role="alert">
-          This is no WASM module.
+          This file is not a WebAssembly module.
         </p>
       )}
       {typeof dropped === "object" && (
@@ -69,7 +69,7 @@ function Wish({ dropped: { module, manifest }, agentId, owners }: { dropped: Dro
     .replace(/^[^A-Za-z0-9]+/, "")
     .slice(0, 64);
   const deploy = async (values: Values, tell: Tell) => {
-    tell("The module is sent…");
+    tell("Uploading the module…");
     const written = values.manifest === undefined ? undefined : (verbatim(values.manifest) as Schema["AgentManifest"]);
     const body = {
       manifest: written,
@@ -107,14 +107,13 @@ function Wish({ dropped: { module, manifest }, agentId, owners }: { dropped: Dro
             <OwnerField owners={owners} />
           </>
         )}
-        <Select label="If the agent is there, this version takes over" name="strategy" options={Object.keys(STRATEGIES)} />
-        <Field
-          label="Signature of a deployer"
-          name="signature"
-          pattern="[0-9a-fA-F]{128}"
-          placeholder="if the node asks for one"
+        <Select label="Update strategy" name="strategy" options={Object.keys(STRATEGIES)} />
+        <Field label="Deployer signature" name="signature" pattern="[0-9a-fA-F]{128}" placeholder="if required" />
+        <TextArea
+          label="Manifest (JSON; leave empty for the current manifest or the defaults)"
+          name="manifest"
+          value={manifest}
         />
-        <TextArea label="Manifest, as JSON; as before, or with all defaults, if empty" name="manifest" value={manifest} />
       </Form>
     </>
   );
@@ -124,7 +123,7 @@ function Progress({ state, percent, problem }: Schema["AgentDeployment"]) {
   return (
     <>
       <State is={state} />
-      {state === "running" && percent > 0 && ` with ${percent} % of the conversations`} {problem}
+      {state === "running" && percent > 0 && ` with ${percent} % of the conversations`} <Sentence text={problem} />
     </>
   );
 }
@@ -147,9 +146,9 @@ function hasWayBack({ agent_id, state, version }: Schema["AgentDeployment"], age
 async function takeBack({ deployment_id, agent, version }: Schema["AgentDeployment"]) {
   if (
     !(await confirmed(
-      `Take version ${version} of ${agent} back?`,
-      "The agent has the version before it again. Messages wait meanwhile, and none is lost.",
-      "Take it back",
+      `Roll back version ${version} of ${agent}?`,
+      "Restores the previous version. Messages stay queued.",
+      "Roll back",
     ))
   )
     return;
@@ -171,10 +170,10 @@ export const deployments = page({
     <>
       <Heading text="Deployments" />
       <Table
-        caption="Deployments, the newest first"
+        caption="Deployments, newest first"
         rows={list}
         keyOf={(one) => one.deployment_id}
-        empty="Nothing was deployed yet."
+        empty="No deployments yet."
         columns={{
           Agent: (one) => (
             <Link to="agent" with={{ id: one.agent_id }}>
@@ -184,10 +183,10 @@ export const deployments = page({
           Version: (one) => one.version,
           State: (one) => <Progress {...one} />,
           Strategy: (one) => one.strategy,
-          Began: (one) => <Time at={one.began_at} />,
+          Started: (one) => <Time at={one.began_at} />,
           Ended: (one) => <Time at={one.ended_at} />,
           By: (one) => one.by,
-          Actions: (one) => (hasWayBack(one, agents) ? <Action text="Take it back…" run={() => takeBack(one)} /> : "none"),
+          Actions: (one) => (hasWayBack(one, agents) ? <Action text="Roll back…" run={() => takeBack(one)} /> : "none"),
         }}
       />
       <CommandLine command="bowline agent deployments" url={address("agent-deployments")} />

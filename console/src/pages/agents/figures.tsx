@@ -8,12 +8,12 @@ import { State } from "../../ui/values";
 export const SLOW_MS = 100;
 
 export const STATES: Record<Schema["AgentState"], string> = {
-  running: "It is in memory, and handles its messages.",
-  loaded: "It is ready and not in memory; the next message starts it.",
-  draining: "It handles the messages that wait, refuses new ones, and then stops.",
-  suspended: "It handles nothing. Messages wait in its mailbox until it is resumed.",
-  stopped: "It refuses messages until it is resumed.",
-  failed: "It crashed too often, and refuses messages until it is restarted or resumed.",
+  running: "In memory and processing messages.",
+  loaded: "Idle. The next message starts an instance.",
+  draining: "Finishing queued messages before stopping. New messages are rejected.",
+  suspended: "Paused. Messages queue until the agent is resumed.",
+  stopped: "Rejects messages until resumed.",
+  failed: "Crashed repeatedly. Rejects messages until restarted or resumed.",
 };
 
 export function isSlow({ latency_ms }: Schema["Agent"]): boolean {

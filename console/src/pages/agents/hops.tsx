@@ -6,7 +6,7 @@ import { ArrowHead, Drawing } from "../../ui/drawings";
 import { millis, some } from "../../ui/format";
 import { cut } from "../../ui/layout";
 import { Facts, Table } from "../../ui/lists";
-import { Empty, Folded, Json, Link, State, Time } from "../../ui/values";
+import { Empty, Folded, Json, Link, Sentence, State, Time } from "../../ui/values";
 
 export type Hop = Schema["AgentMessageHop"];
 
@@ -34,7 +34,7 @@ export function HopTable({ caption, hops, isNumbered }: { caption: string; hops:
       caption={caption}
       rows={hops}
       keyOf={keyOfHop}
-      empty="None lately."
+      empty="No recent messages."
       columns={{
         Message: (hop, at) => (
           <Link to="message" with={{ id: hop.message_id }}>
@@ -42,16 +42,16 @@ export function HopTable({ caption, hops, isNumbered }: { caption: string; hops:
             {hop.performative}
           </Link>
         ),
-        When: (hop) => <Time at={hop.at} />,
+        Time: (hop) => <Time at={hop.at} />,
         From: (hop) => <Party name={hop.sender} />,
         To: (hop) => <Party name={hop.receiver} />,
         Outcome: (hop) => (
           <>
-            <State is={hop.outcome} /> {hop.problem}
+            <State is={hop.outcome} /> <Sentence text={hop.problem} />
           </>
         ),
-        Waited: (hop) => millis(hop.queued_ms),
-        Took: (hop) => millis(hop.handled_ms),
+        "Queue time": (hop) => millis(hop.queued_ms),
+        Duration: (hop) => millis(hop.handled_ms),
         Content: (hop) =>
           hop.content === null ? (
             "none"
@@ -86,7 +86,7 @@ export function Exchange({ hops }: { hops: Hop[] }) {
   const [chosenKey, setChosenKey] = useState<string | undefined>(undefined);
   const ordered = inOrder(hops);
   const chosen = ordered.find((hop) => keyOfHop(hop) === chosenKey) ?? ordered[0];
-  if (chosen === undefined) return <Empty>The node no longer knows its messages.</Empty>;
+  if (chosen === undefined) return <Empty>These messages are no longer retained.</Empty>;
   return (
     <>
       <div class="columns">
@@ -101,11 +101,11 @@ export function Exchange({ hops }: { hops: Hop[] }) {
               To: <Party name={chosen.receiver} />,
               Outcome: (
                 <>
-                  <State is={chosen.outcome} /> {chosen.problem}
+                  <State is={chosen.outcome} /> <Sentence text={chosen.problem} />
                 </>
               ),
-              Waited: millis(chosen.queued_ms),
-              Took: millis(chosen.handled_ms),
+              "Queue time": millis(chosen.queued_ms),
+              Duration: millis(chosen.handled_ms),
             }}
           />
           <Json value={chosen.content} name="content" />

@@ -8,15 +8,15 @@ import { go } from "../../frame/place";
 import { count, shell } from "../../ui/format";
 import { Field, Form, Select, TextArea, type Values } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
-import { CommandLine, Folded, Heading, Json, Link, State, Time } from "../../ui/values";
+import { CommandLine, Folded, Heading, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { Party } from "./hops";
 import { OwnerField, ownerOf, WithOwners } from "./owner";
 
 const LISTED = 50;
 const CHOICES = [
-  ["lowest", "the lowest number"],
-  ["highest", "the highest number"],
-  ["first", "the first proposal"],
+  ["lowest", "lowest bid"],
+  ["highest", "highest bid"],
+  ["first", "first proposal"],
 ] as const;
 
 async function putOut(values: Values) {
@@ -40,12 +40,12 @@ export const tasks = page({
   },
   View: ({ data: { list, mayWrite } }) => (
     <>
-      <Heading text="Tasks that agents bid for" />
+      <Heading text="Tasks" />
       <Table
-        caption="Tasks, the newest first"
+        caption="Tasks, newest first"
         rows={list}
         keyOf={(one) => one.task_id}
-        empty="No task was put out lately."
+        empty="No recent tasks."
         columns={{
           Task: (one) => (
             <Link to="task" with={{ id: one.task_id }}>
@@ -54,23 +54,23 @@ export const tasks = page({
           ),
           State: (one) => <State is={one.state} />,
           Proposals: (one) => `${count(one.proposals.length)} of ${count(one.asked)} agents`,
-          "Done by": (one) => one.winner ?? "no agent yet",
-          "By order of": (one) => one.by,
-          Began: (one) => <Time at={one.began_at} />,
+          "Awarded to": (one) => one.winner ?? "no agent yet",
+          "Requested by": (one) => one.by,
+          Started: (one) => <Time at={one.began_at} />,
           Ended: (one) => <Time at={one.ended_at} />,
         }}
       />
       {mayWrite && (
-        <Folded summary="Put a task out">
+        <Folded summary="Create a task">
           <WithOwners>
             {(owners) => (
               <Form actions={{ "Call for proposals": putOut }}>
                 <OwnerField owners={owners} />
                 <Field label="Capability" name="capability" required maxLength={165} />
-                <Select label="Who gets it" name="choice" options={CHOICES} value="lowest" />
-                <Field label="Member of a proposal that has the number" name="field" value="cost" maxLength={100} />
-                <Field label="Seconds for proposals" name="secs" value={5} type="number" min={1} max={3_600} required />
-                <TextArea label="The task, as JSON" name="content" value="null" />
+                <Select label="Award to" name="choice" options={CHOICES} value="lowest" />
+                <Field label="Bid field" name="field" value="cost" maxLength={100} />
+                <Field label="Bidding deadline (seconds)" name="secs" value={5} type="number" min={1} max={3_600} required />
+                <TextArea label="Task (JSON)" name="content" />
               </Form>
             )}
           </WithOwners>
@@ -93,17 +93,21 @@ export const task = page({
       <Heading text={`Task: ${data.capability}`}>
         <State is={data.state} />
       </Heading>
-      {data.problem && <p class="problem">{data.problem}</p>}
+      {data.problem && (
+        <p class="problem">
+          <Sentence text={data.problem} />
+        </p>
+      )}
       <Facts
         of={{
-          Asked: `${count(data.asked)} agents`,
-          "Done by": data.winner && <Party name={data.winner} />,
-          "By order of": data.by,
-          Began: <Time at={data.began_at} />,
+          Invited: `${count(data.asked)} agents`,
+          "Awarded to": data.winner && <Party name={data.winner} />,
+          "Requested by": data.by,
+          Started: <Time at={data.began_at} />,
           Ended: data.ended_at && <Time at={data.ended_at} />,
           Conversation: (
             <Link to="conversation" with={{ id: data.conversation_id }}>
-              What was said about it
+              View conversation
             </Link>
           ),
         }}
@@ -115,10 +119,10 @@ export const task = page({
         empty="None yet."
         columns={{
           Agent: (one) => <Party name={one.agent} />,
-          Number: (one) => String(one.value ?? "none"),
-          Outcome: (one) => <State is={one.is_accepted ? "accepted" : data.winner ? "not taken" : "open to choice"} />,
+          Bid: (one) => String(one.value ?? "none"),
+          Outcome: (one) => <State is={one.is_accepted ? "accepted" : data.winner ? "not selected" : "pending"} />,
           Proposal: (one) =>
-            one.content == null ? "too long to keep" : <Json value={one.content} name={`proposal of ${one.agent}`} />,
+            one.content == null ? "too large to store" : <Json value={one.content} name={`proposal of ${one.agent}`} />,
         }}
       />
       {data.answer != null && (

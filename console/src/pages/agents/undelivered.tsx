@@ -6,7 +6,7 @@ import { page, reload } from "../../frame/page";
 import { count, some } from "../../ui/format";
 import { Action, confirmed, Field, Filters } from "../../ui/forms";
 import { Pages, Table } from "../../ui/lists";
-import { CommandLine, Folded, Heading, Json, Link, State, Time } from "../../ui/values";
+import { CommandLine, Folded, Heading, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { Party } from "./hops";
 
 const PAGE = 50;
@@ -29,37 +29,37 @@ async function named({ agent, message_ids }: Choice): Promise<string> {
 }
 
 async function sendAgain(choice: Choice) {
-  const cost = "Each goes to its agent as it was. An agent that had handled it in part does so again.";
+  const cost = "The messages are resent unchanged. Partly completed work may be repeated.";
   if (!choice.message_ids && !(await confirmed(`Send ${await named(choice)} again?`, cost, "Send"))) return;
-  return `${some((await post("agent-letters/replay", {}, choice)).count, "message is", "messages are")} sent again.`;
+  return `${some((await post("agent-letters/replay", {}, choice)).count, "message", "messages")} requeued.`;
 }
 
 async function discard(choice: Choice) {
-  if (!(await confirmed(`Delete ${await named(choice)}?`, "Nothing has their content then.", "Delete"))) return;
+  if (!(await confirmed(`Delete ${await named(choice)}?`, "The content is permanently deleted.", "Delete"))) return;
   await post("agent-letters/purge", {}, choice);
   await reload();
 }
 
 export const undelivered = page({
-  title: "Messages that were given up",
+  title: "Undelivered messages",
   load: (visit) => get("agent-letters", { agent: visit.parameters.agent, cursor: visit.parameters.cursor, limit: PAGE }, visit),
   View({ data: { data, next }, parameters }) {
     const { agent } = parameters;
     const all = agent === undefined ? { all: true } : { agent };
     return (
       <>
-        <Heading text="Messages that were given up" />
+        <Heading text="Undelivered messages" />
         <Filters to="undelivered">
           <Field label="Agent" name="agent" value={agent} />
         </Filters>
         {data.length > 0 && (
           <div class="actions">
-            <Action text="Send all again…" run={() => sendAgain(all)} />
+            <Action text="Resend all…" run={() => sendAgain(all)} />
             <Action text="Delete all…" dangerous run={() => discard(all)} />
           </div>
         )}
         <Table
-          caption="Messages, the newest first"
+          caption="Messages, newest first"
           rows={data}
           keyOf={(one) => `${one.message_id} ${one.agent}`}
           empty="None."
@@ -71,13 +71,13 @@ export const undelivered = page({
             ),
             To: (one) => <Party name={one.agent} />,
             From: (one) => <Party name={one.sender} />,
-            Why: (one) => (
+            Reason: (one) => (
               <>
-                <State is={one.reason.replaceAll("_", " ")} /> {one.problem}
+                <State is={one.reason.replaceAll("_", " ")} /> <Sentence text={one.problem} />
               </>
             ),
-            Tried: (one) => some(one.attempts, "time", "times"),
-            "Given up": (one) => <Time at={one.died_at} />,
+            Attempts: (one) => count(one.attempts),
+            "Failed at": (one) => <Time at={one.died_at} />,
             Content: (one) => (
               <Folded summary="Content">
                 <Json value={one.content} name="content" />
@@ -85,7 +85,7 @@ export const undelivered = page({
             ),
             Actions: ({ message_id }) => (
               <div class="actions">
-                <Action text="Send again" run={() => sendAgain({ message_ids: [message_id] })} />
+                <Action text="Resend" run={() => sendAgain({ message_ids: [message_id] })} />
                 <Action text="Delete…" dangerous run={() => discard({ message_ids: [message_id] })} />
               </div>
             ),

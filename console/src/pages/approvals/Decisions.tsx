@@ -20,7 +20,7 @@ export function Decisions({ who, found, needsReview }: Props) {
     async ({ comment }: Values, _: unknown, form: HTMLFormElement) => {
       const { toState, name, stateName, quorum } = transition;
       const take = async (walletSignature?: string) => {
-        const cost = `It leads to ${stateName}. It is signed in your name and stays on record.${quorum > 1 ? ` ${quorum} people must take this step.` : ""}`;
+        const cost = `Next state: ${stateName}. The decision is signed in your name and stays on record.${quorum > 1 ? ` ${quorum} votes are required.` : ""}`;
         if (!(await confirmed(`${name}: ${found.title}?`, cost, name))) return;
         // After a refusal the page shows who was faster.
         await post(
@@ -40,16 +40,16 @@ export function Decisions({ who, found, needsReview }: Props) {
         who,
       ).finally(reload);
       if (hasWallet()) return take(await signedByWallet(data.text, data.publicKey));
-      setToSign({ ...data, verb: "Decide with it", onSigned: take });
+      setToSign({ ...data, verb: "Submit signed decision", onSigned: take });
     };
   const say = async ({ comment: text }: Values, _: unknown, form: HTMLFormElement) => {
-    if (text === undefined) return "Write something first.";
+    if (text === undefined) return "Enter a comment.";
     await post("approvals/workflow-instances/{id}/comments", { id }, { text }, who);
     form.reset();
     await reload();
   };
   const withdraw = async () => {
-    if (!(await confirmed("Take your decision back?", "The step stays on record, and no longer counts.", "Take it back"))) return;
+    if (!(await confirmed("Withdraw your decision?", "The step stays on record, and no longer counts.", "Withdraw"))) return;
     await post("approvals/workflow-instances/{id}/withdraw", { id }, undefined, who).then(reload);
   };
   const assign = ({ userId }: Values): Outcome =>
@@ -61,8 +61,8 @@ export function Decisions({ who, found, needsReview }: Props) {
   ]);
   return (
     <>
-      {transitions.length === 0 && <Empty>No decision is open to {who.me ? "you" : "an API key"} now.</Empty>}
-      <Form actions={{ ...Object.fromEntries(actions), ...(permissions.comment && { "Only comment": say }) }}>
+      {transitions.length === 0 && <Empty>No decision is available to {who.me ? "you" : "an API key"} now.</Empty>}
+      <Form actions={{ ...Object.fromEntries(actions), ...(permissions.comment && { "Add comment": say }) }}>
         {(permissions.comment || actions.length > 0) && <TextArea label="Comment" name="comment" rows={2} />}
       </Form>
       {toSign && (
@@ -72,10 +72,10 @@ export function Decisions({ who, found, needsReview }: Props) {
         </>
       )}
       <div class="actions">
-        {found.votes.some((vote) => vote.by === who.me?.name) && <Action text="Take your decision back…" run={withdraw} />}
+        {found.votes.some((vote) => vote.by === who.me?.name) && <Action text="Withdraw your decision…" run={withdraw} />}
         {permissions.resubmit && (
           <Action
-            text="Take it up again"
+            text="Reopen as draft"
             run={() =>
               post("approvals/workflow-instances/{id}/resubmit", { id }, { version }, who)
                 .finally(reload)
@@ -85,10 +85,10 @@ export function Decisions({ who, found, needsReview }: Props) {
         )}
       </div>
       {permissions.assign && (
-        <Folded summary="Ask a person to look at it">
+        <Folded summary="Assign a reviewer">
           <Loaded load={() => everyone(who)}>
             {(people) => (
-              <Form actions={{ Ask: assign }}>
+              <Form actions={{ Assign: assign }}>
                 <PersonSelect label="Person" people={people} />
               </Form>
             )}

@@ -26,13 +26,13 @@ interface Props {
 }
 
 const KINDS = [
-  ["", "people decide there"],
-  ["first", "requests begin there, as drafts"],
-  ["approved", "the end: approved"],
-  ["rejected", "the end: rejected"],
-  ["cancelled", "the end: given up"],
-  ["expired", "the end: expired"],
-  ["undetermined", "the end: outcome not chosen"],
+  ["", "review"],
+  ["first", "initial (draft)"],
+  ["approved", "final: approved"],
+  ["rejected", "final: rejected"],
+  ["cancelled", "final: cancelled"],
+  ["expired", "final: expired"],
+  ["undetermined", "final: outcome not chosen"],
 ] as const;
 const APPROVERS = [
   ["", "anyone with these roles"],
@@ -44,7 +44,7 @@ const REQUESTER_ONLY = [
   ["true", "yes"],
   ["false", "no"],
 ] as const;
-const HOURS = { type: "number", min: 1, placeholder: "as the workflow" } as const;
+const HOURS = { type: "number", min: 1, placeholder: "workflow default" } as const;
 /** Ids of states are bytes. */
 const IDS = 256;
 
@@ -63,7 +63,7 @@ export function Designer(props: Props) {
       text: one.name || "?",
     })),
     ...states.flatMap(({ id, escalateTo }, index) =>
-      escalateTo == null ? [] : [{ ...part("states", index), from: id, to: escalateTo, text: "too late" }],
+      escalateTo == null ? [] : [{ ...part("states", index), from: id, to: escalateTo, text: "escalation" }],
     ),
   ];
   const addState = () => {
@@ -76,14 +76,14 @@ export function Designer(props: Props) {
   const transition = chosen.list === "transitions" ? transitions[chosen.index] : undefined;
   return (
     <>
-      <h2>States and ways</h2>
-      <p class="quiet">Press a state or a way to change it. The mouse draws a way from one state to another.</p>
+      <h2>States and transitions</h2>
+      <p class="quiet">Select a state or transition to edit it. Drag between two states to add a transition.</p>
       <button type="button" onClick={addState}>
         Add a state
       </button>
       <div class="columns">
         <Graph
-          label="States of the workflow, and the ways between them"
+          label="Workflow states and transitions"
           boxes={boxes}
           edges={edges}
           chosen={[...boxes, ...edges].find(({ list, index }) => list === chosen.list && index === chosen.index)}
@@ -146,31 +146,31 @@ function StateForm({ state, ...props }: Props & { state: State }) {
   };
   return (
     <>
-      <h3>A state</h3>
+      <h3>State</h3>
       <LiveForm onChange={change}>
         <Field label="Name" name="name" value={state.name} required maxLength={200} />
-        <Select label="What it is" name="kind" options={KINDS} value={kindOf(state)} />
+        <Select label="Type" name="kind" options={KINDS} value={kindOf(state)} />
         <Select
-          label="If it is too late, it goes to"
+          label="Escalate to"
           name="late"
           options={[["", "no other state"], ...options]}
           value={String(state.escalateTo ?? "")}
         />
         {kindOf(state) === "" && (
           <>
-            <Field label="Hours until it is late" name="slaHours" value={state.slaHours} {...HOURS} />
-            <Field label="Hours until it is too late" name="escalationHours" value={state.escalationHours} {...HOURS} />
+            <Field label="Due after (hours)" name="slaHours" value={state.slaHours} {...HOURS} />
+            <Field label="Escalate after (hours)" name="escalationHours" value={state.escalationHours} {...HOURS} />
           </>
         )}
       </LiveForm>
       {others.length > 0 && (
         <>
-          <Form actions={{ "Add the way": ({ to }) => void join(props, state.id, Number(to)) }}>
-            <Select label="A way to" name="to" options={options} />
+          <Form actions={{ "Add transition": ({ to }) => void join(props, state.id, Number(to)) }}>
+            <Select label="Transition to" name="to" options={options} />
           </Form>
           <p>
             <button type="button" class="dangerous" onClick={discard}>
-              Remove the state
+              Remove state
             </button>
           </p>
         </>
@@ -209,15 +209,15 @@ function TransitionForm({ transition, definition, onChange, onChoose, chosen }: 
   return (
     <>
       <h3>
-        The way from {nameOf(transition.fromState)} to {nameOf(transition.toState)}
+        Transition from {nameOf(transition.fromState)} to {nameOf(transition.toState)}
       </h3>
       <LiveForm onChange={change}>
         <Field label="Name, such as Approve" name="name" value={transition.name} required maxLength={200} />
         <Field
-          label="Roles that may take it, with commas"
+          label="Allowed roles (comma-separated)"
           name="roles"
           value={transition.requiredRoles?.join(", ")}
-          placeholder="all who may see it"
+          placeholder="anyone with access"
         />
         <Select label="Restricted to" name="approvers" options={APPROVERS} value={transition.approvers} />
         <Select
@@ -226,11 +226,11 @@ function TransitionForm({ transition, definition, onChange, onChoose, chosen }: 
           options={REQUESTER_ONLY}
           value={String(transition.requesterOnly ?? "")}
         />
-        <Field label="People who must take it" name="quorum" value={transition.quorum ?? 1} type="number" min={1} max={20} />
-        <Checkbox label="Not by who asked" name="eyes" checked={transition.fourEyes !== false} />
-        <Checkbox label="Signed by a wallet" name="wallet" checked={transition.needsWallet} />
+        <Field label="Quorum" name="quorum" value={transition.quorum ?? 1} type="number" min={1} max={20} />
+        <Checkbox label="Exclude the requester" name="eyes" checked={transition.fourEyes !== false} />
+        <Checkbox label="Require a wallet signature" name="wallet" checked={transition.needsWallet} />
         <TextArea
-          label="Conditions on the data, one a line, such as /amount lte 1000"
+          label="Conditions on the data, one per line, such as /amount lte 1000"
           name="conditions"
           rows={2}
           value={transition.conditions?.map(lineOf).join("\n")}
@@ -241,7 +241,7 @@ function TransitionForm({ transition, definition, onChange, onChoose, chosen }: 
           Add an alternative rule
         </button>
         <button type="button" class="dangerous" onClick={discard}>
-          Remove the way
+          Remove transition
         </button>
       </p>
     </>

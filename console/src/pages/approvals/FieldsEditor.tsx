@@ -47,7 +47,7 @@ export function FieldsEditor({ fields = [], onChange }: { fields?: Declared[]; o
             )}
             <Checkbox label="Required" name="required" checked={field.required} />
             <button type="button" onClick={() => discard(index)}>
-              Remove the field
+              Remove field
             </button>
             {field.type === "choice" && (
               <TextArea label="Options, one per line" name="options" value={field.options?.join("\n")} />

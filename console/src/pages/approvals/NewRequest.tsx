@@ -36,7 +36,7 @@ function RequestForm({ who, workflows }: { who: Actor; workflows: Workflow[] }) 
     go("approval", { ...who.kept, id: begun.data.id });
   };
   return (
-    <Form stacked actions={{ "Begin it as a draft": begin }}>
+    <Form stacked actions={{ "Create draft": begin }}>
       <Select
         label="Workflow"
         name="workflowId"
@@ -44,7 +44,7 @@ function RequestForm({ who, workflows }: { who: Actor; workflows: Workflow[] }) 
         value={workflow.id}
         onChange={setChosen}
       />
-      <Field label="What it is about" name="title" required maxLength={200} />
+      <Field label="Title" name="title" required maxLength={200} />
       <DataInputs key={workflow.id} fields={workflow.fields} />
     </Form>
   );

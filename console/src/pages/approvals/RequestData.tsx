@@ -16,7 +16,7 @@ const BOOLEANS = [
 const membersOf = (data: unknown) => new Map(isObject(data) ? Object.entries(data) : []);
 
 export function DataInputs({ fields = [], data = {} }: { fields?: Declared[] | null; data?: unknown }) {
-  if (!fields?.length) return <TextArea label="Data, as JSON" name="data" value={writeExact(data, 2)} />;
+  if (!fields?.length) return <TextArea label="Data (JSON)" name="data" value={writeExact(data, 2)} />;
   const members = membersOf(data);
   return (
     <>

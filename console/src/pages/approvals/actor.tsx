@@ -32,7 +32,7 @@ export function actorPage<Data extends object>({ load, ...rest }: ActorPage<Data
       return { ...(await load(who, visit)), who };
     } catch (error) {
       const isAbsent = error instanceof ApiError && error.code === "RESOURCE_NOT_FOUND";
-      throw isAbsent ? new Absent("This node serves no approvals: approvals.address of its settings switches them on.") : error;
+      throw isAbsent ? new Absent("Approvals are disabled. Set `approvals.address` to enable them.") : error;
     }
   };
   return page({ ...rest, load: loadForActor });

@@ -60,8 +60,8 @@ export const approval = actorPage({
     return (
       <div class="columns with-queue">
         <nav class="queue" aria-labelledby="queue">
-          <h2 id="queue">{who.me ? "Waiting for you" : "The latest approvals"}</h2>
-          {queue.length === 0 && <Empty>Nothing.</Empty>}
+          <h2 id="queue">{who.me ? "Waiting for you" : "Recent approvals"}</h2>
+          {queue.length === 0 && <Empty>None.</Empty>}
           <ul>
             {queue.map(({ id, title }) => (
               <li key={id}>
@@ -100,9 +100,9 @@ export const approval = actorPage({
           <Facts
             of={{
               Workflow: `${found.workflowName} version ${found.workflowVersion}`,
-              "Asked by": found.requester.name,
+              Requester: found.requester.name,
               "Votes so far": found.votes.map((vote) => vote.by).join(", "),
-              "Asked to look": [...found.assignees.map(({ name }) => name), ...found.assignedRoles].join(", "),
+              Reviewers: [...found.assignees.map(({ name }) => name), ...found.assignedRoles].join(", "),
               "Reassigned to": found.reassignedTo.map(({ name }) => name).join(", "),
               Due: found.dueAt && (
                 <>
@@ -126,13 +126,13 @@ export const approval = actorPage({
               <Intervention who={who} found={found} />
             </Folded>
           )}
-          <h2>What happened</h2>
+          <h2>History</h2>
           <ol class="steps">
             {trail.map((line) => (
               <li key={line.number} class="done">
-                <strong>{actorName(line)}</strong> {line.told}
+                <strong>{actorName(line)}</strong> <Sentence text={line.told} />
                 <p class="detail">
-                  <Time at={line.at} /> event {line.number}, identified by {line.method.replace("_", " ")}{" "}
+                  <Time at={line.at} /> event {line.number}, authenticated by {line.method.replace("_", " ")}{" "}
                   <Id of={line.signingHash} length={12} />
                 </p>
               </li>
@@ -177,14 +177,14 @@ function Documents({ who, found, onEdited }: Props & Editing) {
       <Table
         caption="Documents"
         rows={Object.entries(found.documents)}
-        empty="It has none."
+        empty="No documents."
         columns={{
           Name: ([name]) => name,
           Size: ([, one]) => `${count(one.bytes)} bytes`,
           "SHA-256": ([, one]) => <Id of={one.sha256} length={16} />,
           Actions: ([name, { sha256 }]) => (
             <Action
-              text="Save"
+              text="Download"
               run={async () =>
                 save(await getBytes("approvals/workflow-instances/{id}/documents/{sha256}", { id, sha256 }, who), name)
               }
@@ -195,7 +195,7 @@ function Documents({ who, found, onEdited }: Props & Editing) {
       {found.permissions.attach && (
         <form class="fields">
           <label>
-            <span>Add a document, or replace the one of its name; votes on the present ones are void then</span>
+            <span>Add a document or replace one with the same name. This resets existing votes.</span>
             <input type="file" onChange={(event) => add(event.currentTarget.files?.[0])} />
           </label>
         </form>
@@ -215,14 +215,14 @@ function Proof({ who, found: { id } }: Props) {
   };
   return (
     <>
-      <p>One file proves every step. An auditor checks it without an account, under "Check it yourself" or without the node:</p>
+      <p>One file proves every step. An auditor can check it without an account, under "Verify files" or offline:</p>
       <Copyable text={shell`bowline verify approval ${name}`} />
       <p>
         The auditor also needs the sequencer's public key, which is on <Link to="home">Home</Link>. Send it separately from the
         file.
       </p>
       <CheckHere run={async (show) => checkFiles([await take()], await trustedWith({}), show)}>
-        <Action text="Save the proof" run={async () => save(await take(), name)} />
+        <Action text="Download proof" run={async () => save(await take(), name)} />
       </CheckHere>
     </>
   );

@@ -16,8 +16,8 @@ const PAGE = 20;
 /** Excel expects semicolons in locales with a decimal comma. */
 const DELIMITER = (0.5).toLocaleString().includes(",") ? "semicolon" : "comma";
 const SHOWN = [
-  ["inbox", "what waits for you"],
-  ["all", "all that you may see"],
+  ["inbox", "waiting for you"],
+  ["all", "all"],
   ["blocked", "blocked: nobody can approve"],
   ["DRAFT", "drafts"],
   ["PENDING_APPROVAL", "pending"],
@@ -48,7 +48,7 @@ export const approvals = actorPage({
         <Identity who={who} me={who.me} />
       ) : (
         <p>
-          You came with an API key.{" "}
+          You are signed in with an API key.{" "}
           <Link to="person" with={{ organization: who.organization }}>
             Sign in as a person
           </Link>{" "}
@@ -60,15 +60,15 @@ export const approvals = actorPage({
         <Field label="Containing" name="q" value={parameters.q} maxLength={200} />
       </Filters>
       <Table
-        caption="Approvals, the newest first"
+        caption="Approvals, newest first"
         rows={list.data}
         keyOf={(one) => one.id}
         empty={
           list.next != null
             ? "No match so far. The next page searches older requests."
             : shown === "inbox" && !filter.q
-              ? "Nothing waits for you."
-              : "No approval matches."
+              ? "No requests are waiting for you."
+              : "No matching approvals."
         }
         columns={{
           Approval: (one) => (
@@ -78,15 +78,15 @@ export const approvals = actorPage({
           ),
           State: (one) => <Status of={one} />,
           ...(filter.blocked && { Reason: (one: ApprovalSchema["Approval"]) => <Sentence text={one.blockedReason ?? ""} /> }),
-          "You may": (one) => one.availableTransitions.map(({ name }) => name).join(", ") || "no step",
-          "Asked by": (one) => one.requester.name,
-          "Asked to look": (one) => [...one.assignees.map(({ name }) => name), ...one.assignedRoles].join(", ") || "no person",
+          "Your actions": (one) => one.availableTransitions.map(({ name }) => name).join(", ") || "none",
+          Requester: (one) => one.requester.name,
+          Reviewers: (one) => [...one.assignees.map(({ name }) => name), ...one.assignedRoles].join(", ") || "none",
           Due: (one) => (one.isLate ? <State is="late" /> : <Time at={one.dueAt} />),
           "Last step": (one) => <Time at={one.updatedAt} />,
         }}
       />
       <Pages to="approvals" parameters={{ ...parameters, ...who.kept }} next={list.next} />
-      <Folded summary="Ask for something">
+      <Folded summary="New request">
         <NewRequest who={who} />
       </Folded>
       <Folded summary="Export as CSV">
@@ -118,13 +118,13 @@ function Identity({ who, me }: { who: Actor; me: ApprovalSchema["SignedInCaller"
     <>
       <Facts
         of={{
-          "You are": me.name,
+          "Signed in as": me.name,
           Roles: me.roles.join(", ") || "none",
-          "You also decide for": me.standsInFor.map(({ name }) => name).join(", "),
+          "Delegate for": me.standsInFor.map(({ name }) => name).join(", "),
           Organization: <Id of={me.organizationId} />,
         }}
       />
-      <Folded summary="While you are away">
+      <Folded summary="Out-of-office delegation">
         <Delegation who={who} person={me} />
         <Copyable text="bowline approvals delegate NAME --until TIME" />
       </Folded>

@@ -11,20 +11,20 @@ import { TenantChoice } from "../tenant";
 import { type Actor, actorPage } from "./actor";
 
 const TOPICS = [
-  ["waiting", "An approval waits for your decision"],
-  ["asked", "You are asked to look at one"],
-  ["late", "One that waits for you is late"],
-  ["decided", "Your request was decided"],
+  ["waiting", "A request needs my decision"],
+  ["asked", "I am assigned as a reviewer"],
+  ["late", "A request waiting for me is overdue"],
+  ["decided", "My request is decided"],
 ] as const;
 const CHANNELS = [
-  ["email", "by email"],
-  ["rest", "to a web server of yours"],
-  ["slack", "by Slack"],
-  ["discord", "by Discord"],
-  ["telegram", "by Telegram"],
-  ["pagerduty", "by PagerDuty"],
-  ["nats", "by NATS"],
-  ["mcp", "to an MCP server"],
+  ["email", "Email"],
+  ["rest", "Webhook"],
+  ["slack", "Slack"],
+  ["discord", "Discord"],
+  ["telegram", "Telegram"],
+  ["pagerduty", "PagerDuty"],
+  ["nats", "NATS"],
+  ["mcp", "MCP server"],
 ] as const;
 
 /** Whether the node lets the actor set how messages go. */
@@ -35,14 +35,14 @@ async function isAdministrator(who: Actor): Promise<boolean> {
 }
 
 export const mailbox = actorPage({
-  title: "Messages about approvals",
+  title: "Notifications",
   load: async (who) => ({
     own: who.me && (await get("approvals/messages/me", {}, who)),
     sender: (await isAdministrator(who)) ? await get("approvals/messages/sender", {}, who) : undefined,
   }),
   View: ({ data: { who, own, sender } }) => (
     <>
-      <Heading text="Messages about approvals" />
+      <Heading text="Notifications" />
       <TenantChoice tenants={who.tenants} />
       {own ? (
         <Own who={who} chosen={own.data} />
@@ -51,13 +51,13 @@ export const mailbox = actorPage({
           <Link to="person" with={{ organization: who.organization }}>
             Sign in as a person
           </Link>{" "}
-          to get messages.
+          to receive notifications.
         </p>
       )}
       {sender && <Sender who={who} sender={sender.data} />}
       {session.isOpen && (
         <p>
-          <Link to="deliveries">What became of each message</Link>
+          <Link to="deliveries">View notification deliveries</Link>
         </p>
       )}
       <CommandLine
@@ -72,32 +72,32 @@ export const mailbox = actorPage({
 function Own({ who, chosen }: { who: Actor; chosen: ApprovalSchema["Mailbox"] | null }) {
   const choose = async (values: Values) => {
     const about = TOPICS.map(([topic]) => topic).filter((topic) => values[topic]);
-    if (about.length === 0) return "Choose what you want to be told.";
+    if (about.length === 0) return "Select at least one notification type.";
     await put("approvals/messages/me", {}, { email: values.email ?? "", about }, who).then(reload);
   };
   return (
     <>
-      <h2>To you</h2>
+      <h2>Your notifications</h2>
       <p>
         {chosen ? (
           <>
-            <State is="active" /> Messages go to {chosen.email}.
+            <State is="active" /> Notifications are sent to {chosen.email}.
           </>
         ) : (
-          "You get no messages."
+          "You are not subscribed."
         )}
       </p>
-      <Form stacked actions={{ [chosen ? "Save" : "Get messages"]: choose }}>
+      <Form stacked actions={{ [chosen ? "Save" : "Subscribe"]: choose }}>
         <Field label="Email address" name="email" value={chosen?.email} type="email" required autoComplete="email" />
         <fieldset>
-          <legend>Tell me when</legend>
+          <legend>Notify me when</legend>
           {TOPICS.map(([topic, told]) => (
             <Checkbox key={topic} label={told} name={topic} checked={chosen?.about?.includes(topic) ?? true} />
           ))}
         </fieldset>
       </Form>
-      {chosen && <Action text="Get no messages" run={() => remove("approvals/messages/me", {}, who).then(reload)} />}
-      <p class="quiet">You get one message in 15 minutes at most. It has no link: sign in to decide.</p>
+      {chosen && <Action text="Unsubscribe" run={() => remove("approvals/messages/me", {}, who).then(reload)} />}
+      <p class="quiet">At most one notification is sent every 15 minutes. It contains no link; sign in to decide.</p>
     </>
   );
 }
@@ -111,9 +111,9 @@ function Sender({ who, sender }: { who: Actor; sender: ApprovalSchema["MessageSe
   const end = async () => {
     if (
       !(await confirmed(
-        "End the organization's messages?",
-        "No person gets a message until a way is set again. What people have chosen is kept.",
-        "End them",
+        "Disable the organization's notifications?",
+        "Nothing is sent until a channel is set up again. Subscriptions are kept.",
+        "Disable notifications",
       ))
     )
       return;
@@ -121,27 +121,27 @@ function Sender({ who, sender }: { who: Actor; sender: ApprovalSchema["MessageSe
   };
   return (
     <>
-      <h2>Of the organization</h2>
+      <h2>Organization channel</h2>
       <p>
         {sender ? (
           <>
-            <State is="active" /> People who have chosen an address get messages.
+            <State is="active" /> Subscribers receive notifications.
           </>
         ) : (
-          "It sends no messages: set how they go."
+          "Notifications are disabled. Choose a channel to enable them."
         )}
       </p>
-      <Form actions={{ [sender ? "Change it" : "Send messages"]: set }}>
-        <Select label="They go" name="actionType" options={CHANNELS} value={channel} onChange={setChannel} />
+      <Form actions={{ [sender ? "Update channel" : "Enable notifications"]: set }}>
+        <Select label="Channel" name="actionType" options={CHANNELS} value={channel} onChange={setChannel} />
         <TextArea
           key={channel}
-          label="Settings, as the action of a trigger has them"
+          label="Settings (same format as a trigger action)"
           name="config"
           rows={4}
           value={writeExact(settings, 2)}
         />
       </Form>
-      {sender && <Action text="End them…" dangerous run={end} />}
+      {sender && <Action text="Disable notifications…" dangerous run={end} />}
     </>
   );
 }

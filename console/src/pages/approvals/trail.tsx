@@ -6,7 +6,7 @@ import { save } from "../../ui/browser";
 import { count } from "../../ui/format";
 import { Action, DIGITS, Field, Filters } from "../../ui/forms";
 import { Table } from "../../ui/lists";
-import { CommandLine, Heading, Id, Link, Time } from "../../ui/values";
+import { CommandLine, Heading, Id, Link, Sentence, Time } from "../../ui/values";
 import { TenantChoice } from "../tenant";
 import { actorName, actorPage } from "./actor";
 
@@ -14,7 +14,7 @@ import { actorName, actorPage } from "./actor";
 const [READ_MAX, SHOWN_MAX, LOOKED_AT_MAX] = [100, 50, 5_000];
 
 export const trail = actorPage({
-  title: "Who did what",
+  title: "Audit trail",
   load: async (who, { parameters: { text = "", after } }) => {
     const found: ApprovalSchema["TrailLine"][] = [];
     let next: number | undefined = Number(after ?? 0);
@@ -31,21 +31,21 @@ export const trail = actorPage({
   },
   View: ({ data: { who, found, next }, parameters: { text, after } }) => (
     <>
-      <Heading text="Who did what" />
+      <Heading text="Audit trail" />
       <TenantChoice tenants={who.tenants} />
       <Filters to="trail" kept={who.kept}>
         <Field label="Text" name="text" value={text} />
-        <Field label="After number" name="after" value={after} {...DIGITS} />
+        <Field label="After sequence number" name="after" value={after} {...DIGITS} />
       </Filters>
       <Table
-        caption="Actions, the oldest first"
+        caption="Actions, oldest first"
         rows={found}
-        empty="No action matches."
+        empty="No matching actions."
         columns={{
-          Number: (line) => line.number,
-          When: (line) => <Time at={line.at} />,
-          Who: actorName,
-          What: (line) => line.told,
+          Sequence: (line) => line.number,
+          Time: (line) => <Time at={line.at} />,
+          Actor: actorName,
+          Action: (line) => <Sentence text={line.told} />,
           Subject: ({ entityType, entityId: id }) =>
             entityType === "approval" ? (
               <Link to="approval" with={{ ...who.kept, id }}>
@@ -70,7 +70,7 @@ export const trail = actorPage({
           </Link>
         )}
         <Action
-          text="Save the next 5,000 as CSV, unfiltered"
+          text="Export the next 5,000 as CSV (unfiltered)"
           run={async () =>
             save(await getBytes("approvals/audit/export", { cursor: after, format: "excel" }, who), "approvals.csv")
           }

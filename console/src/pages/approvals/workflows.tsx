@@ -6,7 +6,7 @@ import type { ApprovalSchema } from "../../api/types";
 import { go } from "../../frame/place";
 import { Action, Checkbox, confirmed, Field, LiveForm, type Values } from "../../ui/forms";
 import { Pages, Table } from "../../ui/lists";
-import { CommandLine, Folded, Heading, Json, Link, Problem, Sentence, State, Time } from "../../ui/values";
+import { CommandLine, Empty, Folded, Heading, Json, Link, Problem, Sentence, State, Time } from "../../ui/values";
 import { TenantChoice } from "../tenant";
 import { type Actor, actorPage, rolesOf } from "./actor";
 import { type Definition, Designer, type Part } from "./Designer";
@@ -52,9 +52,9 @@ export const workflows = actorPage({
         </Link>
       </p>
       <Table
-        caption="Workflows, the newest first"
+        caption="Workflows, newest first"
         rows={data}
-        empty="None is published yet."
+        empty="No published workflows."
         columns={{
           Workflow: (one) => (
             <Link to="workflow" with={{ ...who.kept, id: one.id }}>
@@ -65,7 +65,7 @@ export const workflows = actorPage({
           Status: statusOf,
           States: (one) => one.states.map(({ name }) => name).join(", "),
           Published: (one) => <Time at={one.publishedAt} />,
-          "What it is for": (one) => one.description,
+          Description: (one) => one.description,
         }}
       />
       <Pages to="workflows" parameters={{ ...parameters, ...who.kept }} next={next} />
@@ -130,13 +130,7 @@ export const workflow = actorPage({
     const verb = stored ? `Publish version ${stored.version + 1}` : "Publish";
     const publish = async () => {
       const question = stored ? `Publish version ${stored.version + 1}?` : `Publish ${definition.name || "this workflow"}?`;
-      if (
-        !(await confirmed(
-          question,
-          "It is signed and stays on record. Approvals that have begun keep the version that they began with.",
-          verb,
-        ))
-      )
+      if (!(await confirmed(question, "It is signed and stays on record. Existing requests keep their current version.", verb)))
         return;
       const { data } = await (stored
         ? put("approvals/workflows/{id}", { id: stored.id }, definition, who)
@@ -145,7 +139,11 @@ export const workflow = actorPage({
     };
     const retire = async () => {
       if (
-        !(await confirmed(`Retire ${first.name}?`, "No approval begins with it any more. Those that have begun go on.", "Retire"))
+        !(await confirmed(
+          `Retire ${first.name}?`,
+          "New requests cannot use this workflow. Existing requests continue.",
+          "Retire",
+        ))
       )
         return;
       await remove("approvals/workflows/{id}", { id: stored?.id }, who);
@@ -160,9 +158,9 @@ export const workflow = actorPage({
         <InferredOutcomes of={stored?.inferredOutcomes} />
         <LiveForm onChange={setBasics}>
           <Field label="Name" name="name" value={first.name} required maxLength={200} />
-          <Field label="What it is for" name="description" value={first.description} maxLength={4_000} />
-          <Field label="Days until it is late" name="slaDays" value={first.slaDays} {...DAYS} />
-          <Field label="Days until it is too late" name="escalationDays" value={first.escalationDays} {...DAYS} />
+          <Field label="Description" name="description" value={first.description} maxLength={4_000} />
+          <Field label="Due after (days)" name="slaDays" value={first.slaDays} {...DAYS} />
+          <Field label="Escalate after (days)" name="escalationDays" value={first.escalationDays} {...DAYS} />
           <Field label="Other roles that may add documents" name="documentRoles" value={first.documentRoles?.join(", ")} />
           <Checkbox label="One person cannot approve two tiers" name="distinctApprovers" checked={first.distinctApprovers} />
           <Checkbox label="API decisions must name the version" name="requireVersion" checked={first.requireVersion} />
@@ -171,7 +169,11 @@ export const workflow = actorPage({
         <FieldsEditor fields={definition.fields} onChange={(fields) => setDefinition({ ...definition, fields })} />
         <Designer definition={definition} onChange={setDefinition} chosen={chosen} onChoose={setChosen} />
         <div role="status">
-          <Verdict who={who} id={stored?.id} definition={definition} onChoose={setChosen} />
+          {definition.name ? (
+            <Verdict who={who} id={stored?.id} definition={definition} onChoose={setChosen} />
+          ) : (
+            <Empty>Enter a name to validate and publish this workflow.</Empty>
+          )}
         </div>
         <div class="actions">
           <Action text={`${verb}…`} run={publish} />
@@ -236,30 +238,31 @@ function Verdict({
             <State is={severity} />{" "}
             {list ? (
               <>
-                {message}{" "}
+                <Sentence text={message} />{" "}
                 <button type="button" onClick={open}>
-                  Show it
+                  Show
                 </button>
               </>
             ) : (
-              `${path}: ${message}`
+              <Sentence text={`${path}: ${message}`} />
             )}
           </p>
         </li>
       );
     };
   // The next version of a workflow is expected to reuse that workflow's name.
+
   const relevant = warnings?.filter(({ path, message }) => !(id && path === "name" && message.includes(id)));
   return (
     <>
       {problems?.length === 0 && (
         <p>
-          <State is="valid" /> It can be published.
+          <State is="valid" /> Ready to publish.
         </p>
       )}
       <InferredOutcomes of={inferredOutcomes} />
       <ul class="findings">
-        {problems?.map(item("wrong"))}
+        {problems?.map(item("error"))}
         {relevant?.map(item("warning"))}
       </ul>
     </>

@@ -7,7 +7,7 @@ import { Absent, page } from "../../frame/page";
 import { count, shell } from "../../ui/format";
 import { Action, confirmed, Field, Filters } from "../../ui/forms";
 import { Commas, Facts, Table } from "../../ui/lists";
-import { CommandLine, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { CommandLine, Folded, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 
 const PAGE = 50;
 const PROCESSED = "TransactionProcessed";
@@ -24,26 +24,25 @@ interface Processed {
 }
 
 async function backfill() {
-  const cost = "The nodes are asked for each missing block now. A block that no node has stays missing.";
-  if (!(await confirmed("Ask for the missing blocks?", cost, "Ask"))) return;
+  const cost = "Requests each missing block from the Casper nodes. Blocks that no node has remain missing.";
+  if (!(await confirmed("Backfill the missing blocks?", cost, "Backfill"))) return;
   await post("casper/backfill", {});
-  return "The nodes are asked.";
+  return "Backfill started.";
 }
 
 export const casper = page({
-  title: "The Casper network",
+  title: "Casper network",
   everySecs: 5,
   async load(visit) {
     const found = await unless([501], get("casper/status", {}, visit));
-    if (!found)
-      throw new Absent("This node follows no Casper network: casper.network and casper.nodes of its settings name one.");
+    if (!found) throw new Absent("No Casper network is configured. Set `casper.network` and `casper.nodes`.");
     return found;
   },
   View({ data }) {
     const { blocks, payloads, last_event_secs: age } = data;
     return (
       <>
-        <Heading text="The Casper network" />
+        <Heading text="Casper network" />
         <Facts
           of={{
             Network: data.network,
@@ -69,22 +68,22 @@ export const casper = page({
         <Table
           caption="Nodes"
           rows={data.nodes}
-          empty="The settings name no node."
+          empty="No nodes are configured."
           columns={{
             Node: (one) => one.node,
             State: (one) => <State is={one.state} />,
             "Last event": (one) => <Time at={one.last_event_at} />,
-            Problem: (one) => one.problem ?? "none",
+            Problem: (one) => <Sentence text={one.problem ?? "none"} />,
           }}
         />
         <h2>Missing blocks</h2>
         <Table
           caption="Gaps"
           rows={blocks.gaps}
-          empty="No block is missing between the first and the last."
+          empty="No gaps in the indexed range."
           columns={{ From: (gap) => count(gap.from), To: (gap) => count(gap.to) }}
         />
-        {blocks.gaps.length > 0 && <Action text="Ask for them…" run={backfill} />}
+        {blocks.gaps.length > 0 && <Action text="Backfill…" run={backfill} />}
         <CommandLine command="bowline casper status" url={address("casper/status")} />
       </>
     );
@@ -118,12 +117,12 @@ export const transactions = page({
       <Heading text="Casper transactions" />
       <Filters to="transactions" kept={stream}>
         <Field label="Account" name="account" value={parameters.account} />
-        <Field label="Topic or contract of a message" name="topic" value={parameters.topic} />
+        <Field label="Message topic or contract" name="topic" value={parameters.topic} />
       </Filters>
       <Table
-        caption="Transactions, the newest first"
+        caption="Transactions, newest first"
         rows={found}
-        empty="No transaction matches."
+        empty="No matching transactions."
         columns={{
           Transaction: (one) => (
             <Link to="event" with={{ ...stream, id: one.event_id }}>
@@ -134,14 +133,14 @@ export const transactions = page({
           Account: ({ payload }) => <Id of={payload.account} length={12} />,
           Outcome: ({ payload }) => (
             <>
-              <State is={payload.error_message ? "failed" : "done"} /> {payload.error_message}
+              <State is={payload.error_message ? "failed" : "done"} /> <Sentence text={payload.error_message} />
             </>
           ),
           Transfers: ({ payload }) =>
             payload.amount ? (
               <>
                 {count(payload.amount)} motes to{" "}
-                <Commas of={payload.recipients ?? []} each={(one) => <Id of={one} length={12} />} />
+                <Commas of={payload.recipients ?? []} each={(one) => <Id of={one} length={21} />} />
               </>
             ) : (
               "none"

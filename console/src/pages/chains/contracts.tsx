@@ -14,7 +14,7 @@ import { count, shell, some } from "../../ui/format";
 import { Checkbox, Field, Form, TextArea, type Values } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
 import { Timeline } from "../../ui/Timeline";
-import { CommandLine, Heading, Id, Json, Link, State } from "../../ui/values";
+import { CommandLine, Heading, Id, Json, Link, Sentence, State } from "../../ui/values";
 import { bytesOf, checkBlockReceipt, textOrHex } from "../../verify/chain";
 import { checkFiles } from "../../verify/evidence";
 import { bare, type Show, type Trusted } from "../../verify/steps";
@@ -33,7 +33,7 @@ function Bytes({ hex, name }: { hex: string; name: string }) {
 }
 
 export const ledgerTransaction = page({
-  title: "A transaction",
+  title: "Transaction",
   async load(visit) {
     const id = bare(visit.parameters.hash ?? "");
     const life = await get("chain/transactions/{id}/explain", { id }, visit);
@@ -45,13 +45,17 @@ export const ledgerTransaction = page({
   },
   View: ({ data: { id, life, sent, height, receipt } }) => (
     <>
-      <Heading text="A transaction">
+      <Heading text="Transaction">
         <State is={receipt ? (receipt.success ? "succeeded" : "failed") : life.state} />
       </Heading>
-      {receipt?.error && <p class="problem">{receipt.error}</p>}
+      {receipt?.error && (
+        <p class="problem">
+          <Sentence text={receipt.error} />
+        </p>
+      )}
       <Facts
         of={{
-          Does: `${sent.action} ${sent.entry ?? ""}`,
+          Action: `${sent.action} ${sent.entry ?? ""}`,
           Contract: sent.contract && <ContractLink of={sent.contract} />,
           Sender: <AccountLink of={sent.sender} />,
           To: sent.to && <AccountLink of={sent.to} />,
@@ -59,11 +63,11 @@ export const ledgerTransaction = page({
           Block: height != null && <HeightLink of={height} />,
           Gas: receipt ? `${count(receipt.gasUsed)} of ${count(sent.gasLimit)}` : `${count(sent.gasLimit)} at most`,
           Fee: receipt && count(receipt.fee),
-          "Number of its sender": count(sent.nonce),
+          Nonce: count(sent.nonce),
           Hash: <Id of={id} length={14} />,
         }}
       />
-      <h2>Its life</h2>
+      <h2>Timeline</h2>
       <Timeline chapters={life.chapters} />
       {receipt && <ReceiptParts {...receipt} />}
       <CommandLine command={shell`bowline chain explain ${id}`} url={address("chain/transactions/{id}/explain", { id })} />
@@ -76,14 +80,14 @@ function ReceiptParts(receipt: Receipt) {
     <>
       {receipt.return && (
         <>
-          <h2>What it returned</h2>
+          <h2>Return value</h2>
           <Bytes hex={receipt.return} name="returned value" />
         </>
       )}
       <Reports events={receipt.events} />
       {receipt.operations.length > 0 && (
         <>
-          <h2>What is to be done on the outside ledger</h2>
+          <h2>External ledger operations</h2>
           <Table
             caption="Operations"
             rows={receipt.operations}
@@ -106,11 +110,11 @@ function ReceiptParts(receipt: Receipt) {
 function Reports({ events }: { events: Receipt["events"] }) {
   return (
     <>
-      <h2>What contracts reported</h2>
+      <h2>Contract events</h2>
       <Table
         caption="Events"
         rows={events}
-        empty="Nothing."
+        empty="None."
         columns={{
           Contract: (one) => <ContractLink of={one.contract} />,
           Type: (one) => one.type,
@@ -140,9 +144,9 @@ async function checkReceipt(receipt: Receipt, show: Show) {
 function LastTransactions({ receipts }: { receipts: Receipt[] }) {
   return (
     <>
-      <h2>Last transactions</h2>
+      <h2>Recent transactions</h2>
       <Table
-        caption="Transactions, the newest first"
+        caption="Transactions, newest first"
         rows={receipts}
         empty="None."
         columns={{
@@ -150,7 +154,7 @@ function LastTransactions({ receipts }: { receipts: Receipt[] }) {
           Block: (one) => <HeightLink of={one.height} />,
           Outcome: (one) => (
             <>
-              <State is={one.success ? "succeeded" : "failed"} /> {one.error}
+              <State is={one.success ? "succeeded" : "failed"} /> <Sentence text={one.error} />
             </>
           ),
           Contract: (one) => <ContractLink of={one.contract} />,
@@ -164,7 +168,7 @@ function LastTransactions({ receipts }: { receipts: Receipt[] }) {
 }
 
 export const contract = page({
-  title: "A contract",
+  title: "Contract",
   async load(visit) {
     const addr = visit.parameters.address ?? "";
     const { data: receipts } = await get("chain/receipts", { contract: addr, ...LAST }, visit);
@@ -186,7 +190,7 @@ export const contract = page({
       </div>
       <h2>Versions</h2>
       <Table
-        caption="Versions, the newest first"
+        caption="Versions, newest first"
         rows={found.versions.toReversed()}
         columns={{
           Version: (one) => (
@@ -195,7 +199,7 @@ export const contract = page({
             </>
           ),
           Since: (one) => <HeightLink of={one.height} />,
-          "SHA-256 of the code": (one) => <Id of={one.wasmHash} length={16} />,
+          "Code SHA-256": (one) => <Id of={one.wasmHash} length={16} />,
         }}
       />
       <LastTransactions receipts={receipts} />
@@ -210,8 +214,8 @@ function Calls({ contract }: { contract: string }) {
     const found = await rpc("query", { contract, entry, args: verbatim(args) });
     return (
       <>
-        <p>It took {count(found.gasUsed)} gas, which costs nothing.</p>
-        <Bytes hex={found.value ?? ""} name="answer" />
+        <p>The query used {count(found.gasUsed)} gas. Queries are free.</p>
+        <Bytes hex={found.value ?? ""} name="response" />
       </>
     );
   };
@@ -220,8 +224,9 @@ function Calls({ contract }: { contract: string }) {
     return (
       <>
         <p>
-          <State is={found.success ? "succeeded" : "failed"} /> {found.error} It takes <strong>{count(found.gasUsed)} gas</strong>
-          {found.l0Credits > 0 && ` and ${some(found.l0Credits, "credit", "credits")} on the outside ledger`}.
+          <State is={found.success ? "succeeded" : "failed"} /> <Sentence text={found.error} /> Estimated cost:{" "}
+          <strong>{count(found.gasUsed)} gas</strong>
+          {found.l0Credits > 0 && ` and ${some(found.l0Credits, "credit", "credits")} on the external ledger`}.
         </p>
         {found.return && <Bytes hex={found.return} name="returned value" />}
         {found.events.length > 0 && <Reports events={found.events} />}
@@ -230,15 +235,15 @@ function Calls({ contract }: { contract: string }) {
   };
   return (
     <>
-      <h2>Call it</h2>
-      <Form actions={{ "Ask it": query, "Try it out": simulate }}>
+      <h2>Call a function</h2>
+      <Form actions={{ Query: query, Simulate: simulate }}>
         <Field label="Function" name="entry" required maxLength={200} />
-        <Field label="Sender, for a trial" name="sender" pattern="[0-9a-fA-F]{64}" placeholder="64 hex digits" />
+        <Field label="Sender (simulation only)" name="sender" pattern="[0-9a-fA-F]{64}" placeholder="64 hex digits" />
         <TextArea
-          label="Arguments, as JSON"
+          label="Arguments (JSON)"
           name="args"
           value="{}"
-          hint="Both buttons change nothing. To send a call, sign it with your key on the command line."
+          hint="Queries and simulations do not change state. To send a call, sign it with your key on the command line."
         />
       </Form>
       <RpcCommandLine
@@ -264,7 +269,7 @@ function Storage({ contract }: { contract: string }) {
         </p>
       </>
     ) : (
-      "There is nothing under this key."
+      "Key not found."
     );
   };
   const proofOf = async (values: Values) => new File([writeExact(await rpc("getProof", wanted(values)))], "proof.json");
@@ -273,17 +278,17 @@ function Storage({ contract }: { contract: string }) {
     save(await proofOf(values), "proof.json");
     return (
       <p>
-        <Link to="check">Check it with keys that you know</Link>, or with{" "}
+        <Link to="check">Verify it with trusted keys</Link>, or with{" "}
         <code>bowline verify state-proof proof.json --sequencer HEX</code>.
       </p>
     );
   };
   return (
     <>
-      <h2>Its storage</h2>
-      <Form actions={{ "Read it": read, "Check it in this browser": check, "Save its proof": keep }}>
+      <h2>Storage</h2>
+      <Form actions={{ Read: read, "Verify in this browser": check, "Download proof": keep }}>
         <Field label="Key" name="key" required />
-        <Checkbox label="It is in hex" name="hex" />
+        <Checkbox label="Hex-encoded key" name="hex" />
       </Form>
       {report}
       <RpcCommandLine command={shell`bowline chain proof ${contract} KEY`} method="getProof" params={{ contract, key: "KEY" }} />
@@ -292,7 +297,7 @@ function Storage({ contract }: { contract: string }) {
 }
 
 export const account = page({
-  title: "An account",
+  title: "Account",
   async load(visit) {
     const key = bare(visit.parameters.account ?? "");
     const { data: receipts } = await get("chain/receipts", { sender: key, ...LAST }, visit);
@@ -300,13 +305,13 @@ export const account = page({
   },
   View: ({ data: { key, receipts, found } }) => (
     <>
-      <Heading text="An account" />
+      <Heading text="Account" />
       <Facts
         of={{
           Account: <Id of={key} length={14} />,
-          "Tokens, in their smallest unit": count(found.balance),
+          "Balance (base units)": count(found.balance),
           "Transactions in blocks": count(found.nonce),
-          "Number of its next one": count(found.nextNonce),
+          "Next nonce": count(found.nextNonce),
         }}
       />
       <LastTransactions receipts={receipts} />

@@ -8,7 +8,7 @@ import { count, shell } from "../../ui/format";
 import { Action, confirmed, DIGITS, Field, Filters } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Empty, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { BreakerHealth, CommandLine, Empty, Folded, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 
 const PAGE = 20;
 /** Events of one block or transaction that are shown; the API has no longer page. */
@@ -52,7 +52,7 @@ export const chains = page({
       <Table
         caption="Chains"
         rows={followed}
-        empty="This node reads no EVM chain: indexer.chains of its settings names them."
+        empty="No EVM chains are configured. Add them under `indexer.chains`."
         columns={{
           Chain: (one) => (
             <Link to="events" with={one.stream}>
@@ -60,22 +60,22 @@ export const chains = page({
             </Link>
           ),
           State: (one) => <State is={one.state ?? "unknown"} />,
-          "On the line": (one) => (one.block == null ? "nothing yet" : `block ${count(one.block)}`),
-          Behind: (one) =>
+          Indexed: (one) => (one.block == null ? "nothing yet" : `block ${count(one.block)}`),
+          Lag: (one) =>
             one.lag_blocks == null
               ? "unknown"
               : `${count(one.lag_blocks)} blocks${one.eta_secs ? `, ${count(one.eta_secs)} s` : ""}`,
-          Reorganizations: (one) => count(one.generation),
+          Reorgs: (one) => count(one.generation),
           Endpoints: (one) =>
             one.endpoints?.map(({ name, breaker }) => (
               <div>
-                {name} <State is={breaker} />
+                {name} <BreakerHealth state={breaker} />
               </div>
             )),
-          Problem: (one) => one.stopped ?? one.last_error ?? "none",
+          Problem: (one) => <Sentence text={one.stopped ?? one.last_error ?? "none"} />,
         }}
       />
-      <h2>What happened on them</h2>
+      <h2>Chain events</h2>
       <Filters to="chains">
         <Field label="Chain" name="chain" value={parameters.chain} {...DIGITS} />
         <Field label="Event type" name="type" value={parameters.type} />
@@ -83,16 +83,16 @@ export const chains = page({
         <Field label="Text, such as a hash" name="text" value={parameters.text} />
       </Filters>
       <Table
-        caption="Events of chains, the newest first"
+        caption="Chain events, newest first"
         rows={events.data}
-        empty="No event matches."
+        empty="No matching events."
         columns={{
           Event: (one) => (
             <>
               <Link to="event" with={{ id: one.id }}>
                 {member(one, "event_type") || one.sequence_number}
               </Link>{" "}
-              {one.retracted && <State is="taken back" />}
+              {one.retracted && <State is="reorged" />}
             </>
           ),
           Time: (one) => <BlockTime of={one} />,
@@ -112,7 +112,7 @@ export const chains = page({
       <Cut {...events} />
       <Pages to="chains" parameters={parameters} next={events.next} />
       <h2>Anchors</h2>
-      <Folded summary="How anchoring is doing">
+      <Folded summary="Anchoring status">
         <Loaded load={(options) => get("anchors/status", {}, options)}>{(status) => <Anchoring {...status} />}</Loaded>
       </Folded>
       <CommandLine command="bowline indexer status" url={address("indexer/status")} />
@@ -122,7 +122,7 @@ export const chains = page({
 
 function Cut({ pagination }: ChainEvents) {
   return pagination.is_complete ? null : (
-    <Empty>The latest {count(pagination.looked_at)} events were looked at; there may be older ones.</Empty>
+    <Empty>The latest {count(pagination.looked_at)} events were searched; older matches may exist.</Empty>
   );
 }
 
@@ -131,25 +131,27 @@ function Anchoring({ trouble, ...status }: Partial<Schema["AnchoringStatus"]>) {
     <>
       <Facts
         of={{
-          Anchors: status.configured
-            ? `to contract ${status.contract} of chain ${status.chain_id}`
-            : "are not set up on this node",
-          "Commitments that wait": status.pending,
-          "Under way": status.under_way,
+          Anchors: status.configured ? `to contract ${status.contract} of chain ${status.chain_id}` : "not configured",
+          "Pending commitments": status.pending,
+          "In flight": status.under_way,
           Anchored: status.anchored,
         }}
       />
       {trouble && (
         <div class="problem">
           <strong>{trouble.code}</strong>
-          <p>{trouble.message}</p>
-          <p>{trouble.fix}</p>
+          <p>
+            <Sentence text={trouble.message} />
+          </p>
+          <p>
+            <Sentence text={trouble.fix} />
+          </p>
         </div>
       )}
       <Table
-        caption="Streams that are set aside"
+        caption="Blocked streams"
         rows={status.blocked ?? []}
-        empty="No stream is set aside."
+        empty="No blocked streams."
         columns={{
           Stream: ({ stream }) => (
             <>
@@ -157,9 +159,9 @@ function Anchoring({ trouble, ...status }: Partial<Schema["AnchoringStatus"]>) {
             </>
           ),
           Code: (one) => one.code,
-          Why: (one) => one.message,
+          Reason: (one) => <Sentence text={one.message} />,
           Since: (one) => <Time at={one.since} />,
-          Actions: (one) => <Action text="Try it again…" run={() => retry(one.stream)} />,
+          Actions: (one) => <Action text="Retry…" run={() => retry(one.stream)} />,
         }}
       />
     </>
@@ -167,23 +169,22 @@ function Anchoring({ trouble, ...status }: Partial<Schema["AnchoringStatus"]>) {
 }
 
 async function retry(stream: Stream) {
-  const cost =
-    "Its commitments are sent to the chain again, which costs gas. If the cause is still there, it is set aside again.";
-  if (!(await confirmed("Try this stream again?", cost, "Try again"))) return;
-  return (await post("anchors/retry", {}, stream)).unblocked > 0 ? "It is tried again." : "It was not set aside any more.";
+  const cost = "Resubmits the stream's commitments, which costs gas. The stream is blocked again if the problem persists.";
+  if (!(await confirmed("Retry this stream?", cost, "Try again"))) return;
+  return (await post("anchors/retry", {}, stream)).unblocked > 0 ? "Retry scheduled." : "The stream is no longer blocked.";
 }
 
 function Logs(events: ChainEvents) {
   return (
     <>
       <h2>Events</h2>
-      {events.data.length === 0 && <Empty>The line has no event of it.</Empty>}
+      {events.data.length === 0 && <Empty>No indexed events.</Empty>}
       {events.data
         .toSorted((left, right) => Number(left.log_index ?? 0) - Number(right.log_index ?? 0))
         .map((one) => (
           <div key={one.id} class="card">
             <h3>
-              {member(one, "log_index")} {member(one, "event_type")} {one.retracted && <State is="taken back" />}
+              {member(one, "log_index")} {member(one, "event_type")} {one.retracted && <State is="reorged" />}
             </h3>
             <p>
               <Link to="event" with={{ id: one.id }}>
@@ -200,7 +201,7 @@ function Logs(events: ChainEvents) {
 }
 
 export const block = page({
-  title: "A block",
+  title: "Block",
   async load(visit) {
     const query = { chainId: visit.parameters.chain, where: `block_number=${visit.parameters.number}`, limit: LOGS_MAX };
     return { query, events: await get("events", query, visit) };
@@ -223,7 +224,7 @@ export const block = page({
           ))}
         </div>
         <h2>Transactions</h2>
-        {hashes.length === 0 && <Empty>The line has none: it has those with events of the contracts that are followed.</Empty>}
+        {hashes.length === 0 && <Empty>None. Only transactions with events from the configured contracts are indexed.</Empty>}
         <ul class="parts">
           {hashes.map((hash) => (
             <li>
@@ -244,7 +245,7 @@ export const block = page({
 });
 
 export const transaction = page({
-  title: "A transaction",
+  title: "Transaction",
   async load(visit) {
     // Wallets and explorers write hashes with letters of any case.
     const hash = (visit.parameters.hash ?? "").toLowerCase();

@@ -9,7 +9,7 @@ import { count, duration, millis, some } from "../../ui/format";
 import { Action, confirmed } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Empty, Folded, Heading, Id, Link, State, Time } from "../../ui/values";
+import { CommandLine, Empty, Folded, Heading, Id, Link, Sentence, State, Time } from "../../ui/values";
 import { AccountLink, ContractLink, HeightLink, RpcCommandLine, TransactionLink } from "./links";
 
 const [BLOCKS, CONTRACTS, TRANSACTIONS, LETTERS] = [20, 50, 100, 20];
@@ -18,7 +18,7 @@ const [BLOCKS, CONTRACTS, TRANSACTIONS, LETTERS] = [20, 50, 100, 20];
 const timeOf = ({ time }: Schema["ChainBlockHeader"]) => <Time at={new Date(Number(time) / 1e6).toISOString()} />;
 
 export const ledger = page({
-  title: "The chain of contracts",
+  title: "Contract chain",
   everySecs: 2,
   async load(visit) {
     const { cursor, after } = visit.parameters;
@@ -31,7 +31,7 @@ export const ledger = page({
   },
   View: ({ data: { status, blocks, found }, parameters }) => (
     <>
-      <Heading text="The chain of contracts" />
+      <Heading text="Contract chain" />
       <Overview {...status} />
       <h2>Contracts</h2>
       <Table
@@ -44,19 +44,19 @@ export const ledger = page({
           State: (one) => <State is={one.paused ? "paused" : "active"} />,
           Version: (one) => `${one.activeVersion} of ${one.versions}`,
           Owner: (one) => <AccountLink of={one.owner} />,
-          "SHA-256 of the code": (one) => <Id of={one.wasmHash} length={12} />,
+          "Code SHA-256": (one) => <Id of={one.wasmHash} length={12} />,
         }}
       />
       {found.next && (
         <p>
           <Link to="ledger" with={{ after: found.next }}>
-            Further contracts
+            More contracts
           </Link>
         </p>
       )}
       <h2>Blocks</h2>
       <Table
-        caption="Blocks, the newest first"
+        caption="Blocks, newest first"
         rows={blocks.data}
         keyOf={(one) => one.height}
         empty="The chain has no block yet."
@@ -77,7 +77,16 @@ export const ledger = page({
 function Overview({ mempool: pool, bridge, ...now }: Schema["ChainOverview"]) {
   return (
     <>
-      {now.problem && <p class="problem">{now.problem}</p>}
+      {now.problem && (
+        <p class="problem">
+          <Sentence text={now.problem} />
+        </p>
+      )}
+      {now.clock?.problem && (
+        <p class="problem">
+          <Sentence text={now.clock.problem} />
+        </p>
+      )}
       <Facts
         of={{
           Chain: now.chain_id,
@@ -86,45 +95,48 @@ function Overview({ mempool: pool, bridge, ...now }: Schema["ChainOverview"]) {
               <State is={now.running ? "running" : "stopped"} /> as {now.mode}
             </>
           ),
-          "Last block": `${count(now.height)}, ${duration(now.last_block_age_secs)} ago`,
-          Behind: now.lag > 0 && some(now.lag, "block", "blocks"),
-          Transactions: `${count(now.totals.transactions)}, ${count(now.totals.transactions_failed)} failed`,
-          Mempool: `${count(pool.size)} of ${count(pool.max_size)}, of ${some(pool.accounts, "account", "accounts")}`,
+          "Last block": `${count(now.height)} (${duration(now.last_block_age_secs)} ago)`,
+          "Last final block": now.finality && count(now.finality.height),
+          "Waiting for finality": now.finality && now.finality.wait_secs > 0 && duration(now.finality.wait_secs),
+          "Rules version": now.rules_version,
+          Lag: now.lag > 0 && some(now.lag, "block", "blocks"),
+          Transactions: `${count(now.totals.transactions)} (${count(now.totals.transactions_failed)} failed)`,
+          Mempool: `${count(pool.size)} of ${count(pool.max_size)}, from ${some(pool.accounts, "account", "accounts")}`,
           "Oldest in the mempool": pool.oldest_age_secs != null && `${duration(pool.oldest_age_secs)} old`,
           "Lowest gas price": count(pool.price_min),
-          "A transaction takes": `${millis(now.execution.average_execution_ms)} on average`,
-          "On the line": (
+          "Execution time": `${millis(now.execution.average_execution_ms)} on average`,
+          Stream: (
             <Link to="events" with={streamOf(now)}>
-              as events
+              View events
             </Link>
           ),
         }}
       />
       {now.peers.length > 0 && (
         <Table
-          caption="Other nodes of the chain"
+          caption="Peers"
           rows={now.peers}
           columns={{
             Node: (one) => one.url,
             "Last block": (one) => one.height ?? "unknown",
-            Problem: (one) => one.problem ?? "none",
+            Problem: (one) => <Sentence text={one.problem ?? "none"} />,
           }}
         />
       )}
       {now.set_aside.length > 0 && (
         <Table
-          caption="Transactions that were set aside"
+          caption="Quarantined transactions"
           rows={now.set_aside}
           columns={{
-            "Set aside": (one) => <Id of={one.transaction} length={16} />,
+            Quarantined: (one) => <Id of={one.transaction} length={16} />,
             Contract: (one) => <ContractLink of={one.contract} />,
-            Problem: (one) => one.problem,
+            Problem: (one) => <Sentence text={one.problem} />,
             Block: (one) => count(one.height),
           }}
         />
       )}
-      <h2>Bridge to the outside ledger</h2>
-      {bridge.enabled ? <Bridge {...bridge} /> : <Empty>It is off.</Empty>}
+      <h2>Bridge to the external ledger</h2>
+      {bridge.enabled ? <Bridge {...bridge} /> : <Empty>The bridge is disabled.</Empty>}
     </>
   );
 }
@@ -134,26 +146,26 @@ function Bridge(bridge: Schema["ChainBridgeStats"]) {
     <>
       <Facts
         of={{
-          State: <State is={bridge.connected ? "connected" : "wrong"} />,
+          State: <State is={bridge.connected ? "connected" : "disconnected"} />,
           Waiting: count(bridge.pending + bridge.staged + bridge.submitting),
           Written: count(bridge.submitted),
-          "Last block there": bridge.last_anchor_height,
+          "Last anchored block": bridge.last_anchor_height,
           Credits: bridge.credits != null && count(bridge.credits),
-          "Last problem": bridge.last_error,
+          "Last error": bridge.last_error && <Sentence text={bridge.last_error} />,
         }}
       />
       {bridge.failed > 0 && (
-        <Folded summary={`${some(bridge.failed, "write was", "writes were")} given up`}>
+        <Folded summary={`${some(bridge.failed, "write", "writes")} failed permanently`}>
           <Loaded load={(options) => get("chain/bridge/letters", { limit: LETTERS }, options)}>
             {({ data }) => (
               <Table
-                caption="Writes that the ledger refused"
+                caption="Rejected writes"
                 rows={data}
-                empty="None any more."
+                empty="No rejected writes."
                 columns={{
                   Account: (one) => one.account,
-                  Problem: (one) => one.problem,
-                  Actions: (one) => <Action text="Send again…" run={() => sendAgain(one.id)} />,
+                  Problem: (one) => <Sentence text={one.problem} />,
+                  Actions: (one) => <Action text="Resend…" run={() => sendAgain(one.id)} />,
                 }}
               />
             )}
@@ -165,19 +177,12 @@ function Bridge(bridge: Schema["ChainBridgeStats"]) {
 }
 
 async function sendAgain(id: string) {
-  if (
-    !(await confirmed(
-      "Send this write again?",
-      "Later writes to the same account may be done already, and this one then comes after them.",
-      "Send",
-    ))
-  )
-    return;
-  return (await post("chain/bridge/retry", {}, { id })).is_sent_again ? "It is sent again." : "It is there no more.";
+  if (!(await confirmed("Send this write again?", "It may be applied after newer writes to the same account.", "Send"))) return;
+  return (await post("chain/bridge/retry", {}, { id })).is_sent_again ? "Requeued." : "The write no longer exists.";
 }
 
 export const ledgerBlock = page({
-  title: "A block",
+  title: "Block",
   load: (visit) =>
     rpc(
       "getBlock",
@@ -188,29 +193,29 @@ export const ledgerBlock = page({
     const { height } = data;
     return (
       <>
-        <Heading text={`Block ${count(height)} of the chain of contracts`} />
+        <Heading text={`Block ${count(height)} of the contract chain`} />
         <Facts
           of={{
             Time: timeOf(data),
             Transactions: count(data.txCount),
             Gas: count(data.gasUsed),
             Hash: <Id of={data.hash} length={14} />,
-            "Root of the state": <Id of={data.stateRoot} length={14} />,
+            "State root": <Id of={data.stateRoot} length={14} />,
             Sequencer: <Id of={data.sequencer} length={14} />,
           }}
         />
         <div class="actions">
           {height > 0 && <HeightLink of={height - 1} />}
           <HeightLink of={height + 1} />
-          <Link to="ledger">The newest blocks</Link>
+          <Link to="ledger">Latest blocks</Link>
         </div>
         <Table
-          caption="Transactions in their order"
+          caption="Transactions in block order"
           rows={data.transactions}
-          empty="It has no transaction."
+          empty="This block is empty."
           columns={{
             Transaction: (one) => <TransactionLink of={one.hash} />,
-            Does: (one) => `${one.action} ${one.entry ?? ""}`,
+            Action: (one) => `${one.action} ${one.entry ?? ""}`,
             To: (one) => (one.contract ? <ContractLink of={one.contract} /> : <AccountLink of={one.to} />),
             Sender: (one) => <AccountLink of={one.sender} />,
             Tokens: (one) => (one.amount === undefined ? "none" : count(one.amount)),

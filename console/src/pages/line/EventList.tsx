@@ -5,17 +5,15 @@ import { follow } from "../../api/feed";
 import type { Stream } from "../../api/types";
 import type { Visit } from "../../frame/page";
 import { isInUse, pause, whileVisible } from "../../live";
-import { announcement } from "../../ui/browser";
+import { announcement, NARROW } from "../../ui/browser";
 import { count } from "../../ui/format";
 import { isOnRow } from "../../ui/lists";
-import { Empty, Id, Link, Problem, State, Time } from "../../ui/values";
+import { Empty, Id, Link, Problem, Sentence, State, Time } from "../../ui/values";
 import type { Row, Rows } from "./rows";
 
-const COLUMNS = ["Number", "Time", "Type", "Entity", "Agent", "Payload"];
+const COLUMNS = ["Sequence", "Time", "Type", "Entity", "Agent", "Payload"];
 /** Rows beyond each edge of the frame. */
 const OVERSCAN = 4;
-/** The style sheet gives a row three lines on such screens. */
-const NARROW = "(max-width: 60rem)";
 const RETRY_MS = 2_000;
 /** New rows are drawn at most this often: no eye follows more, and each drawing paints the whole list. */
 const DRAWN_EVERY_MS = 250;
@@ -118,7 +116,7 @@ export function EventList({ rows, stream, isLive, first, openId, onOpen, paramet
       {isLive && (
         <div class="actions">
           <span role="status">
-            <State is={feed.state} /> {feed.problem}
+            <State is={feed.state} /> <Sentence text={feed.problem} />
           </span>
           <button type="button" aria-pressed={isPaused} onClick={togglePause}>
             Pause
@@ -140,7 +138,7 @@ export function EventList({ rows, stream, isLive, first, openId, onOpen, paramet
         tabIndex={0}
         onScroll={(event) => setView({ ...view, top: event.currentTarget.scrollTop })}
       >
-        <table role="table" aria-label="Events, the newest first" aria-rowcount={rows.length + 1}>
+        <table role="table" aria-label="Events, newest first" aria-rowcount={rows.length + 1}>
           <thead role="rowgroup">
             <tr role="row" aria-rowindex={1}>
               {COLUMNS.map((name) => (

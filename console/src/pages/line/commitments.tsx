@@ -7,7 +7,7 @@ import { page } from "../../frame/page";
 import { count, shell } from "../../ui/format";
 import { Action, DIGITS, Field, Filters } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Heading, Id, Link, State, Time } from "../../ui/values";
+import { CommandLine, Heading, Id, Link, Sentence, State, Time } from "../../ui/values";
 
 const PAGE = 50;
 type Commitment = Schema["Commitment"];
@@ -31,7 +31,7 @@ async function recompute(batch_id: string) {
   const { valid, problems } = await get("ves/commitments/{batch_id}/check", { batch_id });
   return (
     <>
-      <State is={valid ? "valid" : "wrong"} /> {problems.join("; ")}
+      <State is={valid ? "valid" : "invalid"} /> <Sentence text={problems.join("; ")} />
     </>
   );
 }
@@ -56,19 +56,19 @@ export const commitments = page({
         }}
       />
       <Filters to="commitments" kept={stream}>
-        <Field label="From number" name="from" value={parameters.from} {...DIGITS} />
+        <Field label="From sequence number" name="from" value={parameters.from} {...DIGITS} />
       </Filters>
       <Table
-        caption="Commitments, the oldest first"
+        caption="Commitments, oldest first"
         rows={list.commitments}
-        empty="No commitment from this number on."
+        empty="No commitments in this range."
         columns={{
           Events: (one) => (
             <Link to="events" with={{ ...stream, before: one.sequence_end }}>
               {rangeOf(one)}
             </Link>
           ),
-          Continues: (one) => continued(one, list.commitments),
+          Follows: (one) => continued(one, list.commitments),
           "Merkle root": (one) => <Id of={one.merkle_root} length={12} />,
           Status: (one) => (
             <>
@@ -87,7 +87,7 @@ export const commitments = page({
               )}
             </>
           ),
-          Made: (one) => <Time at={one.committed_at} />,
+          Created: (one) => <Time at={one.committed_at} />,
           Anchor: (one) => (
             <>
               <Link to="anchor" with={{ id: one.batch_id }}>
@@ -113,18 +113,18 @@ async function compare(batch_id: string) {
   if (!check.anchored_on_chain)
     return (
       <>
-        <State is="wrong" /> Contract {check.contract} of chain {check.chain_id} does not have it.
+        <State is="error" /> Contract {check.contract} of chain {check.chain_id} does not contain this commitment.
       </>
     );
   return (
     <>
-      <State is="valid" /> Chain {check.chain_id} has it, {count(check.confirmations)} blocks deep.
+      <State is="valid" /> Chain {check.chain_id} contains this commitment, with {count(check.confirmations)} confirmations.
     </>
   );
 }
 
 export const anchor = page({
-  title: "An anchor",
+  title: "Anchor",
   load: (visit) => get("anchors/{batch_id}", { batch_id: visit.parameters.id }, visit),
   View: ({ data }) => (
     <>
@@ -145,14 +145,14 @@ export const anchor = page({
           All commitments of the stream
         </Link>
       </p>
-      <Action text="Compare it with the chain" run={() => compare(data.batch_id)} />
+      <Action text="Verify on chain" run={() => compare(data.batch_id)} />
       <h2>Attempts</h2>
       <Table
-        caption="Attempts, the oldest first"
+        caption="Attempts, oldest first"
         rows={data.attempts}
-        empty="No transaction was sent for it yet."
+        empty="No anchor transaction has been sent."
         columns={{
-          Begun: (one) => <Time at={one.created_at} />,
+          Started: (one) => <Time at={one.created_at} />,
           State: (one) => (
             <>
               <State is={one.state} /> {one.reason}
@@ -170,7 +170,7 @@ export const anchor = page({
               ? "elsewhere"
               : transactions.map((one) => (
                   <div>
-                    <Time at={one.signed_at} /> at most {one.fee_max_wei} wei a unit
+                    <Time at={one.signed_at} /> at most {one.fee_max_wei} wei per gas
                   </div>
                 )),
           Ended: (one) => <Time at={one.settled_at} />,

@@ -13,7 +13,7 @@ import { TenantChoice, tenantsFor } from "../tenant";
 const PLACES = [
   ["beginning", "the beginning"],
   ["now", "the end"],
-  ["number", "the number"],
+  ["number", "a sequence number"],
 ] as const;
 
 export const consumers = page({
@@ -30,7 +30,7 @@ export const consumers = page({
         caption="Consumers by name"
         rows={list}
         keyOf={(one) => one.name}
-        empty="The tenant has no consumer. bowline consumers create NAME makes one."
+        empty="No consumers. Create one with `bowline consumers create NAME`."
         columns={{
           Name: (one) => <Id of={one.name} length={24} />,
           Stream: (one) => (
@@ -38,14 +38,15 @@ export const consumers = page({
               {one.store_id.slice(0, 8)}
             </Link>
           ),
-          Gets: (one) => [one.event_types.join(", "), one.entity_type, one.entity_id].filter(Boolean).join(" ") || "every event",
+          "Event filter": (one) =>
+            [one.event_types.join(", "), one.entity_type, one.entity_id].filter(Boolean).join(" ") || "every event",
           Acknowledged: (one) => `${count(one.acknowledged)} of ${count(one.head_sequence)}`,
-          Behind: (one) => (one.lag_events === 0 ? "nothing" : `${count(one.lag_events)} events, ${count(one.lag_secs)} s`),
+          Lag: (one) => (one.lag_events === 0 ? "none" : `${count(one.lag_events)} events, ${count(one.lag_secs)} s`),
           Reader: ({ batch, deliveries }) => (
             <>
               {batch ? (
                 <>
-                  has events up to {count(batch.last_sequence)} until <Time at={batch.lease_until} />
+                  leased up to event {count(batch.last_sequence)} until <Time at={batch.lease_until} />
                 </>
               ) : (
                 "none"
@@ -53,12 +54,12 @@ export const consumers = page({
               {deliveries > 1 && (
                 <>
                   {" "}
-                  <State is="wrong" /> the next event was delivered {count(deliveries)} times without an acknowledgement
+                  <State is="error" /> the next event was delivered {count(deliveries)} times without an acknowledgement
                 </>
               )}
             </>
           ),
-          Moved: (one) => <Time at={one.moved_at} />,
+          "Last advanced": (one) => <Time at={one.moved_at} />,
           Actions: (one) => <Changes {...one} />,
         }}
       />
@@ -72,26 +73,28 @@ export const consumers = page({
 
 function Changes({ name, tenant_id }: Schema["Consumer"]) {
   const reset = async ({ place, number }: Values) => {
-    if (place === "number" && number === undefined) return "Write the number.";
+    if (place === "number" && number === undefined) return "Enter a sequence number.";
     const cost =
-      "Events behind the new place are delivered again, and those that it passes over are not delivered. The present reader loses its batch.";
-    if (!(await confirmed(`Put the cursor of ${name} somewhere else?`, cost, "Put it there"))) return;
+      "Delivery resumes at the new position, so events may be repeated or skipped. The current reader loses its lease.";
+    if (!(await confirmed(`Reset the cursor of ${name}?`, cost, "Reset"))) return;
     const start = place === "number" ? Number(number) : (place as Schema["StartPlace"]);
     const { data } = await post("consumers/{name}/reset", { name, tenant_id }, { start });
     await reload();
-    return `It goes on behind event ${count(data.acknowledged)}.`;
+    return `Delivery resumes after event ${count(data.acknowledged)}.`;
   };
   const discard = async () => {
-    if (!(await confirmed(`Delete ${name}?`, "Its cursor is gone with it: a consumer of the same name begins anew.", "Delete")))
+    if (
+      !(await confirmed(`Delete ${name}?`, "The cursor is deleted too. A new consumer with the same name starts over.", "Delete"))
+    )
       return;
     await remove("consumers/{name}", { name, tenant_id });
     await reload();
   };
   return (
     <Folded summary="Change">
-      <Form actions={{ "Put the cursor there…": reset }}>
-        <Select label="Go on from" name="place" options={PLACES} value="beginning" />
-        <Field label="Number" name="number" {...DIGITS} />
+      <Form actions={{ "Reset cursor…": reset }}>
+        <Select label="Resume from" name="place" options={PLACES} value="beginning" />
+        <Field label="Sequence" name="number" {...DIGITS} />
       </Form>
       <Action text="Delete…" dangerous run={discard} />
     </Folded>

@@ -16,13 +16,19 @@ const MEMBERS = [
   "source_agent_id",
 ] as const;
 
+const FORMULA = /^(\p{Cc}|\p{White_Space}*[=+\-@＝＋－＠])/u;
+const NEGATIVE_NUMBER = /^-(0|[1-9]\d*)([.,]\d+)?([eE][+-]?\d+)?$/;
+
+/** Prefixes an apostrophe if a spreadsheet might evaluate the text. The rule is the same as in `crates/files/src/csv.rs`. */
+export function csvCell(text: string): string {
+  const isNumber = NEGATIVE_NUMBER.test(text) && Number.isFinite(Number(text.replace(",", ".")));
+  const cell = FORMULA.test(text) && !isNumber ? `'${text}` : text;
+  return /[",\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell;
+}
+
 export function csvLine(event: LineEvent): string {
-  // A spreadsheet would run a text that begins like a formula.
-  const texts = MEMBERS.map((member) => String(event[member] ?? "").replace(/^[=+\-@\t\r]/, "'$&"));
-  const cells = [...texts, writeExact(event.payload)].map((cell) =>
-    /[",\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell,
-  );
-  return `${cells.join(",")}\r\n`;
+  const texts = [...MEMBERS.map((member) => String(event[member] ?? "")), writeExact(event.payload)];
+  return `${texts.map(csvCell).join(",")}\r\n`;
 }
 
 /** The matching events, the oldest first. `cutAfter` is the last number of a file that does not have them all. */

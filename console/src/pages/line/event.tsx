@@ -42,25 +42,25 @@ export const event = page({
     const stream = streamOf(life);
     return (
       <>
-        <Heading text={stored ? `Event ${stored.sequence_number}` : "An event that was refused"} />
+        <Heading text={stored ? `Event ${stored.sequence_number}` : "Rejected event"} />
         {stored ? (
           <div class="actions">
             <Link to="events" with={{ ...stream, before: stored.sequence_number + 5 }}>
-              Beside it on the line
+              Surrounding events
             </Link>
             <Link to="events" with={{ ...stream, entity_type: stored.entity_type, entity_id: stored.entity_id }}>
-              Its entity
+              Entity history
             </Link>
             <Link to="deliveries" with={{ event_id }}>
-              Its deliveries
+              Deliveries
             </Link>
             <Link to="triggers" with={{ event_id }}>
-              Would a trigger fire on it?
+              Test against a trigger
             </Link>
           </div>
         ) : (
           <Link to="letters" with={{ ...stream, reason: life.chapters[0]?.details.reason as string | undefined }}>
-            Its dead letter
+            View dead letter
           </Link>
         )}
         <div class="columns">
@@ -68,7 +68,7 @@ export const event = page({
             <EventContent {...data} />
           </div>
           <div>
-            <h2>Its life</h2>
+            <h2>Timeline</h2>
             <Timeline chapters={life.chapters} />
           </div>
         </div>
@@ -93,7 +93,7 @@ export function EventContent({ life, text, stored }: Loaded) {
           Type: stored.event_type,
           Entity: `${stored.entity_type} ${stored.entity_id}`,
           Sequenced: <Time at={stored.sequenced_at} />,
-          "Created, as its agent says": <Time at={stored.created_at} />,
+          "Created (agent's clock)": <Time at={stored.created_at} />,
           Event: <Id of={stored.event_id} />,
           Agent: (
             <>
@@ -105,9 +105,9 @@ export function EventContent({ life, text, stored }: Loaded) {
         }}
       />
       <h2>Payload</h2>
-      {encrypted && <p>It is encrypted; only its recipients can read it.</p>}
+      {encrypted && <p>The payload is encrypted; only its recipients can read it.</p>}
       {stored.payload_removed ? (
-        <Empty>The line has removed it; the chain still has its content.</Empty>
+        <Empty>The payload was pruned. Its content is still on the source chain.</Empty>
       ) : (
         <Json value={encrypted ?? payload} name="payload" />
       )}
@@ -117,17 +117,17 @@ export function EventContent({ life, text, stored }: Loaded) {
       <Folded summary="Receipt">
         <Json value={receipt} name="receipt" />
       </Folded>
-      <h2>Check it in this browser</h2>
-      <CheckHere text="Check" run={(show) => check(text, isCommitted, show)}>
-        <Action text="Save the event" run={() => save(new Blob([text]), "event.json")} />
+      <h2>Verify in this browser</h2>
+      <CheckHere text="Verify" run={(show) => check(text, isCommitted, show)}>
+        <Action text="Download event" run={() => save(new Blob([text]), "event.json")} />
         {isCommitted && (
           <Action
-            text="Save its proof"
+            text="Download proof"
             run={async () => save(await getBytes("ves/proofs/{sequence_number}", ofProof), "proof.json")}
           />
         )}
       </CheckHere>
-      <Folded summary="Without this page">
+      <Folded summary="Verify offline">
         <Copyable text="bowline verify receipt receipt.json --event event.json --sequencer-key HEX" />
       </Folded>
     </>

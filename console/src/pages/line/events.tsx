@@ -20,7 +20,7 @@ async function open(visit: Visit) {
   const { parameters, memory } = visit;
   const { event_type, entity_type, entity_id, source_agent_id, before, until } = parameters;
   const stream = streamOf(parameters);
-  const { head_sequence: head } = await get("ves/head", stream, visit);
+  const { head_sequence: head, name } = await get("ves/head", stream, visit);
   const range = rangeOf(parameters);
   const end = Math.min(until === undefined ? Infinity : momentOf(until).getTime() + 999, (range?.until ?? Infinity) - 1);
   const [beforeRange, inRange] = await Promise.all([
@@ -29,7 +29,7 @@ async function open(visit: Visit) {
   ]);
   const last = Math.min(inRange, Number(before ?? head), memory.get("top") ?? head);
   const search = { stream, filter: { event_type, entity_type, entity_id, source_agent_id }, first: beforeRange + 1, last };
-  return { search, rows: await rowsOf(search, visit), isLive: before === undefined && end === Infinity };
+  return { name, search, rows: await rowsOf(search, visit), isLive: before === undefined && end === Infinity };
 }
 
 export const events = page({
@@ -37,7 +37,7 @@ export const events = page({
   isRanged: true,
   // The list catches up by itself after a lost connection.
   load: async (visit, former) => (former as Awaited<ReturnType<typeof open>> | undefined) ?? open(visit),
-  View({ data: { search, rows, isLive }, ...visit }) {
+  View({ data: { name, search, rows, isLive }, ...visit }) {
     const { stream, filter, first } = search;
     const { parameters, signal } = visit;
     const [openId, setOpenId] = useState(parameters.open);
@@ -47,7 +47,7 @@ export const events = page({
     };
     return (
       <>
-        <Heading text="Events" />
+        <Heading text={name ? `Events: ${name}` : "Events"} />
         <div class="actions">
           <span>
             Tenant <Id of={stream.tenant_id} /> store <Id of={stream.store_id} />
@@ -56,21 +56,21 @@ export const events = page({
             Commitments
           </Link>
           <Link to="check" with={stream}>
-            Check it yourself
+            Verify files
           </Link>
           {!isLive && (
             <Link to="events" with={{ ...stream, ...filter, range: undefined }}>
               Back to the latest events
             </Link>
           )}
-          <Action text="Save as CSV" run={(tell) => saveCsv({ ...search, last: rows.last }, signal, tell)} />
+          <Action text="Export CSV" run={(tell) => saveCsv({ ...search, last: rows.last }, signal, tell)} />
         </div>
         <Filters to="events" kept={stream}>
           <Field label="Event type" name="event_type" value={filter.event_type} />
           <Field label="Entity type" name="entity_type" value={filter.entity_type} />
-          <Field label="Entity id" name="entity_id" value={filter.entity_id} />
+          <Field label="Entity ID" name="entity_id" value={filter.entity_id} />
           <Field label="Agent" name="source_agent_id" value={filter.source_agent_id} />
-          <Field label="Up to number" name="before" value={parameters.before} {...DIGITS} />
+          <Field label="Up to sequence number" name="before" value={parameters.before} {...DIGITS} />
           <Field label="Up to time" name="until" value={parameters.until} type="datetime-local" step={1} />
         </Filters>
         <EventList {...visit} {...{ rows, stream, isLive, first, openId, onOpen }} />
@@ -91,10 +91,10 @@ export const events = page({
 async function saveCsv(search: Search, signal: AbortSignal, tell: Tell) {
   const { file, events: saved, cutAfter } = await csvOf(search, { signal }, (done) => tell(`${count(done)} events so far…`));
   save(file, `${search.stream.store_id}-${search.first}-${cutAfter ?? search.last}.csv`);
-  const told = `The file has ${some(saved, "event", "events")}.`;
+  const told = `Exported ${some(saved, "event", "events")}.`;
   return cutAfter === undefined
     ? told
-    : `${told} It is cut after number ${count(cutAfter)}; bowline events query writes all of them.`;
+    : `${told} The export stops at sequence number ${count(cutAfter)}; use \`bowline events query\` to export all events.`;
 }
 
 function Drawer({ id, stream, onClose }: { id: string; stream: Stream; onClose: () => void }) {
@@ -108,7 +108,7 @@ function Drawer({ id, stream, onClose }: { id: string; stream: Stream; onClose: 
     <section
       ref={drawer}
       class="drawer"
-      aria-label="The chosen event"
+      aria-label="Selected event"
       tabIndex={-1}
       onKeyDown={({ key }) => key === "Escape" && onClose()}
     >
@@ -117,7 +117,7 @@ function Drawer({ id, stream, onClose }: { id: string; stream: Stream; onClose: 
           Close
         </button>
         <Link to="event" with={{ ...stream, id }}>
-          Its whole life
+          Details and timeline
         </Link>
       </div>
       <Loaded load={(options) => loadEvent({ ...stream, id }, options)}>{(data) => <EventContent {...data} />}</Loaded>

@@ -13,10 +13,10 @@ import { CommandLine, Heading, Id, Json, Link, Sentence, State, Time } from "../
 const PAGE = 50;
 const REASONS = [
   "",
-  ["schema_validation", "the schema"],
-  ["version_conflict", "a version conflict"],
-  ["agent_key_not_registered", "an unknown key"],
-  ["handler_error", "a follower"],
+  ["schema_validation", "schema validation"],
+  ["version_conflict", "version conflict"],
+  ["agent_key_not_registered", "unregistered key"],
+  ["handler_error", "handler error"],
 ] as const;
 
 const filterOf = ({ tenant_id, store_id, status, reason }: Parameters) => ({ tenant_id, store_id, status, reason });
@@ -36,25 +36,25 @@ export const letters = page({
             options={["", "pending", "retrying", "failed", "resolved"]}
             value={filter.status}
           />
-          <Select label="Refused by" name="reason" options={REASONS} value={filter.reason} />
+          <Select label="Reason" name="reason" options={REASONS} value={filter.reason} />
         </Filters>
         <div class="actions">
-          {count(data.total)} match. <Action text="Retry all of them…" run={(tell) => retryAll(filter, data.total, tell)} />
+          {count(data.total)} found <Action text="Retry all…" run={(tell) => retryAll(filter, data.total, tell)} />
         </div>
         <Table
-          caption="Dead letters, the newest first"
+          caption="Dead letters, newest first"
           rows={data.data}
-          empty="No letter matches."
+          empty="No dead letters found."
           columns={{
             "Event type": (one) => (
               <Link to="letter" with={{ id: one.id }}>
                 {one.event_type}
               </Link>
             ),
-            Why: (one) => <Sentence text={one.error_message || one.reason} />,
+            Reason: (one) => <Sentence text={one.error_message || one.reason} />,
             Status: (one) => <State is={one.status} />,
-            Tries: (one) => `${one.retry_count} of ${one.max_retries}`,
-            "First refused": (one) => <Time at={one.created_at} />,
+            Retries: (one) => `${one.retry_count} of ${one.max_retries}`,
+            "First rejected": (one) => <Time at={one.created_at} />,
             Event: (one) => <Id of={one.event_id} />,
           }}
         />
@@ -67,10 +67,10 @@ export const letters = page({
 
 /** The node retries by the filter, a hundred at a time. */
 async function retryAll(filter: ReturnType<typeof filterOf>, total: number, tell: Tell) {
-  if (total === 0) return "No letter matches.";
+  if (total === 0) return "No dead letters found.";
   const named = Object.entries(filter).flatMap(([name, value]) => (value ? [`${name} ${value}`] : []));
-  const cost = `Filter: ${named.join(", ") || "none"}. Each event is verified and appended like a new one. Those that are still refused stay here.`;
-  if (!(await confirmed(`Retry ${some(total, "letter", "letters")}?`, cost, "Retry"))) return;
+  const cost = `Filter: ${named.join(", ") || "none"}. Each event is verified and appended like a new one. Events that are rejected again stay here.`;
+  if (!(await confirmed(`Retry ${some(total, "dead letter", "dead letters")}?`, cost, "Retry"))) return;
   const outcomes = new Map<string, number>();
   let done = 0;
   let cursor: string | undefined;
@@ -82,7 +82,7 @@ async function retryAll(filter: ReturnType<typeof filterOf>, total: number, tell
     cursor = next ?? undefined;
   } while (cursor !== undefined);
   await reload();
-  return [...outcomes].map(([outcome, number]) => `${count(number)} ${outcome}`).join(", ") || "None of them waits.";
+  return [...outcomes].map(([outcome, number]) => `${count(number)} ${outcome}`).join(", ") || "Nothing to retry.";
 }
 
 async function retry(found: Schema["DeadLetterAnswer"]) {
@@ -91,34 +91,34 @@ async function retry(found: Schema["DeadLetterAnswer"]) {
   if (outcome === "taken")
     return (
       <>
-        It is on the line now:{" "}
+        Appended as{" "}
         <Link to="event" with={{ ...streamOf(found), id: found.event_id }}>
           event {sequence_number}
         </Link>
       </>
     );
   return outcome === "handed" ? (
-    `${follower} has it again.`
+    `Redelivered to ${follower}.`
   ) : (
     <>
-      <State is="refused" /> {message ?? reason}
+      <State is="refused" /> <Sentence text={message ?? reason} />
     </>
   );
 }
 
 async function discard(id: string) {
-  const cost = "The event is deleted with its letter. It is on no stream, and only its author has it then.";
-  if (!(await confirmed("Delete this letter?", cost, "Delete"))) return;
+  const cost = "The dead letter and its copy of the event are permanently deleted.";
+  if (!(await confirmed("Delete this dead letter?", cost, "Delete"))) return;
   await remove("dead-letters/{id}", { id });
   go("letters", { status: "pending" });
 }
 
 export const letter = page({
-  title: "A dead letter",
+  title: "Dead letter",
   load: (visit) => get("dead-letters/{id}", { id: visit.parameters.id }, visit),
   View: ({ data }) => (
     <>
-      <Heading text="A dead letter" />
+      <Heading text="Dead letter" />
       <p class="problem">
         <strong>{data.reason}</strong> <Sentence text={data.error_message} />
       </p>
@@ -127,10 +127,10 @@ export const letter = page({
           Status: <State is={data.status} />,
           "Event type": data.event_type,
           Event: <Id of={data.event_id} />,
-          Number: data.sequence_number,
-          "Set aside by": data.follower,
-          "First refused": <Time at={data.created_at} />,
-          "Last refused": <Time at={data.last_seen_at} />,
+          Sequence: data.sequence_number,
+          Handler: data.follower,
+          "First rejected": <Time at={data.created_at} />,
+          "Last rejected": <Time at={data.last_seen_at} />,
           Sent: some(data.seen_count, "time", "times"),
           Retried: `${data.retry_count} of ${data.max_retries} times`,
           "Last retried": data.last_retry_at && <Time at={data.last_retry_at} />,
@@ -142,9 +142,9 @@ export const letter = page({
         <Action text="Retry" run={() => retry(data)} />
         <Action text="Delete…" dangerous run={() => discard(data.id)} />
       </div>
-      <h2>Particulars</h2>
-      <Json value={data.metadata} name="particulars" />
-      <h2>The event as it was sent</h2>
+      <h2>Details</h2>
+      <Json value={data.metadata} name="details" />
+      <h2>Original event</h2>
       <Json value={data.payload} name="event" />
       <CommandLine
         command={shell`bowline dead-letters retry ${data.id}`}

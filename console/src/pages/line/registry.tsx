@@ -14,7 +14,7 @@ import { differences } from "./differences";
 const PAGE = 50;
 
 export const keys = page({
-  title: "Agents' keys",
+  title: "Agent keys",
   async load(visit) {
     const tenants = await tenantsFor(visit);
     const query = { tenant_id: tenants.tenant_id, cursor: visit.parameters.cursor, limit: PAGE };
@@ -22,12 +22,12 @@ export const keys = page({
   },
   View: ({ data: { tenants, query, list } }) => (
     <>
-      <Heading text="Agents' keys" />
+      <Heading text="Agent keys" />
       <TenantChoice tenants={tenants} />
       <Table
-        caption="Agents' keys, the oldest first"
+        caption="Agent keys, oldest first"
         rows={list.data}
-        empty="The tenant has no agent's key."
+        empty="No agent keys."
         columns={{
           Agent: (key) => <Id of={key.agent_id} />,
           Key: (key) => key.key_id,
@@ -38,7 +38,7 @@ export const keys = page({
           ),
           "Public key": (key) => <Id of={key.public_key} length={14} />,
           "Valid from": (key) => <Time at={key.valid_from ?? key.created_at} />,
-          Until: (key) => ((key.revoked_at ?? key.valid_to) ? <Time at={key.revoked_at ?? key.valid_to} /> : "no end"),
+          Expires: (key) => ((key.revoked_at ?? key.valid_to) ? <Time at={key.revoked_at ?? key.valid_to} /> : "no expiry"),
         }}
       />
       <Pages to="keys" parameters={{ tenant_id: query.tenant_id, cursor: query.cursor }} next={list.next} />
@@ -61,7 +61,7 @@ export const schemas = page({
       <Table
         caption="Schemas by event type"
         rows={list.schemas}
-        empty="The tenant has no schema: any payload is taken."
+        empty="No schemas. Any payload is accepted."
         columns={{
           "Event type": (one) => (
             <Link to="schema" with={{ id: one.id }}>
@@ -81,7 +81,7 @@ export const schemas = page({
 });
 
 export const schema = page({
-  title: "A schema",
+  title: "Schema",
   async load(visit) {
     const found = await get("schemas/{schema_id}", { schema_id: visit.parameters.id }, visit);
     const { schemas: all } = await get(
@@ -101,7 +101,7 @@ export const schema = page({
           of={{
             Status: <State is={found.status} />,
             Compatibility: found.compatibility,
-            "What it is": found.description,
+            Description: found.description,
             Registered: <Time at={found.createdAt} />,
             Changed: <Time at={found.updatedAt} />,
             By: found.createdBy && <Id of={found.createdBy} />,
@@ -111,7 +111,7 @@ export const schema = page({
         />
         <Json value={found.schemaJson} name="schema" />
         <h2>Versions</h2>
-        {compared ? <Comparison {...{ found, compared, others }} /> : <Empty>It is the only version.</Empty>}
+        {compared ? <Comparison {...{ found, compared, others }} /> : <Empty>This is the only version.</Empty>}
         <p>
           <Link to="schemas" with={{ tenant_id: found.tenantId }}>
             All schemas of the tenant
@@ -145,16 +145,16 @@ function Comparison({ found, compared, others }: { found: Version; compared: Ver
       <Table
         caption="Differences"
         rows={differences(older.schemaJson, newer.schemaJson)}
-        empty="Both say the same."
+        empty="No differences."
         columns={{
-          Place: (one) => one.place,
+          Path: (one) => one.place,
           [`Version ${older.version}`]: (one) => shown(one.before),
           [`Version ${newer.version}`]: (one) => shown(one.after),
         }}
       />
       <p>
         <Link to="schema" with={{ id: compared.id }}>
-          Version {compared.version} as a whole
+          View version {compared.version}
         </Link>
       </p>
     </>

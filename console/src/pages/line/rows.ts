@@ -51,7 +51,7 @@ export async function rowsOf(search: Search, options: Options): Promise<Rows> {
 }
 
 function rowOf(event: LineEvent): Row {
-  const text = event.payload_encrypted ? "encrypted" : writeExact(event.payload);
+  const text = event.payload_encrypted ? "encrypted" : writeExact(event.payload ?? undefined);
   return {
     number: event.sequence_number,
     id: event.event_id,

@@ -1,10 +1,10 @@
 // Streams with their heads.
 
 import { address } from "../../api/client";
-import { allStreams, PUBLIC_TENANT, streamOf } from "../../api/streams";
+import { allStreams, streamName, streamOf } from "../../api/streams";
 import type { Schema } from "../../api/types";
 import { page } from "../../frame/page";
-import { count } from "../../ui/format";
+import { count, some } from "../../ui/format";
 import { Field, Filters } from "../../ui/forms";
 import { Pages, Table } from "../../ui/lists";
 import { CommandLine, Heading, Id, Link, Time } from "../../ui/values";
@@ -13,14 +13,6 @@ const PAGE = 50;
 /** With more streams than this, their list is loaded once and does not follow their heads. */
 const LIVE_STREAMS_MAX = 1_000;
 
-/** The stores in which the node's own subsystems write for a tenant. */
-const OWN_STORES: Record<string, string> = {
-  "626f776c-696e-8000-8000-6167656e7473": "agents",
-  "626f776c-696e-8000-8000-617070726f76": "approvals",
-};
-
-const originOf = (one: Schema["StreamHead"]) =>
-  one.tenant_id === PUBLIC_TENANT ? "a chain" : (OWN_STORES[one.store_id] ?? "clients");
 const keyOf = (one: Schema["StreamHead"]) => one.tenant_id + one.store_id;
 
 export const streams = page({
@@ -36,29 +28,31 @@ export const streams = page({
   },
   View({ data, parameters }) {
     const wanted = (parameters.find ?? "").toLowerCase();
-    const found = data.filter((one) => one.tenant_id.includes(wanted) || one.store_id.includes(wanted));
+    const found = data.filter((one) =>
+      [streamName(one), one.tenant_id, one.store_id].some((text) => text.toLowerCase().includes(wanted)),
+    );
     const start = Number(parameters.cursor ?? 0);
     return (
       <>
         <Heading text="Streams" />
         <Filters to="streams">
-          <Field label="Tenant or store" name="find" value={parameters.find} />
+          <Field label="Name, tenant or store" name="find" value={parameters.find} />
         </Filters>
         <Table
           caption="Streams"
           rows={found.slice(start, start + PAGE)}
           keyOf={keyOf}
-          empty="No stream that this key may read matches."
+          empty="No streams found for this key."
           columns={{
-            Events: (one) => (
+            Stream: (one) => (
               <Link to="events" with={streamOf(one)}>
-                {count(one.head_sequence)} events
+                {streamName(one)}
               </Link>
             ),
-            Of: originOf,
+            Size: (one) => some(one.head_sequence, "event", "events"),
             Tenant: (one) => <Id of={one.tenant_id} />,
             Store: (one) => <Id of={one.store_id} />,
-            "Without a commitment": (one) => count(one.head_sequence - one.committed_sequence),
+            "Uncommitted events": (one) => count(one.head_sequence - one.committed_sequence),
             "Last event": (one) => <Time at={one.updated_at} />,
             Proofs: (one) => (
               <Link to="commitments" with={streamOf(one)}>

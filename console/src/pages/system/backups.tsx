@@ -7,7 +7,7 @@ import { bytes, count } from "../../ui/format";
 import { Action, confirmed } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
 import { Facts, Table } from "../../ui/lists";
-import { CommandLine, Heading, Id, State, Time } from "../../ui/values";
+import { CommandLine, Heading, Id, Sentence, State, Time } from "../../ui/values";
 
 const isBusy = ({ work }: Schema["BackupList"]) => work?.state === "running";
 
@@ -18,8 +18,7 @@ export const backups = page({
     <>
       <Heading text="Backups" />
       <p>
-        A timer of the system should make them with <code>bowline backup create</code>. Only the command line restores one, since
-        the node must be stopped for it.
+        Schedule regular backups with <code>bowline backup create</code>. To restore one, stop the node and use the command line.
       </p>
       {/* The node reads the list from the place itself, so it is asked again only while work is under way. */}
       <Loaded load={(options) => get("backups", {}, options)} isUnderWay={isBusy}>
@@ -33,26 +32,26 @@ export const backups = page({
 function List({ list, again }: { list: Schema["BackupList"]; again: () => Promise<void> }) {
   const { place, data, work } = list;
   const create = async () => {
-    const cost = `It takes room at ${place}, and for a while for a copy of the store. Nodes go on writing.`;
-    if (await confirmed("Make a backup now?", cost, "Make the backup")) await post("backups", {}).then(again);
+    const cost = `The backup needs space at ${place}, and temporary space for a copy of the database. Writes continue.`;
+    if (await confirmed("Create a backup now?", cost, "Create backup")) await post("backups", {}).then(again);
   };
   return (
     <>
-      <Facts of={{ Where: place, "The newest": data[0] ? <Time at={data[0].created_at} /> : "there is none" }} />
+      <Facts of={{ Destination: place, "Latest backup": data[0] ? <Time at={data[0].created_at} /> : "none" }} />
       <p role="status">{work && <Progress {...work} />}</p>
-      {!isBusy(list) && <Action text="Make one now…" run={create} />}
+      {!isBusy(list) && <Action text="Create backup…" run={create} />}
       <Table
-        caption="Backups, the newest first"
+        caption="Backups, newest first"
         rows={data}
         keyOf={(one) => one.id}
-        empty="No backup is there."
+        empty="No backups yet."
         columns={{
           Backup: (one) => <Id of={one.id} length={22} />,
-          Made: (one) => <Time at={one.created_at} />,
+          Created: (one) => <Time at={one.created_at} />,
           Events: (one) => count(one.events),
           Streams: (one) => count(one.streams),
           Size: (one) => bytes(one.bytes),
-          Keys: (one) => (one.has_keys ? "with" : "without"),
+          Keys: (one) => (one.has_keys ? "included" : "not included"),
           Actions: ({ id }) =>
             !isBusy(list) && (
               <Action text="Verify" run={() => post("backups/{backup_id}/verify", { backup_id: id }).then(again)} />
@@ -68,8 +67,8 @@ function Progress({ kind, backup_id, state, outcome, done_bytes, all_bytes, begu
   const far = all_bytes ? `${Math.floor((100 * done_bytes) / all_bytes)} %` : bytes(done_bytes);
   return (
     <>
-      {kind === "create" ? "Making a backup" : `Verifying ${backup_id}`} <State is={state} />{" "}
-      {state === "running" ? far : outcome} <Time at={ended_at ?? begun_at} />
+      {kind === "create" ? "Creating a backup" : `Verifying ${backup_id}`} <State is={state} />{" "}
+      {state === "running" ? far : <Sentence text={outcome} />} <Time at={ended_at ?? begun_at} />
     </>
   );
 }

@@ -1,6 +1,7 @@
 // For administrators: a tenant's API keys, who changed what, and the node's limits and settings in force.
 
 import { address, get, post, remove } from "../../api/client";
+import { isObject } from "../../api/json";
 import type { Schema } from "../../api/types";
 import { page, reload } from "../../frame/page";
 import { count, momentOf, shell } from "../../ui/format";
@@ -13,7 +14,7 @@ const PAGE = 50;
 const RIGHTS = [
   ["read", "read"],
   ["write", "read and write"],
-  ["admin", "administrate the tenant"],
+  ["admin", "tenant admin"],
 ] as const;
 
 const storesOf = ({ store_ids }: { store_ids: string[] }) =>
@@ -36,11 +37,11 @@ export const settings = page({
       <Heading text="Settings" />
       <Facts
         of={{
-          "You are": who.name,
+          "Signed in as": who.name,
           Tenant: who.tenant_id ? <Id of={who.tenant_id} /> : "all",
-          "You may": who.permissions.join(", "),
+          Permissions: who.permissions.join(", "),
           Stores: storesOf(who),
-          Until: who.expires_at && <Time at={who.expires_at} />,
+          Expires: who.expires_at && <Time at={who.expires_at} />,
         }}
       />
       <h2>API keys</h2>
@@ -51,30 +52,31 @@ export const settings = page({
       {keys && (
         <>
           <Table
-            caption="API keys, the oldest first"
+            caption="API keys, oldest first"
             rows={keys.data}
             keyOf={(key) => key.key_prefix}
-            empty="The tenant has no API key."
+            empty="No API keys."
             columns={{
               Key: (key) => <Id of={key.key_prefix} length={16} />,
               Status: (key) => <State is={key.status} />,
-              May: (key) => key.permissions.join(", "),
+              Permissions: (key) => key.permissions.join(", "),
               Stores: storesOf,
               Agent: (key) => <Id of={key.agent_id} />,
-              "A minute": (key) => (key.rate_limit == null ? "as the tenant" : count(key.rate_limit)),
-              Made: (key) => <Time at={key.created_at} />,
-              Until: (key) => ((key.revoked_at ?? key.expires_at) ? <Time at={key.revoked_at ?? key.expires_at} /> : "no end"),
+              "Requests per minute": (key) => (key.rate_limit == null ? "tenant default" : count(key.rate_limit)),
+              Created: (key) => <Time at={key.created_at} />,
+              Expires: (key) =>
+                (key.revoked_at ?? key.expires_at) ? <Time at={key.revoked_at ?? key.expires_at} /> : "no expiry",
               Actions: (key) => (key.active ? <Action text="Revoke…" dangerous run={() => revoke(key)} /> : "none"),
             }}
           />
           <Pages to="settings" parameters={{ tenant_id: query.tenant_id, cursor: query.cursor }} next={keys.next} />
-          <Folded summary="Make an API key">
-            <p class="quiet">It can do no more than your own credential, and ends with it.</p>
-            <Form actions={{ "Make the key": (values) => make(query.tenant_id, values) }}>
-              <Field label="Agent" name="agent" required pattern={UUID} placeholder="its id" />
-              <Select label="It may" name="rights" options={RIGHTS} value="read" />
-              <Field label="Stores, with commas; all if empty" name="stores" />
-              <Field label="Requests a minute" name="rate" placeholder="as the tenant" {...DIGITS} />
+          <Folded summary="Create an API key">
+            <p class="quiet">The new key cannot have more permissions or a longer lifetime than your own.</p>
+            <Form actions={{ "Create key": (values) => make(query.tenant_id, values) }}>
+              <Field label="Agent" name="agent" required pattern={UUID} placeholder="agent ID" />
+              <Select label="Permissions" name="rights" options={RIGHTS} value="read" />
+              <Field label="Stores (comma-separated; empty for all)" name="stores" />
+              <Field label="Requests per minute" name="rate" placeholder="tenant default" {...DIGITS} />
               <Field label="Until" name="until" type="datetime-local" />
             </Form>
           </Folded>
@@ -111,8 +113,7 @@ async function make(tenantId: string | undefined, { agent, rights, stores = "", 
 }
 
 async function revoke({ key_prefix, tenant_id }: Schema["ApiKey"]) {
-  const cost =
-    "Programs that use it are refused at once, for ever, and people who signed in with it are signed out. Keys that were made with it are revoked, too.";
+  const cost = "The key stops working immediately and permanently. Its sessions end, and keys created with it are also revoked.";
   if (!(await confirmed(`Revoke the API key ${key_prefix}?`, cost, "Revoke"))) return;
   await remove("api-keys/{key_prefix}", { key_prefix, tenant_id });
   await reload();
@@ -128,14 +129,14 @@ export const audit = page({
   View: ({ data: { tenants, query, list } }) => (
     <>
       <Heading text="Audit log" />
-      <p>Changes over the API, with the credential that made each.</p>
+      <p>Changes made through the API, and who made them.</p>
       <TenantChoice tenants={tenants} />
       <Table
-        caption="Actions, the newest first"
+        caption="Actions, newest first"
         rows={list.data}
         empty="No action is recorded."
         columns={{
-          When: (one) => <Time at={one.acted_at} />,
+          Time: (one) => <Time at={one.acted_at} />,
           By: (one) => one.actor,
           Action: (one) => one.action,
           Subject: (one) => <Id of={one.subject} length={36} />,
@@ -152,31 +153,39 @@ export const configuration = page({
   load: (visit) => Promise.all([get("/health/detailed", {}, visit), get("/health/settings", {}, visit)]),
   View: ({ data: [{ listen, limits, store, sequencer }, inForce] }) => (
     <>
-      <Heading text="Configuration in force" />
+      <Heading text="Effective configuration" />
       <Facts
         of={{
-          "Listens on": listen.address,
+          "Listen address": listen.address,
           Credentials: listen.auth,
           Store: `${store.engine}, schema ${store.schema_version}`,
           Sequencer: <Id of={sequencer.sequencer_id} />,
-          [`Its key, version ${sequencer.key_version}`]: <Id of={sequencer.public_key} length={14} />,
+          [`Sequencer key, version ${sequencer.key_version}`]: <Id of={sequencer.public_key} length={14} />,
         }}
       />
       <div class="columns">
         <div>
           <h2>Limits</h2>
           <Table
-            caption="Limits, as line.limits of the settings names them"
+            caption="Settings under line.limits"
             rows={Object.entries(limits)}
             columns={{ Limit: ([name]) => name, Value: ([, value]) => count(value) }}
           />
         </div>
         <div>
           <h2>All settings</h2>
-          <Json value={inForce.settings} name="settings" />
+          <p class="quiet">Settings without a value are omitted.</p>
+          <Json value={withoutUnset(inForce.settings)} name="settings" />
         </div>
       </div>
       <CommandLine command="bowline config dump" url={address("/health/settings")} />
     </>
   ),
 });
+
+function withoutUnset(settings: unknown): unknown {
+  if (Array.isArray(settings)) return settings.map(withoutUnset);
+  if (!isObject(settings)) return settings;
+  const present = Object.entries(settings).filter(([, value]) => value !== null);
+  return Object.fromEntries(present.map(([name, value]) => [name, withoutUnset(value)]));
+}

@@ -2,13 +2,14 @@
 
 import { useState } from "preact/hooks";
 import { address, get, type Options, post } from "../../api/client";
+import { parseExact } from "../../api/json";
 import type { Schema } from "../../api/types";
 import { page, reload, type Visit } from "../../frame/page";
 import { rangeOf, type TimeRange } from "../../frame/place";
 import { count, millis, shell, some } from "../../ui/format";
 import { Action, confirmed, Field, Filters, Select, type Tell } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Empty, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { BreakerHealth, CommandLine, Empty, Folded, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { faultOf, hasFault, outcomeOf, senderOf, useDetails } from "./faults";
 
 type Delivery = Schema["Delivery"];
@@ -46,10 +47,10 @@ export function DeliveryTable({ deliveries: rows }: { deliveries: Delivery[] }) 
   return (
     <div aria-busy={details === undefined && rows.length > 0 ? "true" : undefined}>
       <Table
-        caption="Deliveries, the newest first"
+        caption="Deliveries, newest first"
         rows={rows}
         keyOf={(one) => one.id}
-        empty="No delivery matches."
+        empty="No matching deliveries."
         columns={{
           Delivery: (one) => (
             <Link to="delivery" with={{ id: one.id }}>
@@ -62,16 +63,16 @@ export function DeliveryTable({ deliveries: rows }: { deliveries: Delivery[] }) 
             </Link>
           ),
           State: (one) => <State is={one.state} />,
-          "Why it failed": (one) => (hasFault(one) ? (details?.faults.get(one.id) ?? one.last_error) : undefined),
+          Error: (one) => (hasFault(one) ? <Sentence text={details?.faults.get(one.id) ?? one.last_error} /> : undefined),
           Event: (one) => (
             <Link to="event" with={{ ...one.stream, id: one.event_id }}>
               number {one.sequence_number}
             </Link>
           ),
-          Kind: (one) => one.action_type,
+          Type: (one) => one.action_type,
           Attempts: (one) => one.attempts,
           Fired: (one) => <Time at={one.created_at} />,
-          "Next or ended": (one) => <Time at={one.ended_at ?? one.due_at} />,
+          "Due or ended": (one) => <Time at={one.ended_at ?? one.due_at} />,
         }}
       />
     </div>
@@ -82,17 +83,17 @@ export function DeliveryTable({ deliveries: rows }: { deliveries: Delivery[] }) 
 export async function redeliverAll({ trigger_id, event_id }: Filter, { parameters, signal }: Visit, tell: Tell) {
   const range = rangeOf(parameters);
   const filter = { state: "dead", trigger_id, event_id };
-  tell("They are counted…");
+  tell("Counting deliveries…");
   const { found, next } = await deliveriesOf(filter, range, LOOKED_AT_MAX);
-  if (found.length === 0) return "No delivery that was given up matches.";
+  if (found.length === 0) return "No dead deliveries match.";
   const named = [
     trigger_id ? `of trigger ${trigger_id}` : "of every trigger",
     event_id && `for event ${event_id}`,
-    range && `fired in this time: ${range.told}`,
+    range && `time range: ${range.told}`,
   ];
   const rest = next === undefined ? "" : " There may be more: press the button again afterwards.";
-  const cost = `They were given up, and are ${named.filter(Boolean).join(", ")}. They are sent under their ids; a receiver that had one already sees it twice.${rest}`;
-  if (!(await confirmed(`Send ${some(found.length, "delivery", "deliveries")} again?`, cost, "Deliver"))) return;
+  const cost = `This resends the dead deliveries ${named.filter(Boolean).join(", ")}. They keep their IDs, so receivers can detect duplicates.${rest}`;
+  if (!(await confirmed(`Send ${some(found.length, "delivery", "deliveries")} again?`, cost, "Redeliver"))) return;
   let sent = 0;
   while (sent < found.length) {
     // The node selects by the filter, except for a time range, which it does not know.
@@ -104,7 +105,7 @@ export async function redeliverAll({ trigger_id, event_id }: Filter, { parameter
     sent += done;
     tell(`${count(sent)} of ${count(found.length)}…`);
   }
-  const told = `${some(sent, "delivery is", "deliveries are")} sent again.`;
+  const told = `${some(sent, "delivery", "deliveries")} requeued.`;
   return sent === 0 ? told : watch(found, told, signal, tell);
 }
 
@@ -142,31 +143,31 @@ export const deliveries = page({
           label="State"
           name="state"
           value={filter.state}
-          options={["", "waiting", "running", "succeeded", ["dead", "dead (given up)"], "cancelled", "parked"]}
+          options={["", "waiting", "running", "succeeded", ["dead", "dead (failed permanently)"], "cancelled", "parked"]}
         />
         <Field label="Trigger" name="trigger_id" value={filter.trigger_id} />
         <Field label="Event" name="event_id" value={filter.event_id} />
       </Filters>
-      {filter.state === "dead" && <Action text="Deliver all of them again…" run={(tell) => redeliverAll(filter, visit, tell)} />}
+      {filter.state === "dead" && <Action text="Redeliver all…" run={(tell) => redeliverAll(filter, visit, tell)} />}
       <DeliveryTable deliveries={list.found} />
       <Pages to="deliveries" parameters={visit.parameters} next={list.next} />
-      <h2>Circuit breakers before receivers</h2>
+      <h2>Circuit breakers</h2>
       <Table
         caption="Circuit breakers"
         rows={breakers}
         keyOf={(one) => `${one.organization_id} ${one.endpoint}`}
-        empty="All are closed."
+        empty="No circuit breakers are open."
         columns={{
           Receiver: (one) => one.endpoint,
-          State: (one) => <State is={one.state} />,
+          State: (one) => <BreakerHealth state={one.state} />,
           Failures: (one) => one.failure_count,
           "Open since": (one) => <Time at={one.opened_at} />,
           "Last failure": (one) => <Time at={one.last_failure_at} />,
-          Actions: (one) => <Action text="Close it…" run={() => closeBreaker(one)} />,
+          Actions: (one) => <Action text="Reset…" run={() => closeBreaker(one)} />,
         }}
       />
       <h2>Queue</h2>
-      <Action text="Show its depth" run={async () => <Depth {...(await get("queue/stats", { organizations: true })).data} />} />
+      <Action text="Show queue depth" run={async () => <Depth {...(await get("queue/stats", { organizations: true })).data} />} />
       <CommandLine
         command={filter.state ? shell`bowline deliveries list --state ${filter.state}` : "bowline deliveries list"}
         url={address("deliveries", filter)}
@@ -177,9 +178,9 @@ export const deliveries = page({
 
 export function mayCloseBreaker(): Promise<boolean> {
   return confirmed(
-    "Close this circuit breaker?",
-    "Deliveries that wait for it go on at once. That does not fix the receiver.",
-    "Close it",
+    "Reset this circuit breaker?",
+    "Paused deliveries resume immediately. Make sure that the receiver works first.",
+    "Reset",
   );
 }
 
@@ -201,9 +202,9 @@ function Depth({ redis, organizations, ...queue }: Schema["QueueStats"]) {
         of={{
           Waiting: count(queue.waiting),
           "Due now": count(queue.due),
-          "Under way": count(queue.running),
-          "Given up": count(queue.dead),
-          "Due longest": queue.oldest_due_at && <Time at={queue.oldest_due_at} />,
+          "In flight": count(queue.running),
+          Dead: count(queue.dead),
+          "Oldest due": queue.oldest_due_at && <Time at={queue.oldest_due_at} />,
           "Circuit breakers open": count(queue.breakers_open),
           Redis: redis && ("problem" in redis ? redis.problem : `${count(redis.waiting)} waiting`),
         }}
@@ -212,7 +213,7 @@ function Depth({ redis, organizations, ...queue }: Schema["QueueStats"]) {
         <Table
           caption="Organizations, the longest queue first"
           rows={organizations}
-          empty="No organization has a delivery that waits."
+          empty="No pending deliveries."
           columns={{ Organization: (one) => <Id of={one.organization_id} length={36} />, Waiting: (one) => count(one.waiting) }}
         />
       )}
@@ -224,24 +225,18 @@ function Depth({ redis, organizations, ...queue }: Schema["QueueStats"]) {
 function Redeliver({ found, signal }: { found: Delivery; signal: AbortSignal }) {
   const [wasSent, setSent] = useState(false);
   const redeliver = async (tell: Tell) => {
-    if (
-      !(await confirmed(
-        "Deliver it again?",
-        "It is sent under the same id, so that a receiver can tell that it had it already.",
-        "Deliver",
-      ))
-    )
+    if (!(await confirmed("Redeliver?", "The delivery keeps its ID, so the receiver can detect a duplicate.", "Redeliver")))
       return;
     setSent(true);
     await post("deliveries/{id}/redeliver", { id: found.id });
-    return watch([found], "It is sent again.", signal, tell);
+    return watch([found], "Requeued.", signal, tell);
   };
   const hasEnded = ["dead", "cancelled", "succeeded"].includes(found.state);
-  return hasEnded || wasSent ? <Action text="Deliver it again…" run={redeliver} /> : null;
+  return hasEnded || wasSent ? <Action text="Redeliver…" run={redeliver} /> : null;
 }
 
 export const delivery = page({
-  title: "A delivery",
+  title: "Delivery",
   everySecs: 2,
   async load(visit, former) {
     const { data: found } = await get("deliveries/{id}", { id: visit.parameters.id }, visit);
@@ -250,13 +245,13 @@ export const delivery = page({
   },
   View: ({ data: { found, sender }, signal }) => (
     <>
-      <Heading text="A delivery">
+      <Heading text="Delivery">
         <State is={found.state} />
       </Heading>
       {hasFault(found) && (
         <p class="problem">
-          {found.state === "dead" && `It was given up after ${some(found.attempts, "attempt", "attempts")}. `}
-          {faultOf(found)}
+          {found.state === "dead" && `Failed permanently after ${some(found.attempts, "attempt", "attempts")}. `}
+          <Sentence text={faultOf(found)} />
         </p>
       )}
       <Facts
@@ -273,7 +268,7 @@ export const delivery = page({
               {sender?.name ?? found.trigger_id.slice(0, 8)}
             </Link>
           ),
-          Kind: found.action_type,
+          Type: found.action_type,
           Delivery: <Id of={found.id} />,
           Organization: <Id of={found.organization_id} />,
         }}
@@ -306,41 +301,62 @@ function Attempt(one: Schema["Attempt"]) {
         {one.destination}: {one.http_status == null ? "no HTTP status" : `HTTP ${one.http_status}`} after{" "}
         {millis(one.duration_ms)}
       </p>
-      {one.error_message && <p class="detail">{one.error_message}</p>}
+      {one.error_message && (
+        <p class="detail">
+          <Sentence text={one.error_message} />
+        </p>
+      )}
       {one.response_data ? (
-        <Json value={one.response_data} name={`answer ${one.attempt}`} />
+        <Json value={one.response_data} name={`response ${one.attempt}`} />
       ) : (
-        <p class="detail">The answer has no body.</p>
+        <p class="detail">No response body.</p>
       )}
     </li>
   );
 }
 
 function Request({ found, config }: { found: Delivery; config?: Record<string, unknown> }) {
-  const isSigned = [config?.signing_secrets ?? []].flat().length > 0;
-  const signature = isSigned
-    ? "webhook-timestamp and webhook-signature, made anew for each attempt"
-    : "none: the action has no signing_secrets";
+  const { request } = found;
   return (
     <>
       <h2>Request</h2>
-      <p class="quiet">The node makes each request of the action's present settings and the event's fields. It keeps no copy.</p>
-      {config && found.action_type === "rest" && (
-        <Facts
-          of={{
-            To: `${config.method ?? "POST"} ${config.url ?? "a hidden address"}`,
-            "webhook-id": <Id of={found.id} />,
-            Signature: signature,
-          }}
-        />
-      )}
+      {request ? <RequestMessage {...request} /> : <Empty>The request is not available.</Empty>}
       {config && (
-        <Folded summary="The action's settings">
+        <Folded summary="Action settings">
           <Json value={config} name="settings of the action" />
         </Folded>
       )}
-      <h3>The event's fields</h3>
-      <Json value={found.event} name="event" />
+      <Folded summary="Event fields">
+        <Json value={found.event} name="event" />
+      </Folded>
     </>
   );
+}
+
+/** The node masks the secrets before it returns the request. */
+function RequestMessage({ note, error, method, url, headers, body }: Schema["DeliveryRequest"]) {
+  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}`);
+  const head = [[method, url].join(" "), ...lines].join("\n").trim();
+  return (
+    <>
+      <p class="quiet">
+        <Sentence text={note} />
+      </p>
+      {error && (
+        <p class="notice">
+          <Sentence text={error} />
+        </p>
+      )}
+      {head && <Json value={head} name="request headers" />}
+      {!error && <Json value={body && parsedIfJson(body)} name="request body" />}
+    </>
+  );
+}
+
+function parsedIfJson(body: string): unknown {
+  try {
+    return parseExact(body) ?? body;
+  } catch {
+    return body;
+  }
 }

@@ -23,7 +23,7 @@ const REGISTRIES: [string, string][] = [
   ["reputation", "reputation"],
   ["validation", "validation"],
   ["casper", "Casper networks"],
-  ["chain", "a chain of contracts"],
+  ["chain", "contract chain"],
 ];
 const OPERATORS = [
   ["eq", "is"],
@@ -32,9 +32,9 @@ const OPERATORS = [
   ["gte", "is at least"],
   ["lt", "is less than"],
   ["lte", "is at most"],
-  ["in", "is one of (with commas)"],
+  ["in", "is one of (comma-separated)"],
   ["contains", "contains"],
-  ["exists", "is there"],
+  ["exists", "exists"],
 ] as const;
 
 /** An event with the fields that conditions know. */
@@ -49,7 +49,7 @@ interface Parts {
 }
 
 export const editor = page({
-  title: "Write a trigger",
+  title: "New trigger",
   async load(visit) {
     const { id } = visit.parameters;
     const [found, streams] = await Promise.all([id ? get("triggers/{id}", { id }, visit) : undefined, allStreams(visit)]);
@@ -100,7 +100,7 @@ export const editor = page({
     const isKnown = REGISTRIES.some(([known]) => known === (registry ?? ""));
     return (
       <>
-        <Heading text={stored ? `Change ${stored.name}` : "Write a trigger"} />
+        <Heading text={stored ? `Edit ${stored.name}` : "New trigger"} />
         <LiveForm onChange={changed}>
           {!stored && (
             <Field
@@ -111,15 +111,15 @@ export const editor = page({
             />
           )}
           <Field label="Name" name="name" value={stored?.name} required maxLength={255} />
-          <Field label="What it is for" name="description" value={stored?.description} maxLength={1_000} />
+          <Field label="Description" name="description" value={stored?.description} maxLength={1_000} />
           <Select
-            label="Events of"
+            label="Event source"
             name="registry"
             options={isKnown ? REGISTRIES : [...REGISTRIES, registry ?? ""]}
             value={registry}
           />
           <Field label="Chain" name="chain_id" value={stored?.chain_id} placeholder="any" {...DIGITS} />
-          <Checkbox label="Switched on" name="enabled" checked={stored?.enabled} />
+          <Checkbox label="Enabled" name="enabled" checked={stored?.enabled} />
         </LiveForm>
         <PartsEditor
           parts={parts}
@@ -131,13 +131,13 @@ export const editor = page({
           eventId={parameters.event_id ?? samples[0]?.id}
           suggestions={samples.slice(0, VALUES_MAX).map(({ id }) => id)}
         />
-        <h2>Save it</h2>
-        <p class="quiet">It acts on events that come from then on, if it is switched on.</p>
+        <h2>Save</h2>
+        <p class="quiet">An enabled trigger applies to events that arrive after it is saved.</p>
         <div class="actions">
           <Action text="Save" run={save} />
           {stored && (
             <Link to="trigger" with={{ id: stored.id }}>
-              Leave it as it was
+              Cancel
             </Link>
           )}
         </div>
@@ -163,15 +163,15 @@ function PartsEditor({ parts, samples, onChange }: { parts: Parts; samples: Samp
     const given = parseExact(text) as Partial<Parts> | null;
     const lists = [given?.conditions, given?.actions];
     if (!lists.every((list) => Array.isArray(list) && list.every(isObject)))
-      throw new Error("It takes an object with the lists `conditions` and `actions`.");
+      throw new Error("Expected an object with the arrays `conditions` and `actions`.");
     onChange({ conditions: given?.conditions ?? [], actions: given?.actions ?? [] });
-    return "It is taken.";
+    return "Applied.";
   };
   const text = writeExact(parts, 2);
   return (
     <>
       <h2>Conditions</h2>
-      <p class="quiet">All must hold. Without one, each event matches.</p>
+      <p class="quiet">All conditions must match. A trigger without conditions matches every event.</p>
       <ul class="parts">
         {conditions.map((one, at) => (
           <ConditionItem condition={one}>
@@ -189,11 +189,11 @@ function PartsEditor({ parts, samples, onChange }: { parts: Parts; samples: Samp
           </li>
         ))}
       </ul>
-      <Form actions={{ "Add the action": addAction }}>
-        <Field label="Address of a webhook" name="url" type="url" required placeholder="https://" />
+      <Form actions={{ "Add action": addAction }}>
+        <Field label="Webhook URL" name="url" type="url" required placeholder="https://" />
       </Form>
-      <Folded summary="Both as JSON, for groups, rates, averages and other actions">
-        <Form actions={{ "Take this": take }}>
+      <Folded summary="Edit as JSON (groups, rates, averages and other actions)">
+        <Form actions={{ Apply: take }}>
           <TextArea key={text} label="Conditions and actions" name="parts" rows={12} value={text} />
         </Form>
       </Folded>
@@ -219,7 +219,7 @@ function ConditionForm({ samples, onAdd }: { samples: Sample[]; onAdd: (conditio
     (form.elements.namedItem("value") as HTMLInputElement).value = "";
   };
   return (
-    <Form actions={{ "Add the condition": add }}>
+    <Form actions={{ "Add condition": add }}>
       <Field
         label="Field"
         name="field"

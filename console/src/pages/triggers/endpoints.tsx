@@ -6,7 +6,7 @@ import { page, reload } from "../../frame/page";
 import { count, millis, momentOf, shell, some } from "../../ui/format";
 import { Action, confirmed, Field, Form, Select, type Tell, type Values } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { CommandLine, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 
 const PAGE = 20;
 type Endpoint = Schema["WebhookEndpoint"];
@@ -14,7 +14,7 @@ type Endpoint = Schema["WebhookEndpoint"];
 const stateOf = ({ enabled, health, outage }: Endpoint) => (
   <State is={enabled ? health.state : outage ? `disabled: ${outage.reason}` : "disabled"} />
 );
-const typesOf = ({ event_types }: Endpoint) => event_types.join(", ") || "what triggers hand to it";
+const typesOf = ({ event_types }: Endpoint) => event_types.join(", ") || "from triggers only";
 
 export const endpoints = page({
   title: "Endpoints",
@@ -23,9 +23,9 @@ export const endpoints = page({
     <>
       <Heading text="Endpoints" />
       <Table
-        caption="Endpoints, the oldest first"
+        caption="Endpoints, oldest first"
         rows={data.data}
-        empty="No endpoint yet. bowline endpoints create makes one."
+        empty="No endpoints. Create one with `bowline endpoints create`."
         columns={{
           Name: (one) => (
             <Link to="endpoint" with={{ id: one.id }}>
@@ -34,7 +34,7 @@ export const endpoints = page({
           ),
           State: stateOf,
           Address: (one) => String(one.config.url ?? "hidden"),
-          Gets: typesOf,
+          "Event filter": typesOf,
           Organization: (one) => <Id of={one.organization_id} />,
         }}
       />
@@ -45,7 +45,7 @@ export const endpoints = page({
 });
 
 export const endpoint = page({
-  title: "An endpoint",
+  title: "Endpoint",
   async load(visit) {
     const { id } = visit.parameters;
     const [found, attempts] = await Promise.all([
@@ -58,7 +58,7 @@ export const endpoint = page({
     const { id, health, outage } = found;
     const cause =
       outage?.reason === "gone" ? (
-        "its receiver answered 410, which means gone for good"
+        "the receiver returned 410 Gone"
       ) : (
         <>
           every attempt had failed since <Time at={outage?.failing_since} />
@@ -69,26 +69,26 @@ export const endpoint = page({
         <Heading text={found.name}>{stateOf(found)}</Heading>
         {outage && (
           <p class="problem">
-            Disabled at <Time at={outage.disabled_at} />: {cause}. What waits for it is sent once it is enabled.
+            Disabled at <Time at={outage.disabled_at} />: {cause}. Pending deliveries are sent when the endpoint is enabled again.
           </p>
         )}
         <Facts
           of={{
-            Purpose: found.description,
-            Gets: typesOf(found),
-            "Failures in a row": health.failures_in_a_row > 0 && count(health.failures_in_a_row),
+            Description: found.description,
+            "Event filter": typesOf(found),
+            "Consecutive failures": health.failures_in_a_row > 0 && count(health.failures_in_a_row),
             "Last failure": health.last_failure_at && <Time at={health.last_failure_at} />,
             "Blocked since": health.blocked_since && <Time at={health.blocked_since} />,
             Endpoint: <Id of={id} />,
             Organization: <Id of={found.organization_id} />,
           }}
         />
-        <Action text="Send it a test event" run={() => test(id)} />
-        <h2>Last attempts</h2>
+        <Action text="Send test event" run={() => test(id)} />
+        <h2>Recent attempts</h2>
         <Table
-          caption="Attempts, the newest first"
+          caption="Attempts, newest first"
           rows={attempts}
-          empty="Nothing was sent to it yet."
+          empty="No attempts yet."
           columns={{
             Delivery: (one) => (
               <Link to="delivery" with={{ id: one.delivery_id }}>
@@ -96,29 +96,29 @@ export const endpoint = page({
               </Link>
             ),
             Outcome: (one) => <State is={one.status} />,
-            Begun: (one) => <Time at={one.executed_at} />,
-            Took: (one) => millis(one.duration_ms),
+            Started: (one) => <Time at={one.executed_at} />,
+            Duration: (one) => millis(one.duration_ms),
             "HTTP status": (one) => one.http_status ?? "none",
-            Fault: (one) => one.error_message ?? "none",
+            Error: (one) => <Sentence text={one.error_message ?? "none"} />,
           }}
         />
         <p>
           <Link to="deliveries" with={{ trigger_id: id }}>
-            All of its deliveries
+            All deliveries
           </Link>
         </p>
-        <h2>Send messages once more</h2>
-        <Form actions={{ "Send them…": (values, tell) => replay(found, values, tell) }}>
+        <h2>Replay messages</h2>
+        <Form actions={{ "Replay…": (values, tell) => replay(found, values, tell) }}>
           <Select
             label="Messages"
             name="state"
             options={[
-              ["dead", "that were given up"],
-              ["succeeded", "that succeeded"],
+              ["dead", "failed permanently"],
+              ["succeeded", "succeeded"],
             ]}
             value="dead"
           />
-          <Field label="Made since" name="since" type="datetime-local" required />
+          <Field label="Created since" name="since" type="datetime-local" required />
         </Form>
         <h2>Settings</h2>
         <Json value={found.config} name="settings" />
@@ -133,7 +133,8 @@ async function test(id: string) {
   await reload();
   return (
     <>
-      <State is={data.status} /> {data.http_status ?? "no answer"} after {millis(data.duration_ms)}. {data.error}
+      <State is={data.status} /> {data.http_status ?? "no response"} after {millis(data.duration_ms)}.{" "}
+      <Sentence text={data.error} />
     </>
   );
 }
@@ -141,9 +142,9 @@ async function test(id: string) {
 async function replay({ id, name }: Endpoint, { state, since: written = "" }: Values, tell: Tell) {
   const since = momentOf(written).toISOString();
   const { data: first, next } = await get("endpoints/{id}/messages", { id, state, since, limit: 100 });
-  if (first.length === 0) return "No message matches.";
-  const cost = `They are the ${state} messages to ${name} since ${written.replace("T", " ")}. They are sent under their ids, so that a receiver can tell which ones it had already.`;
-  if (!(await confirmed(`Send ${next ? "more than " : ""}${some(first.length, "message", "messages")} once more?`, cost, "Send")))
+  if (first.length === 0) return "No matching messages.";
+  const cost = `This resends the ${state} messages to ${name} since ${written.replace("T", " ")}. They keep their IDs, so the receiver can detect duplicates.`;
+  if (!(await confirmed(`Send ${next ? "more than " : ""}${some(first.length, "message", "messages")} again?`, cost, "Send")))
     return;
   let sent = 0;
   let cursor: string | undefined;
@@ -153,5 +154,5 @@ async function replay({ id, name }: Endpoint, { state, since: written = "" }: Va
     cursor = data.next ?? undefined;
     tell(`${count(sent)} so far…`);
   } while (cursor !== undefined);
-  return `${some(sent, "message is", "messages are")} sent once more. "All of its deliveries" has the outcomes.`;
+  return `${some(sent, "message", "messages")} requeued. "All deliveries" shows the results.`;
 }

@@ -35,7 +35,7 @@ export function hasFault({ state, last_error }: Delivery): boolean {
 export function faultOf({ last_error, log }: Delivery): string {
   const answer = log?.at(-1)?.response_data?.trim();
   // An error begins with its code for programs, as `HTTP_STATUS: `.
-  const error = last_error?.replace(/^[A-Z_]+: /, "") ?? "no reason is known";
+  const error = last_error?.replace(/^[A-Z_]+: /, "") ?? "unknown error";
   return `${error}${answer ? `: “${cut(answer, ANSWER_CHARS_MAX)}”` : ""}`;
 }
 
@@ -86,13 +86,13 @@ export async function outcomeOf(sent: Delivery[], signal: AbortSignal): Promise<
   }
   const failed = [...tried.values()].filter(hasFault);
   const counts = [
-    [tried.size - failed.length, "arrived"],
+    [tried.size - failed.length, "succeeded"],
     [failed.length, "failed again"],
-    [watched.length - tried.size, "had no outcome yet"],
+    [watched.length - tried.size, "still pending"],
   ] as const;
   const parts = counts
     .filter(([number]) => number > 0)
-    .map(([number, what]) => `${sent.length === 1 ? "It" : count(number)} ${what}`);
+    .map(([number, what]) => `${sent.length === 1 ? "Delivery" : count(number)} ${what}`);
   const scope = sent.length > watched.length ? `Of the newest ${READ_MAX}, ` : "";
   const reason = failed[0] ? ` ${failed.length === 1 ? "The" : "One"} reason: ${faultOf(failed[0])}` : "";
   return { told: `${scope}${parts.join(", ")}.${reason}`, hasFailed: failed.length > 0 };

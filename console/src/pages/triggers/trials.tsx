@@ -7,12 +7,12 @@ import type { Schema } from "../../api/types";
 import { count, some } from "../../ui/format";
 import { Action, Field, Form, Select, UUID, type Values } from "../../ui/forms";
 import { Table } from "../../ui/lists";
-import { type Children, Id, Link, State, Time } from "../../ui/values";
+import { type Children, Id, Link, Sentence, State, Time } from "../../ui/values";
 
 /** Firings that are listed; all are counted. */
 const LISTED_MAX = 20;
 const SPANS = [
-  ["", "ever"],
+  ["", "at any time"],
   ["1", "in the last day"],
   ["7", "in the last 7 days"],
   ["30", "in the last 30 days"],
@@ -28,7 +28,7 @@ export function ConditionItem({ condition, children }: { condition: Schema["Cond
   const words = [
     condition.field,
     condition.operator,
-    writeExact(condition.value),
+    writeExact(condition.value ?? undefined),
     Object.keys(settings).length > 0 && writeExact(settings),
   ];
   return (
@@ -64,25 +64,18 @@ export function Trials({ subject, eventId, suggestions }: { subject: () => Subje
   return (
     <div class="columns">
       <div>
-        <h2>Would it fire?</h2>
+        <h2>Dry run</h2>
         <p class="quiet">Nothing is delivered.</p>
-        <Form actions={{ "Try it": dryRun }}>
-          <Field
-            label="Id of an event of the line"
-            name="event_id"
-            value={eventId}
-            required
-            pattern={UUID}
-            suggestions={suggestions}
-          />
+        <Form actions={{ "Run test": dryRun }}>
+          <Field label="Event ID" name="event_id" value={eventId} required pattern={UUID} suggestions={suggestions} />
         </Form>
       </div>
       <div>
-        <h2>Would it have fired?</h2>
+        <h2>Backtest</h2>
         <p class="quiet">Nothing is delivered.</p>
         <Form
           actions={{
-            "Back-test": ({ days }) => backTest(days && new Date(Date.now() - Number(days) * DAY_MS).toISOString(), []),
+            "Run backtest": ({ days }) => backTest(days && new Date(Date.now() - Number(days) * DAY_MS).toISOString(), []),
           }}
         >
           <Select label="Events that happened" name="days" options={SPANS} />
@@ -93,7 +86,7 @@ export function Trials({ subject, eventId, suggestions }: { subject: () => Subje
           ))}
         </div>
         {parts.results.at(-1)?.cursor && (
-          <Action text="Look at the events after these" run={() => backTest(parts.since, parts.results)} />
+          <Action text="Continue with later events" run={() => backTest(parts.since, parts.results)} />
         )}
       </div>
     </div>
@@ -102,8 +95,8 @@ export function Trials({ subject, eventId, suggestions }: { subject: () => Subje
 
 function Explanation({ would_fire, jobs, event, scope, conditions }: Schema["DryRunResult"]) {
   const verdict = would_fire
-    ? `It would fire${jobs > 0 ? `: ${some(jobs, "delivery", "deliveries")}` : ""}.`
-    : "It would not fire.";
+    ? `The trigger would fire${jobs > 0 ? `: ${some(jobs, "delivery", "deliveries")}` : ""}.`
+    : "The trigger would not fire.";
   return (
     <>
       <p>
@@ -120,10 +113,13 @@ function Answers({ answers }: { answers: Schema["ConditionExplanation"][] }) {
       {answers.map(({ condition_type, holds, told, compared, conditions = [] }) => (
         <li class={holds ? "done" : "wrong"}>
           <strong>{condition_type}</strong> <State is={holds ? "yes" : "no"} />
-          <p>{told}</p>
+          <p>
+            <Sentence text={told} />
+          </p>
           {compared && (
             <p class="detail">
-              {compared.field} is {writeExact(compared.actual)}, asked for is {compared.operator} {writeExact(compared.expected)}
+              {compared.field} is {compared.actual == null ? "not set" : writeExact(compared.actual)}; expected{" "}
+              {compared.operator} {writeExact(compared.expected)}
             </p>
           )}
           {conditions.length > 0 && <Answers answers={conditions} />}
@@ -138,7 +134,7 @@ function Result({ buckets, fired, ...result }: Schema["Backtest"]) {
   return (
     <div class="card">
       <p>
-        <strong>It would have fired {some(result.count, "time", "times")}</strong>. Events that were looked at:{" "}
+        <strong>The trigger would have fired {some(result.count, "time", "times")}</strong>. Events scanned:{" "}
         {count(result.events_looked_at)}.
       </p>
       {buckets.length > 0 && (
@@ -159,21 +155,19 @@ function Result({ buckets, fired, ...result }: Schema["Backtest"]) {
           </svg>
         </figure>
       )}
-      {result.retracted > 0 && <p>Taken back by the chain: {count(result.retracted)}.</p>}
-      {result.memory_lost && (
-        <p>The conditions remembered more than can be handed on: the next part begins with nothing remembered.</p>
-      )}
+      {result.retracted > 0 && <p>Retracted by reorgs: {count(result.retracted)}.</p>}
+      {result.memory_lost && <p>The condition state is too large to carry over. The next batch starts with empty state.</p>}
       {fired.length > 0 && (
         <Table
           caption="The first firings"
           rows={fired}
           columns={{
-            Number: (one) => (
+            Sequence: (one) => (
               <Link to="event" with={{ ...one.stream, id: one.event_id }}>
                 {one.sequence_number}
               </Link>
             ),
-            When: (one) => <Time at={one.happened_at} />,
+            Time: (one) => <Time at={one.happened_at} />,
             "Event type": (one) => one.event_type,
             Event: (one) => <Id of={one.event_id} />,
           }}

@@ -9,7 +9,7 @@ import { count, duration, shell } from "../../ui/format";
 import { Action, confirmed } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
 import { Plot } from "../../ui/Plot";
-import { CommandLine, Empty, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { BreakerHealth, CommandLine, Empty, Heading, Id, Json, Link, State, Time } from "../../ui/values";
 import { DeliveryTable, deliveriesOf, mayCloseBreaker, redeliverAll } from "./deliveries";
 import { ConditionItem, Trials } from "./trials";
 
@@ -27,18 +27,18 @@ export const triggers = page({
         <Heading text="Triggers" />
         <p>
           <Link to="editor" with={{ event_id }}>
-            Write a trigger
+            New trigger
           </Link>
         </p>
         {event_id && (
           <p>
-            Choose the trigger to hold against event <Id of={event_id} />.
+            Choose the trigger to test against event <Id of={event_id} />.
           </p>
         )}
         <Table
-          caption="Triggers, the oldest first"
+          caption="Triggers, oldest first"
           rows={data.data}
-          empty="No trigger yet."
+          empty="No triggers yet."
           columns={{
             Name: (one) => (
               <Link to="trigger" with={{ id: one.id, event_id }}>
@@ -46,12 +46,12 @@ export const triggers = page({
               </Link>
             ),
             State: (one) => <State is={one.enabled ? "enabled" : "disabled"} />,
-            Events: (one) => `${one.registry ?? "all registries"}${one.chain_id == null ? "" : ` of chain ${one.chain_id}`}`,
+            Registry: (one) => `${one.registry ?? "all registries"}${one.chain_id == null ? "" : ` of chain ${one.chain_id}`}`,
             Conditions: (one) => one.conditions.length,
             Actions: (one) => one.actions.map((each) => each.action_type).join(", "),
             Failures: (one) => (
               <Link to="deliveries" with={{ trigger_id: one.id, state: "dead" }}>
-                Look for them
+                View
               </Link>
             ),
             Organization: (one) => <Id of={one.organization_id} />,
@@ -80,7 +80,7 @@ async function triggerOf(visit: Visit) {
 }
 
 export const trigger = page({
-  title: "A trigger",
+  title: "Trigger",
   isRanged: true,
   async load(visit) {
     const found = await triggerOf(visit);
@@ -98,33 +98,33 @@ export const trigger = page({
           <State is={found.enabled ? "enabled" : "disabled"} />
         </Heading>
         <div class="actions">
-          <Action text={found.enabled ? "Switch it off" : "Switch it on"} run={() => toggle(found)} />
+          <Action text={found.enabled ? "Disable" : "Enable"} run={() => toggle(found)} />
           <Link to="editor" with={{ id }}>
-            Change it
+            Edit
           </Link>
           <Action text="Delete…" dangerous run={() => discard(found)} />
         </div>
-        <p class="quiet">While it is off, new events fire nothing, and its waiting deliveries stay until it is on again.</p>
+        <p class="quiet">A disabled trigger ignores new events, and its pending deliveries are paused.</p>
         <Definition {...found} />
-        <h2>Its deliveries</h2>
+        <h2>Deliveries</h2>
         {jobs.length > 0 && <Outcomes jobs={jobs} />}
         <DeliveryTable deliveries={jobs.slice(0, LISTED)} />
         <div class="actions">
           <Link to="deliveries" with={{ trigger_id: id }}>
-            All of its deliveries
+            All deliveries
           </Link>
-          <Action text="Deliver its dead ones again…" run={(tell) => redeliverAll({ trigger_id: id }, visit, tell)} />
+          <Action text="Redeliver dead deliveries…" run={(tell) => redeliverAll({ trigger_id: id }, visit, tell)} />
         </div>
         <h2>Circuit breaker</h2>
         <Facts
           of={{
-            State: <State is={breaker.state} />,
-            "Failures in a row": breaker.failure_count,
+            State: <BreakerHealth state={breaker.state} />,
+            "Consecutive failures": breaker.failure_count,
             "Open since": breaker.opened_at && <Time at={breaker.opened_at} />,
             "Last failure": breaker.last_failure_at && <Time at={breaker.last_failure_at} />,
           }}
         />
-        {breaker.state !== "closed" && <Action text="Close it…" run={() => closeBreaker(id)} />}
+        {breaker.state !== "closed" && <Action text="Reset…" run={() => closeBreaker(id)} />}
         <Trials subject={() => ({ id })} eventId={visit.parameters.event_id} />
         <CommandLine
           command={shell`bowline triggers show ${id}; bowline triggers dry-run ${id} --event UUID; bowline triggers backtest ${id}`}
@@ -140,10 +140,10 @@ function Definition(found: Schema["Trigger"]) {
     <>
       <Facts
         of={{
-          "What it is for": found.description,
+          Description: found.description,
           Registry: found.registry ?? "all on EVM chains",
           Chain: found.chain_id,
-          Made: <Time at={found.created_at} />,
+          Created: <Time at={found.created_at} />,
           Changed: <Time at={found.updated_at} />,
           Trigger: <Id of={found.id} />,
           Organization: <Id of={found.organization_id} />,
@@ -187,26 +187,19 @@ function Outcomes({ jobs }: { jobs: Schema["Delivery"][] }) {
     { name: "dead", values: bars(inState("dead")), isBad: true },
   ];
   const summary = `of the last ${count(jobs.length)}, ${count(inState("succeeded").length)} succeeded and ${count(inState("dead").length)} are dead (red)`;
-  return <Plot title={`Outcomes by ${duration(step)}`} times={times} series={series} isBars summary={summary} />;
+  return <Plot title={`Outcomes per ${duration(step)}`} times={times} series={series} isBars summary={summary} />;
 }
 
 async function toggle({ id, enabled }: Schema["Trigger"]) {
   const { data } = await put("triggers/{id}", { id }, { enabled: !enabled });
   await reload();
   return data.parked_deliveries
-    ? `${count(data.parked_deliveries)} deliveries wait until it is on.`
-    : `It is ${data.enabled ? "on" : "off"}.`;
+    ? `${count(data.parked_deliveries)} deliveries are paused until the trigger is enabled.`
+    : `Trigger ${data.enabled ? "enabled" : "disabled"}.`;
 }
 
 async function discard({ id, name }: Schema["Trigger"]) {
-  if (
-    !(await confirmed(
-      `Delete ${name}?`,
-      "What its conditions remember and its deliveries that have not begun are deleted with it.",
-      "Delete",
-    ))
-  )
-    return;
+  if (!(await confirmed(`Delete ${name}?`, "Its condition state and pending deliveries are also deleted.", "Delete"))) return;
   await remove("triggers/{id}", { id });
   go("triggers");
 }

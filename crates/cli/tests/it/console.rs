@@ -108,32 +108,32 @@ impl Shown {
         [
             (format!("#/events?{of_stream}"), "Events"),
             (format!("#/letters?tenant_id={tenant_id}"), "Dead letters"),
-            (format!("#/letter?id={letter_id}"), "A dead letter"),
+            (format!("#/letter?id={letter_id}"), "Dead letter"),
             (format!("#/schemas?tenant_id={tenant_id}"), "Schemas"),
             (format!("#/schema?id={schema_id}"), HOSTILE),
             ("#/triggers".to_owned(), "Triggers"),
             (format!("#/trigger?id={trigger_id}&event_id={event_id}"), HOSTILE),
             (format!("#/consumers?tenant_id={tenant_id}"), "Consumers"),
-            (format!("#/delivery?id={delivery_id}"), "A delivery succeeded"),
+            (format!("#/delivery?id={delivery_id}"), "Delivery succeeded"),
             (format!("#/event?id={}", &event_id[..8]), "Event 1"),
             ("#/home".to_owned(), "The node is ready"),
             ("#/streams".to_owned(), "Streams"),
             (format!("#/commitments?{of_stream}"), "Commitments"),
             (format!("#/anchor?id={batch_id}"), "Events 1 to 1"),
-            (format!("#/keys?tenant_id={tenant_id}"), "Agents' keys"),
+            (format!("#/keys?tenant_id={tenant_id}"), "Agent keys"),
             ("#/endpoints".to_owned(), "Endpoints"),
             (format!("#/endpoint?id={endpoint_id}"), "orders"),
             ("#/deliveries".to_owned(), "Deliveries"),
             ("#/chains".to_owned(), "Chains"),
-            ("#/casper".to_owned(), "The Casper network"),
+            ("#/casper".to_owned(), "Casper network"),
             (format!("#/transactions?{of_stream}"), "Casper transactions"),
             ("#/settings".to_owned(), "Settings"),
-            ("#/editor".to_owned(), "Write a trigger"),
+            ("#/editor".to_owned(), "New trigger"),
             ("#/agents".to_owned(), "Agents"),
             ("#/conversations".to_owned(), "Conversations"),
-            ("#/tasks".to_owned(), "Tasks that agents bid for"),
-            ("#/cascades".to_owned(), "Cascades of failures"),
-            ("#/undelivered".to_owned(), "Messages that were given up"),
+            ("#/tasks".to_owned(), "Tasks"),
+            ("#/cascades".to_owned(), "Failure cascades"),
+            ("#/undelivered".to_owned(), "Undelivered messages"),
             ("#/deployments".to_owned(), "Deployments"),
         ]
     }
@@ -177,26 +177,26 @@ async fn approved(node: &Node) -> Approved {
 
 /// A trigger is written with what the page suggests, tried out on what is there, and switched on.
 async fn write_a_trigger(browser: &mut Browser, receiver: &Receiver) {
-    browser.open("#/editor", "Write a trigger").await;
+    browser.open("#/editor", "New trigger").await;
     browser.run("document.querySelector('[name=value]').focus()").await;
     let suggested =
         "[...document.querySelectorAll('#known-values option')].some((one) => one.value === TEXT)";
     browser.until(&suggested.replace("TEXT", &json!(HOSTILE).to_string())).await;
     browser.write("value", HOSTILE).await;
-    browser.press("Add the condition").await;
+    browser.press("Add condition").await;
     browser.until_told("event_type_equals").await;
     browser.write("url", &receiver.url("/")).await;
-    browser.press("Add the action").await;
-    browser.press("Try it").await;
-    browser.until_told("It would fire: 1 delivery.").await;
-    browser.press("Back-test").await;
-    browser.until_told("It would have fired 1 time.").await;
+    browser.press("Add action").await;
+    browser.press("Run test").await;
+    browser.until_told("The trigger would fire: 1 delivery.").await;
+    browser.press("Run backtest").await;
+    browser.until_told("The trigger would have fired 1 time.").await;
     assert_eq!(browser.run("document.querySelectorAll('figure rect').length > 0").await, true);
     assert_eq!(browser.run(FAULTS_OF_PAGE).await, json!([]));
     browser.write("name", "spotted").await;
     browser.press("Save").await;
     browser.until("document.querySelector('h1').innerText === 'spotted disabled'").await;
-    browser.press("Switch it on").await;
+    browser.press("Enable").await;
     browser.until("document.querySelector('h1').innerText === 'spotted enabled'").await;
 }
 
@@ -213,7 +213,7 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
     browser.sign_in(&node, ADMIN_KEY).await;
 
     browser.open("#/home", "The node is ready").await;
-    browser.until_told("1 refused event waits for a decision.").await;
+    browser.until_told("1 rejected event needs review.").await;
     browser.until_told("checks ran").await;
     let pages = shown.pages();
     for (place, heading) in &pages[HOSTILE_PAGES..] {
@@ -225,7 +225,7 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
     }
     // Characters that turn the text around them are named.
     browser.until_told("⟨202e⟩gnp").await;
-    browser.press("Check").await;
+    browser.press("Verify").await;
     browser.until_told("The commitment's state root is the hash of its other fields").await;
     browser.until_told("The agent signed the event").await;
     assert_eq!(browser.run("document.querySelector('main li.wrong') === null").await, true);
@@ -235,8 +235,8 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
 
     // The trigger is held against the event, and each condition says why.
     browser.open(&pages[6].0, HOSTILE).await;
-    browser.press("Try it").await;
-    browser.until_told("It would fire: 1 delivery.").await;
+    browser.press("Run test").await;
+    browser.until_told("The trigger would fire: 1 delivery.").await;
 
     write_a_trigger(&mut browser, &receiver).await;
 
@@ -250,33 +250,33 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
     browser.until("document.querySelector('tbody a').textContent === '252'").await;
     assert_eq!(browser.run("document.querySelectorAll('tbody tr').length <= 200").await, true);
 
-    browser.open(&format!("#/check?{of_stream}"), "Check it yourself").await;
-    browser.press("Export it and check it here").await;
-    browser.until("document.querySelector('.verdict').innerText.startsWith('It holds in itself')").await;
+    browser.open(&format!("#/check?{of_stream}"), "Verify files").await;
+    browser.press("Export and verify").await;
+    browser.until("document.querySelector('.verdict').innerText.startsWith('Internally consistent')").await;
     let key = api.get("/api/v1/sequencer/keys").await.json()["keys"][0]["public_key"].take();
     browser.run(&format!("document.querySelector('[name=keys]').value = {key}")).await;
-    browser.press("Export it and check it here").await;
-    browser.until("document.querySelector('.verdict').innerText === 'It holds'").await;
+    browser.press("Export and verify").await;
+    browser.until("document.querySelector('.verdict').innerText === 'Verified'").await;
     let vectors: Value = serde_json::from_str(&std::fs::read_to_string(VECTORS).unwrap()).unwrap();
     browser.run("document.querySelector('[name=keys]').value = ''").await;
     let broken = site.write("broken.ndjson", vectors["broken_exports"][0]["text"].as_str().unwrap());
     browser.choose(&broken).await;
-    browser.until("document.querySelector('.verdict').innerText === 'It does not hold'").await;
+    browser.until("document.querySelector('.verdict').innerText === 'Verification failed'").await;
     browser.until_told("event 1, line 3: payload_plain_hash is not the hash of the payload").await;
 
     let Approved { tenant_id, id, proof } = approved(&node).await;
     browser.choose(&site.write("approval.json", &proof)).await;
-    browser.until("document.querySelector('.verdict').innerText.startsWith('It holds in itself')").await;
+    browser.until("document.querySelector('.verdict').innerText.startsWith('Internally consistent')").await;
     browser.until_told(&format!("{HOSTILE}: approval.transition")).await;
     browser.choose(&site.write("changed.json", proof.replace("A printer", "A car"))).await;
-    browser.until("document.querySelector('.verdict').innerText === 'It does not hold'").await;
+    browser.until("document.querySelector('.verdict').innerText === 'Verification failed'").await;
 
     browser.open(&format!("#/approvals?tenant_id={tenant_id}&show=APPROVED"), "Approvals").await;
     browser.until_told("A printer").await;
     browser
         .open(&format!("#/approval?tenant_id={tenant_id}&id={id}"), "A printer approved in state Bought")
         .await;
-    browser.until_told("decided for `Bought`").await;
+    browser.until_told("decided for Bought").await;
 
     // The node has kept its rates since it began, and a page shows them at once.
     browser.open("#/home", "The node is ready").await;

@@ -29,7 +29,7 @@ async fn ask(browser: &mut Browser, content: &Value, shown: &str) {
     browser.open(PAGE, "crasher").await;
     browser.run("document.querySelector('main details').open = true").await;
     browser.write("content", &content.to_string()).await;
-    browser.press("Ask").await;
+    browser.press("Send").await;
     browser.until_told(shown).await;
     assert_eq!(browser.run(FAULTS_OF_PAGE).await, json!([]));
 }
@@ -56,11 +56,11 @@ pub(crate) async fn an_agent_is_deployed_asked_and_suspended(site: Arc<TestSite>
     ask(&mut browser, &json!({ "how": "panic" }), "handler_failed").await;
     browser.until("document.querySelector('.log .error') !== null").await;
     until(async || api.get("/api/v1/agent-letters").await.json()["data"][0]["agent"] == "crasher").await;
-    browser.open("#/cascades", "Cascades of failures").await;
-    browser.until_told("It led to no other failure.").await;
-    browser.open("#/undelivered", "Messages that were given up").await;
-    browser.press("Send again").await;
-    browser.until_told("1 message is sent again.").await;
+    browser.open("#/cascades", "Failure cascades").await;
+    browser.until_told("No downstream failures.").await;
+    browser.open("#/undelivered", "Undelivered messages").await;
+    browser.press("Resend").await;
+    browser.until_told("1 message requeued.").await;
 
     browser.open(PAGE, "crasher").await;
     browser.press("Suspend").await;

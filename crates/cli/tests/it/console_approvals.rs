@@ -41,7 +41,7 @@ async fn take(browser: &mut Browser, id: &str, verb: &str, shown: &str) {
     browser.press(&format!("{verb}…")).await;
     browser.press(verb).await;
     browser.until_headed(&format!("{HOSTILE} {shown}")).await;
-    browser.until_told(&format!("decided for `{shown}`: {HOSTILE}")).await;
+    browser.until_told(&format!("decided for {shown}: {HOSTILE}")).await;
 }
 
 pub(crate) async fn people_decide_in_a_browser(site: Arc<TestSite>) {
@@ -67,8 +67,8 @@ pub(crate) async fn people_decide_in_a_browser(site: Arc<TestSite>) {
 
     take(&mut browser, &first, "Approve", "Approved").await;
     take(&mut browser, &second, "Reject", "Rejected").await;
-    browser.press("Check it in this browser").await;
-    browser.until("document.querySelector('.verdict').innerText.startsWith('It holds in itself')").await;
+    browser.press("Verify in this browser").await;
+    browser.until("document.querySelector('.verdict').innerText.startsWith('Internally consistent')").await;
 
     browser.open("#/approvals", "Approvals").await;
     browser.run("document.querySelector('main details').open = true").await;
@@ -105,22 +105,22 @@ pub(crate) async fn messages_are_chosen_in_a_browser(site: Arc<TestSite>) {
     let office = Office::at(&node, TenantId::random()).await;
     office.add("zoe", "Zoe", &["ADMIN"]).await;
     let mut browser = signed_in(&site, &node, "zoe").await;
-    browser.open("#/mailbox", "Messages about approvals").await;
-    browser.press("Send messages").await;
-    browser.until_told("People who have chosen an address get messages.").await;
+    browser.open("#/mailbox", "Notifications").await;
+    browser.press("Enable notifications").await;
+    browser.until_told("Subscribers receive notifications.").await;
     browser.write("email", "zoe@mail.example").await;
     browser.run("document.querySelector('[name=decided]').checked = false").await;
-    browser.press("Get messages").await;
-    browser.until_told("Messages go to zoe@mail.example.").await;
+    browser.press("Subscribe").await;
+    browser.until_told("Notifications are sent to zoe@mail.example.").await;
     let zoe = office.person("zoe").await;
     let chosen = zoe.get("/api/v1/messages/me").await.json()["data"].take();
     assert_eq!(chosen, json!({ "email": "zoe@mail.example", "about": ["waiting", "asked", "late"] }));
 
-    browser.press("Get no messages").await;
-    browser.until_told("You get no messages.").await;
-    browser.press("End them…").await;
-    browser.press("End them").await;
-    browser.until_told("It sends no messages").await;
+    browser.press("Unsubscribe").await;
+    browser.until_told("You are not subscribed.").await;
+    browser.press("Disable notifications…").await;
+    browser.press("Disable notifications").await;
+    browser.until_told("Notifications are disabled").await;
     assert!(zoe.get("/api/v1/messages/sender").await.json()["data"].is_null());
     assert_eq!(browser.call("faults", json!({})).await, json!([]));
 }
@@ -168,11 +168,11 @@ pub(crate) async fn a_person_with_a_wallet_designs_a_workflow(site: Arc<TestSite
     browser.open("#/workflow", "Design a workflow").await;
     browser.write("name", "Purchase").await;
     browser.run(PRESS_APPROVE).await;
-    browser.until_told("The way from Pending to Approved").await;
+    browser.until_told("Transition from Pending to Approved").await;
     set(&mut browser, "quorum", "2").await;
-    browser.until_told("`Approve` needs 2 people").await;
+    browser.until_told("Approve needs 2 people").await;
     set(&mut browser, "quorum", "1").await;
-    browser.until_told("It can be published.").await;
+    browser.until_told("Ready to publish.").await;
     browser.press("Publish…").await;
     browser.press("Publish").await;
     browser.until_headed("Purchase version 1").await;
@@ -214,7 +214,7 @@ pub(crate) async fn people_come_to_the_console_from_a_provider(site: Arc<TestSit
     // Nobody can have a person sign in as somebody else by a link.
     let [code, _] = sent_back(&mut browser, &mut provider, &page).await;
     browser.go(&format!("{console}?code={code}&state=of-another")).await;
-    browser.until_told("This sign-in was not begun in this tab").await;
+    browser.until_told("This sign-in was not started in this tab").await;
     assert_eq!(browser.run("[localStorage.length, location.search]").await, json!([0, ""]));
 
     let [code, state] = sent_back(&mut browser, &mut provider, &page).await;

@@ -13,7 +13,7 @@ use crate::node::ADMIN_KEY;
 use crate::site::TestSite;
 
 /// Whether a check has ended well, without a key that the person knows.
-const HOLDS: &str = "document.querySelector('.verdict').innerText.startsWith('It holds in itself')";
+const HOLDS: &str = "document.querySelector('.verdict').innerText.startsWith('Internally consistent')";
 
 pub(crate) async fn a_contract_is_looked_at_and_tried_out(site: Arc<TestSite>) {
     let node = begun(&site.node("data").config(&settings(&json!({})))).await;
@@ -21,34 +21,34 @@ pub(crate) async fn a_contract_is_looked_at_and_tried_out(site: Arc<TestSite>) {
     let mut browser = Browser::start(&site);
     browser.screen(WIDTH).await;
     browser.sign_in(&node, ADMIN_KEY).await;
-    browser.open("#/ledger", "The chain of contracts").await;
+    browser.open("#/ledger", "Contract chain").await;
     browser.until_told(COUNTER).await;
     let transaction = format!("#/ledger-transaction?hash={}", called["hash"].as_str().unwrap());
-    browser.open(&transaction, "A transaction succeeded").await;
+    browser.open(&transaction, "Transaction succeeded").await;
     browser.until_told("Changed").await;
-    browser.press("Check it in this browser").await;
+    browser.press("Verify in this browser").await;
     browser.until(HOLDS).await;
-    browser.until_told("The block has this receipt").await;
+    browser.until_told("The block contains this receipt").await;
 
     browser.open(&format!("#/contract?address={COUNTER}"), COUNTER).await;
     browser.write("entry", "increment").await;
     browser.write("args", r#"{"amount":7}"#).await;
-    browser.press("Try it out").await;
-    browser.until_told("It takes").await;
+    browser.press("Simulate").await;
+    browser.until_told("Estimated cost:").await;
     let is_shown = |text: &str| {
         format!("[...document.querySelectorAll('main pre')].some((one) => one.textContent === '{text}')")
     };
     browser.until(&is_shown("8")).await;
     // The trial changed nothing.
     browser.write("key", "count").await;
-    browser.press("Read it").await;
+    browser.press("Read").await;
     browser.until(&is_shown("1")).await;
-    browser.press("Check it in this browser").await;
+    browser.press("Verify in this browser").await;
     browser.until(HOLDS).await;
-    browser.until_told(&format!("The state has count of {COUNTER}")).await;
+    browser.until_told(&format!("The state contains count of {COUNTER}")).await;
 
     // The node hosts no agents, and a search does not ask it for them.
-    browser.open("#/find?text=nothing-of-it", "Find").await;
-    browser.until_told("Nothing is named nothing-of-it").await;
+    browser.open("#/find?text=nothing-of-it", "Search").await;
+    browser.until_told("No results for nothing-of-it").await;
     assert_eq!(browser.call("faults", json!({})).await, json!([]));
 }
