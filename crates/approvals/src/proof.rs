@@ -32,8 +32,8 @@ pub(crate) const FORMAT: &str = "bowline-approval-proof/1";
 pub(crate) const FORMAT_2: &str = "bowline-approval-proof/2";
 
 /// The claims that no file can prove.
-pub const UNPROVEN: &str = "that no later events exist, who owns the keys, keys that signed nothing, when commitments were created, and the file's \
- claims about external chains";
+pub const UNPROVEN: &str = "that no event came later, which people own the keys, keys that signed nothing, when commitments were made, \
+    and what the file says of outside chains";
 
 /// Members of an event that its agent has not signed, and that are compared with the signed ones.
 const HELD_MEMBERS: [&str; 2] = ["receipt", "base_version"];

@@ -1,4 +1,6 @@
 //! The simulator's accounts and transactions as the network's records: the JSON that a query answers.
+//!
+//! It only formats; the ledger decides what the records contain.
 
 use bowline_ves::Hash;
 use serde_json::{Value, json};

@@ -229,12 +229,12 @@ mod tests {
         let transfer = |nonce| {
             let transaction = Transaction {
                 chain: "test".parse().unwrap(),
-                sender: Account([0; 32]),
+                sender: crate::Account([0; 32]),
                 nonce,
                 gas_limit: 1,
                 gas_price: 1,
                 valid_until: 0,
-                action: Action::Transfer { to: Account([3; 32]), amount: 1 },
+                action: Action::Transfer { to: crate::Account([3; 32]), amount: 1 },
             };
             Arc::new(SignedTransaction::sign(transaction, &SecretKey::from_seed([1; 32])))
         };

@@ -108,12 +108,7 @@ impl Config {
             Ok(known) => {
                 let keys = known.lines().map(str::trim).filter(|line| !line.is_empty());
                 let keys = keys.map(str::parse::<Account>).collect::<Result<Vec<_>, _>>();
-                keys.map_err(|problem| {
-                    io::Error::other(super::load::locate(
-                        Some(file),
-                        format!("{}: {problem}", file.display()),
-                    ))
-                })?
+                keys.map_err(|problem| io::Error::other(format!("{}: {problem}", file.display())))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let found = sequencers_of(&self.chain).await.map_err(io::Error::other)?;
