@@ -393,6 +393,8 @@ mod tests {
             "mempool": {"size": 1, "max_size": 100, "memory_bytes": 1, "bytes_max": 100, "oldest_age_secs": 1},
             "execution": {"queue_depth": 0, "queue_size": 100, "timeouts": 0, "faults": 0, "contract_memory_bytes_max": 0},
             "bridge": {"enabled": true, "connected": true, "pending": 0, "failed": 0, "last_error": null, "credits": 5},
+            "finality": {"min_followers": 1, "height": 7, "wait_secs": 0, "followers": {}},
+            "clock": {"host_time": "2026-01-01T00:00:00Z", "problem": null},
         });
         for (pointer, value) in changes {
             *facts.pointer_mut(pointer).unwrap() = value.clone();
@@ -404,35 +406,40 @@ mod tests {
     #[test]
     fn each_trouble_is_found_by_its_check_alone() {
         use Status::{Fail, Ok, Skipped, Warn};
-        assert_eq!(found(&[]), [Ok; 6]);
-        assert_eq!(found(&[("/overdue/blocks_secs", json!(61))]), [Fail, Ok, Ok, Ok, Ok, Ok]);
-        assert_eq!(found(&[("/overdue/transactions_secs", json!(61))]), [Ok, Fail, Ok, Ok, Ok, Ok]);
-        assert_eq!(found(&[("/overdue/bridge_secs", json!(61))]), [Ok, Ok, Ok, Fail, Ok, Ok]);
-        assert_eq!(found(&[("/file_problems", json!(["damaged"]))]), [Ok, Ok, Ok, Ok, Ok, Fail]);
+        assert_eq!(found(&[]), [Ok; 8]);
+        assert_eq!(found(&[("/overdue/blocks_secs", json!(61))]), [Fail, Ok, Ok, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/overdue/transactions_secs", json!(61))]), [Ok, Fail, Ok, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/overdue/bridge_secs", json!(61))]), [Ok, Ok, Ok, Fail, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/file_problems", json!(["damaged"]))]), [Ok, Ok, Ok, Ok, Ok, Fail, Ok, Ok]);
+        assert_eq!(found(&[("/finality/wait_secs", json!(16))]), [Ok, Ok, Ok, Ok, Ok, Ok, Fail, Ok]);
+        assert_eq!(found(&[("/clock/problem", json!("behind"))]), [Ok, Ok, Ok, Ok, Ok, Ok, Ok, Fail]);
         let stall = [("/problem", json!("the disk is full")), ("/stall", json!({"cause": "store_full"}))];
-        assert_eq!(found(&stall), [Fail, Ok, Ok, Ok, Ok, Ok]);
-        assert_eq!(found(&[("/problem", json!("9 behind")), ("/lag", json!(9))]), [Warn, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&stall), [Fail, Ok, Ok, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(
+            found(&[("/problem", json!("9 behind")), ("/lag", json!(9))]),
+            [Warn, Ok, Ok, Ok, Ok, Ok, Ok, Ok]
+        );
         for (pointer, value) in
             [("/mempool/size", 80), ("/mempool/memory_bytes", 99), ("/mempool/oldest_age_secs", 301)]
         {
-            assert_eq!(found(&[(pointer, json!(value))]), [Ok, Warn, Ok, Ok, Ok, Ok], "{pointer}");
+            assert_eq!(found(&[(pointer, json!(value))]), [Ok, Warn, Ok, Ok, Ok, Ok, Ok, Ok], "{pointer}");
         }
         let aside = json!([{"transaction": "ab", "problem": "the engine failed"}]);
-        assert_eq!(found(&[("/set_aside", aside)]), [Ok, Ok, Fail, Ok, Ok, Ok]);
-        assert_eq!(found(&[("/execution/timeouts", json!(1))]), [Ok, Ok, Warn, Ok, Ok, Ok]);
-        assert_eq!(found(&[("/bridge/connected", json!(false))]), [Ok; 6], "it was not asked yet");
+        assert_eq!(found(&[("/set_aside", aside)]), [Ok, Ok, Fail, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/execution/timeouts", json!(1))]), [Ok, Ok, Warn, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/bridge/connected", json!(false))]), [Ok; 8], "it was not asked yet");
         let away = [("/bridge/connected", json!(false)), ("/bridge/last_error", json!("no route"))];
-        assert_eq!(found(&away), [Ok, Ok, Ok, Fail, Ok, Ok]);
+        assert_eq!(found(&away), [Ok, Ok, Ok, Fail, Ok, Ok, Ok, Ok]);
         for held in [json!({"budget_exhausted": true}), json!({"operations_held": "another key pays"})] {
             let mut bridge = json!({"enabled": true, "connected": true, "pending": 1, "failed": 0});
             bridge.as_object_mut().unwrap().extend(held.as_object().unwrap().clone());
             assert_eq!(found(&[("/bridge", bridge)])[3], Fail);
         }
-        assert_eq!(found(&[("/bridge/failed", json!(1))]), [Ok, Ok, Ok, Warn, Ok, Ok]);
-        assert_eq!(found(&[("/bridge/enabled", json!(false))]), [Ok, Ok, Ok, Skipped, Ok, Ok]);
+        assert_eq!(found(&[("/bridge/failed", json!(1))]), [Ok, Ok, Ok, Warn, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/bridge/enabled", json!(false))]), [Ok, Ok, Ok, Skipped, Ok, Ok, Ok, Ok]);
         let unable = [("/bridge/enabled", json!(false)), ("/bridge/last_error", json!("no key page"))];
-        assert_eq!(found(&unable), [Ok, Ok, Ok, Fail, Ok, Ok]);
-        assert_eq!(found(&[("/peers/0/problem", json!("away"))]), [Ok, Ok, Ok, Ok, Warn, Ok]);
+        assert_eq!(found(&unable), [Ok, Ok, Ok, Fail, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/peers/0/problem", json!("away"))]), [Ok, Ok, Ok, Ok, Warn, Ok, Ok, Ok]);
     }
 
     #[test]

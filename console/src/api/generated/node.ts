@@ -562,6 +562,16 @@ export interface paths {
     post: operations["rebuild_census"];
     delete?: never;
   };
+  "/api/v1/chain/accept-clock": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["accept_chain_clock"];
+    delete?: never;
+  };
   "/api/v1/chain/blocks": {
     parameters: {
       query?: never;
@@ -2641,8 +2651,10 @@ export interface components {
     };
     ChainBridgeStats: {
       batch_size: number;
+      budget_exhausted: boolean;
       connected: boolean;
       credits?: number | null;
+      daily_budget: number;
       enabled: boolean;
       endpoints: components["schemas"]["Endpoint"][];
       failed: number;
@@ -2653,12 +2665,18 @@ export interface components {
       last_anchor_tx?: string | null;
       last_error?: string | null;
       missing_blocks: number;
+      operations_held?: string | null;
       pending: number;
       retried: number;
+      spent_today: number;
       staged: number;
       submitted: number;
       submitting: number;
       workers: number;
+    };
+    ChainClock: {
+      host_time: string;
+      problem?: string | null;
     };
     ChainElsewhere: {
       block?: number | null;
@@ -2696,6 +2714,14 @@ export interface components {
       timeouts: number;
       workers: number;
     };
+    ChainFinality: {
+      followers: {
+        [key: string]: number;
+      };
+      height: number;
+      min_followers: number;
+      wait_secs: number;
+    };
     ChainModuleCache: {
       compiled: number;
       disk_bytes: number;
@@ -2712,12 +2738,15 @@ export interface components {
     };
     ChainOverview: components["schemas"]["ContractChainStatus"] & {
       bridge: components["schemas"]["ChainBridgeStats"];
+      clock: components["schemas"]["ChainClock"];
       execution: components["schemas"]["ChainExecutionStats"];
       file_problems: string[];
+      finality: components["schemas"]["ChainFinality"];
       last_block_age_secs: number;
       mempool: components["schemas"]["ChainPoolStats"];
       overdue: components["schemas"]["ChainOverdue"];
       problem?: string | null;
+      rules_version?: number | null;
       store_id: string;
       tenant_id: string;
     };
@@ -3301,6 +3330,7 @@ export interface components {
       occurrence: string;
       organization_id: string;
       priority: number;
+      request?: components["schemas"]["DeliveryRequest"] | null;
       sequence_number: number;
       state: string;
       stream: components["schemas"]["Stream"];
@@ -3315,6 +3345,14 @@ export interface components {
       has_more: boolean;
       limit: number;
       next_cursor?: string | null;
+    };
+    DeliveryRequest: {
+      body?: string | null;
+      error?: string | null;
+      method?: string | null;
+      note: string;
+      reconstructed: boolean;
+      url?: string | null;
     };
     DeliverySelection: {
       event_id?: string | null;
@@ -4183,6 +4221,7 @@ export interface components {
     StreamHead: {
       committed_sequence: number;
       head_sequence: number;
+      name?: string | null;
       store_id: string;
       tenant_id: string;
       updated_at?: string | null;
@@ -5538,6 +5577,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Data_CensusRebuild"];
+        };
+      };
+    };
+  };
+  accept_chain_clock: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ChainBlockHeader"];
         };
       };
     };

@@ -8,7 +8,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bowline_chain::limits::{CODE_BYTES_MAX, INPUT_BYTES_MAX};
+use bowline_chain::limits::CODE_BYTES_MAX;
 use bowline_chain::{Account, Action, Address, Binding};
 use clap::Args;
 use serde_json::{Value, json};

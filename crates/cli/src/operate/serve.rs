@@ -47,7 +47,7 @@ pub(crate) struct Options {
 /// The settings file.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SettingsArgs {
-    /// A settings file: YAML or TOML, depending on its extension
+    /// A settings file: YAML, TOML or JSON, depending on its extension
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }

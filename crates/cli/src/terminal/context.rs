@@ -3,7 +3,6 @@
 //! It finds the API key, the stream and the local files, and it is the one place that makes a runtime. It refuses to
 //! send a key file's content to another machine.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;

@@ -35,7 +35,7 @@ pub(crate) enum Command {
     Show(One),
     /// Create an endpoint; its signing secret is shown only once
     Create(CreateOptions),
-    /// Update an endpoint with the fields in a JSON file
+    /// Update an endpoint with the fields in a JSON or YAML file
     Update(UpdateOptions),
     /// Delete an endpoint and cancel its pending deliveries
     Delete(DeleteOptions),
@@ -95,7 +95,7 @@ pub(crate) struct CreateOptions {
     /// An event type to subscribe to, such as order.paid or 'order.*'; may be repeated
     #[arg(long = "event", value_name = "TYPE", conflicts_with = "file")]
     events: Vec<String>,
-    /// A JSON file with the whole endpoint; - for standard input
+    /// A JSON or YAML file with the whole endpoint; - for standard input
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -107,7 +107,7 @@ pub(crate) struct CreateOptions {
 pub(crate) struct UpdateOptions {
     #[command(flatten)]
     one: One,
-    /// A JSON file; - for standard input
+    /// A JSON or YAML file; - for standard input
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 }

@@ -22,7 +22,7 @@ use crate::terminal::output;
 pub(crate) struct Which {
     /// The trigger's id
     id: Option<Uuid>,
-    /// A new trigger as a JSON file; - for standard input
+    /// A new trigger as a JSON or YAML file; - for standard input
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -34,7 +34,7 @@ struct WhichEvent {
     /// The event's id
     #[arg(long, value_name = "UUID")]
     event: Option<EventId>,
-    /// A JSON file with the payload of a test event
+    /// A JSON or YAML file with the payload of a test event
     #[arg(long, value_name = "FILE")]
     event_file: Option<PathBuf>,
 }
@@ -82,7 +82,7 @@ pub(crate) struct TestOptions {
     /// Run only this action
     #[arg(long, value_name = "UUID")]
     action: Option<Uuid>,
-    /// A JSON file with the payload of a test event
+    /// A JSON or YAML file with the payload of a test event
     #[arg(long, value_name = "FILE")]
     event_file: Option<PathBuf>,
 }
