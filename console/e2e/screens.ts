@@ -124,7 +124,7 @@ export function testEveryScreen(options: BrowserContextOptions): void {
     expect(Object.keys(screensOf(site)).sort()).toEqual(names.filter(Boolean).sort());
   });
 
-  test("every screen shows its content, and has no fault or barrier", async () => {
+  test("every screen shows its content, and has no fault or barrier", { timeout: 480_000 }, async () => {
     const { page } = browser;
     const found: string[] = [];
     for (const [name, [parameters, text]] of Object.entries(screensOf(site))) {

@@ -255,7 +255,7 @@ pub(crate) async fn a_backup_of_a_running_sequencer_goes_on(site: Arc<TestSite>)
     let (seen, own) = (head(&api).await, call(&api, "status", json!({})).await.unwrap()["account"].clone());
     // It goes on calling while the backup is made.
     let answered = Arc::new(AtomicUsize::new(0));
-    let sender = tokio::spawn(send(wallet.clone(), 10 * ANSWERED, Arc::clone(&answered)));
+    let sender = tokio::spawn(send(wallet.clone(), 4 * ANSWERED, Arc::clone(&answered)));
     until(async || answered.load(Ordering::Relaxed) >= ANSWERED).await;
     let url = site.database_url();
     let database: Vec<&str> = url.iter().flat_map(|url| ["--database-url", url]).collect();

@@ -22,7 +22,7 @@ const PAGE: &str = "#/agent?id=crasher";
 
 /// Goes from an answer to its conversation.
 const FOLLOW: &str = "[...document.querySelectorAll('main a')]
-    .find((one) => one.textContent === 'The conversation').click()";
+    .find((one) => one.textContent === 'View conversation').click()";
 
 /// Asks the agent something on its page, and waits for what the page shows then.
 async fn ask(browser: &mut Browser, content: &Value, shown: &str) {

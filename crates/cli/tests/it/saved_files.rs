@@ -69,7 +69,7 @@ pub(crate) async fn triggers_and_schemas_can_be_yaml(site: Arc<TestSite>) {
     let error = person.types("triggers create -f wrong.yaml").await.stderr;
     assert!(error.contains("actions[0].action_type") && error.contains("wrong.yaml, line 6"), "{error}");
     site.write("schema.yml", "type: object\nrequired: [total]\n");
-    person.asks("schemas put order schema.yml").await;
+    person.asks("schemas create --event-type order schema.yml").await;
 }
 
 pub(crate) async fn settings_can_be_json_and_have_empty_sections(site: Arc<TestSite>) {
