@@ -326,7 +326,7 @@ pub(crate) async fn a_casper_contracts_message_fires_a_trigger(site: Arc<TestSit
     let api = node.api().and("x-organization-id", &TenantId::random().to_string());
     let refused = api.post("/api/v1/triggers", trigger(condition("topic", "events"))).await;
     refused.refused(400, "INVALID_TRIGGER");
-    assert!(refused.text.contains("is `topics` meant?"), "{}", refused.text);
+    assert!(refused.text.contains("did you mean `topics`?"), "{}", refused.text);
     let made = api.post("/api/v1/triggers", trigger(condition("topics", "events"))).await;
     assert_eq!(made.status, 201, "{}", made.text);
     casper.has.send_replace(EVENTS);
