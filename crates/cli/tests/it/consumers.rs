@@ -162,7 +162,7 @@ pub(crate) async fn a_person_reads_through_a_consumer(site: Arc<TestSite>) {
     let ack = format!("ack paid {} 4", batch["token"].as_str().unwrap());
     assert_eq!(asks(&ack).await["lag_events"], 0);
     let nothing = person.types(&format!("consumers next paid --tenant {tenant}")).await;
-    assert!(nothing.must(1).stderr.contains("the filters yet: order.paid; --wait"), "{nothing:?}");
+    assert!(nothing.must(1).stderr.contains("the filters yet: order.paid; use --wait"), "{nothing:?}");
     assert_eq!(asks("reset paid --to 2").await["lag_events"], 3);
     assert_eq!(numbers(&asks("next paid").await), [4]);
     let held = person.types(&format!("consumers next paid --tenant {tenant}")).await;
