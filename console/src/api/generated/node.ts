@@ -3349,6 +3349,9 @@ export interface components {
     DeliveryRequest: {
       body?: string | null;
       error?: string | null;
+      headers: {
+        [key: string]: string;
+      };
       method?: string | null;
       note: string;
       reconstructed: boolean;

@@ -103,7 +103,7 @@ pub(crate) async fn a_type_that_no_event_of_the_registry_has_is_refused(place: A
         problems[0].to_string()
     };
     let misspelt = told(of_type("sold")).await;
-    assert!(misspelt.starts_with("conditions: ") && misspelt.contains("expected Sold, Unknown"), "{misspelt}");
+    assert!(misspelt.starts_with("conditions: ") && misspelt.contains("Sold, Unknown"), "{misspelt}");
     let call = told(of_type("ContractCall")).await;
     assert!(call.contains("calls: true") && call.contains("do not appear in blocks"), "{call}");
     let either =

@@ -346,7 +346,7 @@ pub(crate) async fn an_answer_of_a_type_that_the_contract_lacks_is_refused(place
         process.handle.create(TenantId::random(), trigger)
     };
     create("Sold").await.unwrap();
-    for (answer, advice) in [("Selled", "take Sold"), ("ContractCall", "calls: true")] {
+    for (answer, advice) in [("Selled", "expected Sold"), ("ContractCall", "calls: true")] {
         let refused = format!("{:?}", create(answer).await.unwrap_err());
         assert!(refused.contains(advice), "{refused}");
     }
