@@ -53,7 +53,9 @@ class ChainClient:
         self._url, self._timeout, self._opener = url, timeout, _opener(url)
         self._headers = {"Content-Type": "application/json", **({"X-API-Key": api_key.strip()} if api_key else {})}
 
-    def send(self, wallet: Wallet, action: Action, *, gas_limit: int | None = None, gas_price: int | None = None) -> dict[str, Any]:
+    def send(
+        self, wallet: Wallet, action: Action, *, gas_limit: int | None = None, gas_price: int | None = None
+    ) -> dict[str, Any]:
         """Executes an action as its own transaction, and returns the final receipt. Raises `ChainError` if it fails."""
         status, backoff = self._read("status"), _Backoff(self._timeout)
         gas = min(status["gasLimit"], _CALL_GAS + _BYTE_GAS * len(action.encoded)) if gas_limit is None else gas_limit
