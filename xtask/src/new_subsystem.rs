@@ -43,7 +43,7 @@ const REGISTRATIONS: &[(&str, &str)] = &[
         "crates/cli/src/main.rs",
         "    /// Count the events of each type\n    #[command(subcommand)]\n    Census(census::Command),\n",
     ),
-    ("crates/cli/src/main.rs", "    \"census\",\n"),
+    ("crates/cli/src/terminal/groups.rs", " \"census\","),
     ("crates/cli/src/main.rs", "        Command::Census(what) => block_on(census::run(&context, what)),\n"),
     ("xtask/src/tidy/edges.rs", "const CENSUS: &str = \"bowline-census\";\n"),
     (
@@ -194,6 +194,7 @@ mod tests {
         let measure = [
             "Cargo.toml",
             "crates/cli/src/main.rs",
+            "crates/cli/src/terminal/groups.rs",
             "crates/node/Cargo.toml",
             "crates/node/src/config/mod.rs",
             "crates/node/src/parts.rs",

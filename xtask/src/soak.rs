@@ -73,7 +73,7 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 10] = [
+const TARGETS: [&str; 11] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -84,6 +84,7 @@ const TARGETS: [&str; 10] = [
     "header",
     "metering",
     "transaction",
+    "user_file",
 ];
 /// Bytes of an input, at most.
 const INPUT_BYTES_MAX: u32 = 32_768;
