@@ -40,9 +40,9 @@ pub(crate) async fn concurrent_commands_with_one_key_are_separate_transactions(s
     person.asks("chain keys create shared").await;
     person.asks("chain faucet shared").await;
     let command = format!("chain call {COUNTER} increment --from shared");
-    let receipts = join_all((0..16).map(|_| person.asks(&command))).await;
+    let receipts = join_all((0..64).map(|_| person.asks(&command))).await;
     let hashes: HashSet<&str> = receipts.iter().map(|receipt| receipt["hash"].as_str().unwrap()).collect();
-    assert_eq!((hashes.len(), count(&node.api()).await), (16, 16));
+    assert_eq!((hashes.len(), count(&node.api()).await), (64, 64));
 }
 
 pub(crate) async fn dropped_transactions_report_their_reason_across_a_restart(site: Arc<TestSite>) {
