@@ -58,6 +58,11 @@ impl FieldFilter {
     pub fn holds(&self, text_of: impl Fn(&str) -> Option<String>) -> bool {
         self.0.iter().all(|condition| text_of(&condition.field).is_some_and(|text| condition.holds(&text)))
     }
+
+    /// The fields that the conditions read.
+    pub fn fields(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|condition| condition.field.as_str())
+    }
 }
 
 impl FromStr for FieldFilter {
@@ -78,28 +83,49 @@ impl Condition {
         let (sign, operator) = OPERATORS.into_iter().find(|(sign, _)| rest.starts_with(*sign))?;
         let field = field.trim();
         let value = rest.strip_prefix(sign)?.trim();
-        (!field.is_empty()).then(|| Self { field: field.to_owned(), operator, value: value.to_owned() })
+        // In `a>5;b=1` the bound would swallow the second condition and compare as text.
+        let is_run_on = sign.starts_with(['<', '>'])
+            && value
+                .split_once([';', '&', '|', ' '])
+                .is_some_and(|(_, more)| more.contains(['<', '>', '=', '~']));
+        (!field.is_empty() && !is_run_on && !rest.starts_with("<>")).then(|| Self {
+            field: field.to_owned(),
+            operator,
+            value: value.to_owned(),
+        })
     }
 
     fn holds(&self, text: &str) -> bool {
         let order = || compare(text, &self.value);
         match self.operator {
-            Operator::Equal => order().is_eq(),
-            Operator::NotEqual => order().is_ne(),
-            Operator::Less => order().is_lt(),
-            Operator::LessOrEqual => order().is_le(),
-            Operator::Greater => order().is_gt(),
-            Operator::GreaterOrEqual => order().is_ge(),
+            Operator::Equal => are_equal(text, &self.value),
+            Operator::NotEqual => !are_equal(text, &self.value),
+            Operator::Less => order().is_some_and(Ordering::is_lt),
+            Operator::LessOrEqual => order().is_some_and(Ordering::is_le),
+            Operator::Greater => order().is_some_and(Ordering::is_gt),
+            Operator::GreaterOrEqual => order().is_some_and(Ordering::is_ge),
             Operator::Contains => text.to_lowercase().contains(&self.value.to_lowercase()),
         }
     }
 }
 
-/// The order of two numbers, or else of two texts.
-fn compare(left: &str, right: &str) -> Ordering {
-    match (Decimal::parse(left), Decimal::parse(right)) {
-        (Some(left), Some(right)) => left.compare(&right),
-        _ => left.cmp(right),
+/// An exponent needs its sign here, as JSON output has it, because `0e12` and `0e34` may be hexadecimal IDs.
+fn are_equal(text: &str, value: &str) -> bool {
+    let is_number = Decimal::parse(text).is_some() || text.contains("e-") || text.contains("e+");
+    let may_be_id = value.contains(['e', 'E']) && value.bytes().all(|byte| byte.is_ascii_hexdigit());
+    text == value || (is_number && !may_be_id && compare(text, value).is_some_and(Ordering::is_eq))
+}
+
+/// The order of two numbers, or else of two texts. A word such as `null` has no order against a number; a date has one against a year.
+fn compare(text: &str, bound: &str) -> Option<Ordering> {
+    if let (Some(number), Some(bound)) = (Decimal::parse(text), Decimal::parse(bound)) {
+        return Some(number.compare(&bound));
+    }
+    let float = |text: &str| text.parse::<f64>().ok().filter(|number| number.is_finite());
+    match (float(text), float(bound)) {
+        (Some(number), Some(bound)) => number.partial_cmp(&bound),
+        (None, Some(_)) if !text.starts_with(|first: char| first.is_ascii_digit()) => None,
+        _ => Some(text.cmp(bound)),
     }
 }
 
@@ -168,6 +194,32 @@ mod tests {
         for (filter, value) in [("a.b<50", "50"), ("a.b=1", "1x"), ("c!=1", "2"), ("a.b>=1,a.b<=3", "4")] {
             assert!(!holds(filter, value), "{filter} of {value}");
         }
+    }
+
+    #[test]
+    fn exponents_compare_as_numbers_and_hexadecimal_ids_do_not() {
+        for (filter, value) in
+            [("a.b<0.001", "1e-7"), ("a.b>9", "1e+21"), ("a.b<1e3", "20"), ("a.b=0.0000001", "1e-7")]
+        {
+            assert!(holds(filter, value), "{filter} of {value}");
+        }
+        assert!(!holds("a.b=0e12", "0e34"));
+    }
+
+    #[test]
+    fn a_word_is_neither_above_nor_below_a_number() {
+        for value in ["null", "true", "n/a", "", "[9]", "inf"] {
+            assert!(!holds("a.b>5", value) && !holds("a.b<=5", value) && holds("a.b!=5", value), "{value}");
+        }
+        assert!(holds("a.b>=2025", "2025-06-01"));
+    }
+
+    #[test]
+    fn a_wrong_separator_is_an_error() {
+        for text in ["amount>5;id=o1", "amount>5 and amount<9", "amount<=5&note~x", "amount<>5"] {
+            assert!(text.parse::<FieldFilter>().is_err(), "{text}");
+        }
+        assert!(holds("a.b=/x?y=1&z=2", "/x?y=1&z=2") && holds("a.b>YQ==", "Yg=="));
     }
 
     #[test]
