@@ -233,3 +233,27 @@ async fn a_rollback_under_a_running_bridge_starts_a_new_term() {
     running.until_done(&rig).await;
     assert_eq!(rig.payments(), [700, 5]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuilt_or_restored_outbox_repeats_no_payment() {
+    let rig = Rig::start(100, 10_000).await;
+    let balance = || rig.simulator.balance(&url("bob.acme/tokens")).unwrap();
+    let (from, to) = (address("accumen.acme/tokens"), address("bob.acme/tokens"));
+    let payment = [BridgeOperation::SendTokens { contract: address("counter.acme"), from, to, amount: 1 }];
+    // Starts on a file with these bytes, pays in three new blocks, and returns the file.
+    let pay = async |bytes: &[u8]| {
+        let (dir, before) = (TempDir::new().unwrap(), balance());
+        let file = dir.path().join("bridge.redb");
+        std::fs::write(&file, bytes).unwrap();
+        (0..3).for_each(|_| rig.blocks.add(&[&payment]));
+        let running = rig.run(&rig.config(), dir.path()).await;
+        running.until_done(&rig).await;
+        assert_eq!(balance(), before + 3);
+        let bytes = std::fs::read(file).unwrap();
+        running.kill().await;
+        bytes
+    };
+    let backup = pay(&[]).await;
+    pay(b"damaged").await;
+    pay(&backup).await;
+}
