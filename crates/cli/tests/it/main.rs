@@ -183,6 +183,7 @@ on_both! {
     }
     schema_changes {
         a_node_runs_on_the_expanded_schema_of_the_next_release,
+        a_rolled_back_database_can_be_upgraded_again,
     }
     stalled_work {
         due_jobs_are_reported_despite_recent_successes,
