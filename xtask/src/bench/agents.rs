@@ -234,11 +234,11 @@ mod tests {
         };
         let text = markdown(" --quick", &measured, &measured.judged()).unwrap();
         for row in [
-            "| messages between agents, in memory | 310000.0 a second | at least 300000 | holds |",
+            "| messages between agents, in memory | 310000.0 a second | at least 300000 | met |",
             "| messages of clients, durable at least once | 59000.0 a second | at least 60000 | missed |",
             "| routing at half load, p99 | 900.0 µs | at most 500 | missed |",
-            "| lost in a burst | 0.0 messages | at most 0 | holds |",
-            "| growth of the node's memory in 60 s of half load | 5.0 % | at most 10 | holds |",
+            "| lost in a burst | 0.0 messages | at most 0 | met |",
+            "| growth of the node's memory in 60 s of half load | 5.0 % | at most 10 | met |",
             "| NATS 2.9.10, to a subscriber, in memory | 1000000 a second |",
         ] {
             assert!(text.contains(row), "{row} in {text}");

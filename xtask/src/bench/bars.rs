@@ -38,11 +38,11 @@ pub(super) fn all_hold(judged: &[Judged]) -> bool {
 
 /// Adds the table of the figures.
 pub(super) fn write(text: &mut String, judged: &[Judged]) -> fmt::Result {
-    text.push_str("| what | figure | bar | |\n|---|---:|---:|---|\n");
+    text.push_str("| Measurement | Result | Target | |\n|---|---:|---:|---|\n");
     for judged in judged {
         let Judged { what, found, unit, bar, is_rate } = judged;
         let bound = if *is_rate { "at least" } else { "at most" };
-        let verdict = if judged.holds() { "holds" } else { "missed" };
+        let verdict = if judged.holds() { "met" } else { "missed" };
         writeln!(text, "| {what} | {found:.1} {unit} | {bound} {bar} | {verdict} |")?;
     }
     Ok(())

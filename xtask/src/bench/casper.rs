@@ -110,10 +110,10 @@ mod tests {
         let found: Measured = serde_json::from_str(found).unwrap();
         let text = markdown(" --quick", &found, &found.judged()).unwrap();
         for row in [
-            "| events in | 6100.0 a second | at least 5000 | holds |",
-            "| growth of the node's memory in their second half | 5.0 % | at most 10 | holds |",
+            "| events in | 6100.0 a second | at least 5000 | met |",
+            "| growth of the node's memory in their second half | 5.0 % | at most 10 | met |",
             "| cached JSON-RPC answers | 9000.0 a second | at least 10000 | missed |",
-            "| slowdown of the line by 200 events a second beside it | 5.0 % | at most 10 | holds |",
+            "| slowdown of the line by 200 events a second beside it | 5.0 % | at most 10 | met |",
             "| memory after the last event | 420.0 MiB |",
         ] {
             assert!(text.contains(row), "{row} in {text}");

@@ -277,10 +277,10 @@ mod tests {
         };
         let text = markdown(" --quick", &measured, &measured.judged()).unwrap();
         for row in [
-            "| signed calls of one counter | 6000.5 a second | at least 5000 | holds |",
+            "| signed calls of one counter | 6000.5 a second | at least 5000 | met |",
             "| signed transfers of an ERC-20 token | 2999.0 a second | at least 3000 | missed |",
-            "| submission to receipt at half load, p95 | 1.2 block times | at most 1.3 | holds |",
-            "| a follower that catches up | 2.3 times the sequencer's rate | at least 2 | holds |",
+            "| submission to receipt at half load, p95 | 1.2 block times | at most 1.3 | met |",
+            "| a follower that catches up | 2.3 times the sequencer's rate | at least 2 | met |",
             "| its lag at half load | 2.0 blocks | at most 1 | missed |",
             "| `revm` alone on one thread, calls of a counter in EVM code, in memory | not measured |",
             "| growth of a node's memory in the second half of 8 calls | 20.0 % | at most 10 | missed |",

@@ -125,20 +125,25 @@ fn targets(cluster: &Clustered, etcd: &Replicated) -> Vec<Judged> {
     let (ours, puts) = (&cluster.writes.rates, etcd.rates.single_per_sec);
     vec![
         Judged::at_least(
-            "Single messages, of etcd's single puts",
+            "Single messages, relative to etcd's single puts",
             100.0 * ours.single_per_sec / puts,
             "%",
             100.0,
         ),
         Judged::at_least(
-            "Messages in batches, of etcd's single puts",
+            "Messages in batches, relative to etcd's single puts",
             100.0 * ours.batched_per_sec / puts,
             "%",
             300.0,
         ),
-        Judged::at_most("p99 at half load, of etcd's", 100.0 * ours.p99_ms / etcd.rates.p99_ms, "%", 150.0),
         Judged::at_most(
-            "Write pause after killing the leader, of etcd's",
+            "p99 at half load, relative to etcd's",
+            100.0 * ours.p99_ms / etcd.rates.p99_ms,
+            "%",
+            150.0,
+        ),
+        Judged::at_most(
+            "Write pause after killing the leader, relative to etcd's",
             100.0 * cluster.writes.pause_ms / etcd.pause_ms,
             "%",
             150.0,

@@ -17,7 +17,7 @@ const PAGE: Page = Page {
     text: include_str!("../../../../../docs/runbooks/anchors.md"),
     not_run_max: 0,
     run_min: 24,
-    incidents: &["Anchoring has failed", "Empty account", "What such a service asks and tells"],
+    incidents: &["Anchoring has failed", "Empty account", "Polling and reporting anchors"],
 };
 
 /// Settings that make a test quick, and are none of the page's.
@@ -113,8 +113,8 @@ impl Shift {
                 let other = chain.deploy().await.to_lowercase();
                 self.knows("<other-contract>", &other);
             }
-            "An anchoring service elsewhere" => until(async || is_done(&status().await)).await,
-            "What such a service asks and tells" => self.commits(api, "<waiting-batch>").await,
+            "External anchoring services" => until(async || is_done(&status().await)).await,
+            "Polling and reporting anchors" => self.commits(api, "<waiting-batch>").await,
             _ => {}
         }
     }
