@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::exit::{Exit, Failure, Outcome, located};
 use crate::terminal::output;
 
 /// `bowline schemas`.
@@ -182,7 +182,9 @@ async fn put(context: &Context, options: PutOptions) -> Outcome {
     });
     let call =
         Call::post(&SCHEMAS, &With { more: body, name: "schemaJson", value: json_of(&options.file)? })?;
-    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    let Some(text) = context.call(&call).await.map_err(located(Some(&options.file)))? else {
+        return Ok(Exit::Done);
+    };
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);

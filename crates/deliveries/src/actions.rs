@@ -228,7 +228,8 @@ impl Actions {
             "mcp" => McpAction::parse(config, names, http, self.programs.as_ref()).map(Kind::Mcp),
             "nats" => NatsAction::parse(config, names, http).map(Kind::Nats),
             _ => {
-                let problem = format!("must be one of {}", ACTION_TYPES.join(", "));
+                let problem =
+                    format!("must be one of {} (or, in a trigger, endpoint)", ACTION_TYPES.join(", "));
                 Err(vec![FieldProblem::new("action_type", problem)])
             }
         }

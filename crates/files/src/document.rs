@@ -6,7 +6,7 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use bowline_types::LiteralValue;
+use bowline_types::{LiteralValue, describe_mismatch};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -98,8 +98,9 @@ impl Document {
                 serde_json::from_str(&self.text).map_err(|error| format!("invalid JSON: {error}"))
             }
             Format::Yaml if self.text.trim().is_empty() => return Ok(Value::Null),
-            Format::Yaml => serde_saphyr::from_str_with_options(&self.text, options)
-                .map_err(|error| format!("invalid YAML: {error}")),
+            Format::Yaml => serde_saphyr::from_str_with_options(&self.text, options).map_err(|error| {
+                format!("invalid YAML: {}", error.render_with_formatter(&serde_saphyr::UserMessageFormatter))
+            }),
             Format::Toml => toml::from_str(&self.text).map_err(|error| {
                 format!(
                     "invalid TOML: {}{}",
@@ -108,7 +109,15 @@ impl Document {
                 )
             }),
         };
-        parsed.map(|LiteralValue(value)| value).map_err(|problem| self.error(problem))
+        parsed.map(|LiteralValue(value)| value).map_err(|problem| {
+            // Windows paths and regular expressions are the usual cause.
+            let hint = if problem.contains("escape") {
+                r"; inside double quotes, write a backslash as \\"
+            } else {
+                ""
+            };
+            self.error(format!("{problem}{hint}"))
+        })
     }
 
     /// The content as JSON. JSON stays as it was written, with every digit of its numbers.
@@ -131,7 +140,7 @@ impl Document {
         bowline_types::check_json(json.as_bytes()).map_err(|error| self.error(error))?;
         serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(&json)).map_err(|error| {
             // The parser's position is one in the converted text.
-            let (field, message) = (error.path().to_string(), error.inner().to_string());
+            let (field, message) = (error.path().to_string(), describe_mismatch(&error.inner().to_string()));
             let problem = message.rsplit_once(" at line ").map_or(message.as_str(), |(problem, _)| problem);
             match field.as_str() {
                 "." => self.error(problem),
@@ -140,14 +149,14 @@ impl Document {
         })
     }
 
-    /// Appends the file and the line of the first field that `message` names as `` `name` ``, `name:` or `a.b[0]`.
+    /// Appends the file and the line of the first field that `message` names as `` `name` ``, `name:`, `a.b[0]` or `/a/b/0:`.
     pub fn locate(&self, message: &str) -> String {
         let mut fields = message.split_whitespace().filter(|word| word.contains(['`', ':', '.', '[', '_']));
         let file = self.path.display().to_string();
         let line = fields.find_map(|word| {
-            Some(word.trim_matches(['`', ':', ';', ',', '(', ')']))
-                .filter(|word| *word != file)
-                .and_then(|word| self.line_of(word))
+            Some(word.trim_matches(['`', ':', ';', ',', '(', ')'])).filter(|word| *word != file).and_then(
+                |word| self.line_of(word).or_else(|| self.line_of(&position::path_of_pointer(word)?)),
+            )
         });
         match line {
             Some(line) if message.contains(&file) => format!("{message} (line {line})"),

@@ -28,6 +28,15 @@ pub(crate) fn line_of(text: &str, format: Format, path: &str) -> Option<usize> {
     is_found.get().then_some(line)
 }
 
+/// Converts a JSON Pointer such as `/actions/0/url` to a path.
+pub(crate) fn path_of_pointer(pointer: &str) -> Option<String> {
+    let steps = pointer.strip_prefix('/')?.split('/').map(|step| match step.parse::<usize>() {
+        Ok(index) => format!("[{index}]"),
+        Err(_) => format!(".{}", step.replace("~1", "/").replace("~0", "~")),
+    });
+    Some(steps.collect::<String>().trim_start_matches('.').to_owned())
+}
+
 pub(crate) fn of_toml_error(text: &str, error: &toml::de::Error) -> Option<usize> {
     Some(text.get(..error.span()?.start)?.split('\n').count())
 }

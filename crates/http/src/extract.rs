@@ -339,7 +339,10 @@ pub fn refused_json<'de, T: Deserialize<'de>>(body: &'de [u8], error: &serde_jso
     let mut json = serde_json::Deserializer::from_slice(body);
     let placed = serde_path_to_error::deserialize::<_, T>(&mut json).err();
     let problem = placed.map_or_else(|| error.to_string(), |placed| placed.to_string());
-    ApiError::new(Code::InvalidRequestBody, format!("the body: {problem}"))
+    ApiError::new(
+        Code::InvalidRequestBody,
+        format!("the body: {}", bowline_types::describe_mismatch(&problem)),
+    )
 }
 
 /// A stored JSON text for an answer, as it is; as a text if it is no JSON. No values are made of it: they may take many times as

@@ -11,6 +11,7 @@ mod field_filter;
 mod ids;
 mod json;
 mod limits;
+mod mismatch;
 mod secret;
 mod share;
 mod source;
@@ -31,6 +32,7 @@ pub use json::{
     JSON_TREE_BYTES_MAX, JsonUnfit, LiteralValue, check_json, json_tree_bytes, json_value, parse_foreign,
 };
 pub use limits::Limits;
+pub use mismatch::describe_mismatch;
 pub use secret::Secret;
 pub use share::share_max;
 pub use source::{ParseSourceError, SourceName};

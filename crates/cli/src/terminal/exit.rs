@@ -115,6 +115,14 @@ impl From<Exit> for ExitCode {
     }
 }
 
+/// Adds the line of the field that the server rejected. A pipe cannot be read again.
+pub(crate) fn located(path: Option<&std::path::Path>) -> impl FnOnce(Failure) -> Failure {
+    move |failure| match path.filter(|path| path.is_file()).map(bowline_files::Document::read) {
+        Some(Ok(document)) => Failure { cause: document.locate(&failure.cause), ..failure },
+        _ => failure,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

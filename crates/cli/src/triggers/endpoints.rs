@@ -12,10 +12,10 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::OrganizationArgs;
-use super::rules::{call_for_one, located, with_file};
+use super::rules::{call_for_one, with_file};
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::exit::{Exit, Failure, Outcome, located};
 use crate::terminal::output;
 
 const PATH: [&str; 3] = ["api", "v1", "endpoints"];

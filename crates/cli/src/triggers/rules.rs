@@ -101,14 +101,6 @@ pub(super) fn with_file(
     Ok(if document.is_plain_json() { call.shown_as_file(path) } else { call })
 }
 
-/// Adds the line of the field that the server rejected. A pipe cannot be read again.
-pub(super) fn located(path: Option<&Path>) -> impl FnOnce(Failure) -> Failure {
-    move |failure| match path.filter(|path| path.is_file()).map(Document::read) {
-        Some(Ok(document)) => Failure { cause: document.locate(&failure.cause), ..failure },
-        _ => failure,
-    }
-}
-
 /// Makes a call that needs an organization. An administrator's key has none, so the remembered tenant is used; it is
 /// made on first use.
 pub(super) async fn call_for_one(

@@ -131,7 +131,12 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
                 ExportError::BadHeader { .. } | ExportError::NewerFormat { .. } => Exit::Usage,
                 _ => Exit::No,
             };
-            Err(Failure::new(exit, error.to_string()).next(remedy(&error)))
+            let file = if is_stdin(&options.file) {
+                String::new()
+            } else {
+                format!(" (in {})", options.file.display())
+            };
+            Err(Failure::new(exit, format!("{error}{file}")).next(remedy(&error)))
         }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) async fn a_resaved_export_verifies_and_imports(site: Arc<TestSite>) {
         assert_eq!(person.asks("import saved.ndjson").await["replayed"], 1);
     }
     site.write("saved.ndjson", utf16(&text.replace("Zürich", "Bern")));
-    person.types("verify export saved.ndjson").await.must(1);
+    assert!(person.types("verify export saved.ndjson").await.must(1).stderr.contains("saved.ndjson"));
 }
 
 pub(crate) async fn append_reports_what_it_drops_and_csv_has_no_formulas(site: Arc<TestSite>) {
@@ -51,6 +51,10 @@ pub(crate) async fn append_reports_what_it_drops_and_csv_has_no_formulas(site: A
         person.types("events query --csv note,sum").await.must(0).stdout.matches(",'=1+1,-5\n").count(),
         3
     );
+    let misspelled = person.types("events query --csv note,summ --bom").await;
+    assert!(misspelled.must(0).stdout.starts_with("\u{feff}sequence_number,"), "{misspelled:?}");
+    assert!(misspelled.stderr.contains("`summ`") && !misspelled.stderr.contains("`note`"), "{misspelled:?}");
+    assert!(person.types("events query --where summ=1").await.must(0).stderr.contains("`summ`"));
     site.write("array.json", "[\n{}\n]\n");
     let error = person.types("append array.json").await.stderr;
     assert!(error.contains("array.json: line 1") && error.contains("one object per line"), "{error}");
@@ -70,6 +74,9 @@ pub(crate) async fn triggers_and_schemas_can_be_yaml(site: Arc<TestSite>) {
     assert!(error.contains("actions[0].action_type") && error.contains("wrong.yaml, line 6"), "{error}");
     site.write("schema.yml", "type: object\nrequired: [total]\n");
     person.asks("schemas create --event-type order schema.yml").await;
+    site.write("wrong.yml", "type: object\nproperties:\n  total:\n    type: nubmer\n");
+    let error = person.types("schemas create --event-type refund wrong.yml").await.stderr;
+    assert!(error.contains("wrong.yml, line 4"), "{error}");
 }
 
 pub(crate) async fn settings_can_be_json_and_have_empty_sections(site: Arc<TestSite>) {

@@ -56,8 +56,24 @@ fn every_format_and_saved_form_has_the_same_value_and_positions() {
                 document.locate("steps[1].url: missing"),
                 format!("steps[1].url: missing ({name}, line 5)")
             );
+            assert_eq!(document.locate("/steps/1/size: bad"), format!("/steps/1/size: bad ({name}, line 5)"));
             assert_eq!(document.locate("no `such` name"), "no `such` name");
         }
+    }
+}
+
+#[test]
+fn common_mistakes_are_explained_in_the_terms_of_the_file() {
+    for (name, text, expected) in [
+        ("a.yaml", "port: 1\nport: 2", "`port` is not allowed"),
+        ("a.yaml", r#"path: "C:\data""#, "write a backslash as"),
+        ("a.json", r#"{"path": "C:\data"}"#, "write a backslash as"),
+        ("a.toml", r#"path = "C:\data""#, "write a backslash as"),
+        ("a.yaml", "port: 70000", "expected an integer from 0 to 65535 at line 1"),
+    ] {
+        let problem =
+            document(name, text).parse::<std::collections::HashMap<String, u16>>().unwrap_err().problem;
+        assert!(problem.contains(expected), "{problem}");
     }
 }
 

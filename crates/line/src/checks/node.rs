@@ -438,7 +438,7 @@ pub(super) fn exposure(facts: &LineFacts) -> Finding {
     } else if !listen.loopback {
         Finding::warn(
             "the node is reachable from other machines; unless api.tls is set, keys and events cross the network without TLS",
-            "set HOST=127.0.0.1 and put the node behind a TLS proxy",
+            "set api.tls, or set HOST=127.0.0.1 and put the node behind a TLS proxy",
         )
     } else if listen.auth == Authentication::Disabled {
         Finding::warn(

@@ -241,7 +241,11 @@ fn usable(mut tree: Value, faults: &mut Vec<ConfigError>) -> Config {
         };
         let path = error.path().to_string();
         let is_out = take_out(&mut tree, &path);
-        faults.push(ConfigError::Value { path, from: String::new(), problem: error.inner().to_string() });
+        faults.push(ConfigError::Value {
+            path,
+            from: String::new(),
+            problem: bowline_types::describe_mismatch(&error.inner().to_string()),
+        });
         if !is_out {
             return Config::default();
         }

@@ -25,7 +25,7 @@ impl Config {
         let original = Original::read(tables).map_err(|error| ConfigError::Value {
             path: error.path().to_string(),
             from: format!(" (from {})", file.display()),
-            problem: error.inner().to_string(),
+            problem: bowline_types::describe_mismatch(&error.inner().to_string()),
         })?;
         let mut config = Self::load(None)?;
         config.casper = original.config;

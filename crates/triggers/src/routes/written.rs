@@ -107,7 +107,7 @@ fn misplaced_list(fields: &Map<String, Value>) -> Option<String> {
 }
 
 fn refused(error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
-    let problem = error.inner().to_string();
+    let problem = bowline_types::describe_mismatch(&error.inner().to_string());
     let path = error.path().to_string();
     let place = if path == "." { String::new() } else { path };
     // Of a field that is missing or unknown the path names the parent, and the text the field.

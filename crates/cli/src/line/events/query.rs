@@ -2,7 +2,7 @@
 //!
 //! It reads the stream page by page and filters here, so its cost grows with the range that is read and not with the result.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bowline_client::answers::{self, Event, RawPage};
 use bowline_client::{Call, Client};
@@ -63,6 +63,9 @@ pub(crate) struct Options {
     /// Print CSV with these payload fields as additional columns
     #[arg(long, value_name = "FIELDS", value_delimiter = ',')]
     csv: Option<Vec<String>>,
+    /// Start the CSV with a byte order mark, which Excel needs to recognize UTF-8
+    #[arg(long, requires = "csv")]
+    bom: bool,
 }
 
 /// A time interval, in UTC.
@@ -159,14 +162,28 @@ struct Results<'o> {
     counts: BTreeMap<Timestamp, u64>,
     /// The span of each counted event of a chain, which may be taken back.
     spans: HashMap<EventId, Timestamp>,
+    /// The fields of `--where` and `--csv` that no event has had so far. `None` before the first event.
+    unseen_fields: Option<BTreeSet<&'o str>>,
 }
 
 impl<'o> Results<'o> {
     fn new(options: &'o Options, is_json: bool) -> Self {
-        Self { options, is_json, printed: 0, counts: BTreeMap::new(), spans: HashMap::new() }
+        Self {
+            options,
+            is_json,
+            printed: 0,
+            counts: BTreeMap::new(),
+            spans: HashMap::new(),
+            unseen_fields: None,
+        }
     }
 
     fn take(&mut self, found: Found<'_>) -> Result<(), Failure> {
+        let Options { filter, csv, .. } = self.options;
+        let columns = csv.iter().flatten().map(String::as_str).filter(|field| !field.is_empty());
+        self.unseen_fields
+            .get_or_insert_with(|| filter.iter().flat_map(FieldFilter::fields).chain(columns).collect())
+            .retain(|field| text_of(&found.payload, field).is_none());
         if let Some(span) = self.options.by {
             self.count(span, &found);
             return Ok(());
@@ -177,7 +194,8 @@ impl<'o> Results<'o> {
         self.printed += 1;
         if let Some(fields) = &self.options.csv {
             if self.printed == 1 {
-                output::line(&csv_row(COLUMNS.into_iter().chain(fields.iter().map(String::as_str))))?;
+                let names = csv_row(COLUMNS.into_iter().chain(fields.iter().map(String::as_str)));
+                output::line(&if self.options.bom { format!("\u{feff}{names}") } else { names })?;
             }
             let Found { event, payload, time, .. } = &found;
             let own = [
@@ -221,6 +239,9 @@ impl<'o> Results<'o> {
     }
 
     fn finish(self) -> Result<(), Failure> {
+        for field in self.unseen_fields.iter().flatten() {
+            output::talk(&format!("warning: no payload in this range has the field `{field}`"));
+        }
         let counts = self.counts.into_iter().filter(|(_, count)| *count > 0);
         match (self.options.by, self.is_json) {
             (None, _) if self.printed == 0 => output::talk("no matching events"),

@@ -220,6 +220,7 @@ fn refusal(path: &str, status: u16) -> String {
         401 | 403 => {
             format!("{path} returned {status}: pass an administrator's key with --api-key or BOWLINE_API_KEY")
         }
+        501 => format!("this node does not run the subsystem that serves {path}"),
         status => format!("{path} returned {status}"),
     }
 }

@@ -6,10 +6,10 @@ use bowline_client::{Call, answers};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{FileArgs, One, OrganizationArgs, PATH, call_for_one, located, show, with_file};
+use super::{FileArgs, One, OrganizationArgs, PATH, call_for_one, show, with_file};
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::exit::{Exit, Outcome, located};
 use crate::terminal::output;
 
 /// `bowline triggers create`.
