@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_deliveries::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
+use bowline_runtime::OpaqueArc;
 use bowline_types::{AgentId, Secret};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -48,7 +49,7 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls tools for agents; cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Tools(Arc<Inner>);
+pub(crate) struct Tools(OpaqueArc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -93,7 +94,7 @@ impl Tools {
         let runtime = Handle::try_current().map_err(|error| error.to_string())?;
         let (calls, stop, abort) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
         let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
-        Ok(Self(Arc::new(Inner { host, client, runtime, queue, secrets, calls, stop, abort })))
+        Ok(Self(OpaqueArc::new(Inner { host, client, runtime, queue, secrets, calls, stop, abort })))
     }
 
     pub(crate) fn secrets(&self) -> &ToolSecrets {

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
 
-use bowline_runtime::{Clock, compute};
+use bowline_runtime::{Clock, OpaqueArc, compute};
 use bowline_store::{LineStore, StoreError};
 use bowline_ves::SecretKey;
 use tokio::sync::watch;
@@ -50,9 +50,9 @@ pub(crate) struct Shared {
     pub(crate) store: Arc<dyn LineStore>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) ledger: Arc<Ledger>,
-    pub(crate) executor: Arc<Executor>,
+    pub(crate) executor: OpaqueArc<Arc<Executor>>,
     pub(crate) pool: Arc<Pool>,
-    pub(crate) peers: Peers,
+    pub(crate) peers: OpaqueArc<Peers>,
     pub(crate) progress: Progress,
     /// Held while a module is compiled for a transaction that is not in the pool yet.
     pub(crate) compiler_turn: Arc<tokio::sync::Mutex<()>>,
@@ -246,7 +246,7 @@ impl ChainHandle {
                 return Err(Refused { code, message });
             }
         }
-        let (executor, code) = (Arc::clone(&shared.executor), Arc::clone(code));
+        let (executor, code) = (shared.executor.clone(), Arc::clone(code));
         let next = shared.next_block(&shared.state().view());
         let rules = next
             .map_err(|fault| Refused { code: ChainCode::Unavailable, message: fault.to_string() })?

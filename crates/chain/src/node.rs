@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bowline_line::Handle as LineHandle;
 use bowline_projection::Leader;
-use bowline_runtime::{Shutdown, compute};
+use bowline_runtime::{OpaqueArc, Shutdown, compute};
 use bowline_types::ParseSourceError;
 use bowline_ves::SecretKey;
 use bowline_wasm::{Engine, EngineError, EngineSettings, Limits, Schedule};
@@ -140,11 +140,11 @@ impl ChainNode {
             progress.lack_up_to(tip.height);
         }
         let executor = Arc::new(executor);
-        let replay = Replay { state, executor: Arc::clone(&executor), chain: chain.clone(), rules };
+        let replay = Replay { state, executor: Arc::clone(&executor).into(), chain: chain.clone(), rules };
         let mut ledger = Ledger::new(blocks, replay, &dir, config.snapshots.clone());
         ledger.finalized = (config.min_followers > 0).then(tokio::sync::watch::Sender::default);
         let shared = Arc::new(Shared {
-            peers: Peers::new(peers, (chain.clone(), rules), config.sequencers.clone(), own),
+            peers: OpaqueArc::new(Peers::new(peers, (chain.clone(), rules), config.sequencers.clone(), own)),
             chain,
             rules,
             config: config.clone(),
@@ -152,7 +152,7 @@ impl ChainNode {
             store: Arc::clone(&line.store),
             clock: Arc::clone(&line.clock),
             ledger: Arc::new(ledger),
-            executor,
+            executor: OpaqueArc::new(executor),
             pool: Arc::new(pool),
             progress,
             compiler_turn: Arc::default(),

@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bowline_runtime::compute;
+use bowline_runtime::{OpaqueArc, compute};
 use tokio::task::JoinError;
 
 use crate::config::{Config, ExecutionConfig, WasmConfig};
@@ -137,7 +137,12 @@ impl Recheck {
         };
         let dir = self.dir.clone();
         let (state, _, executor) = compute(move || open(&config, dir, None)).await??;
-        Ok(Replay { state, executor: Arc::new(executor), chain: head.chain_id.clone(), rules: head.rules })
+        Ok(Replay {
+            state,
+            executor: OpaqueArc::new(executor),
+            chain: head.chain_id.clone(),
+            rules: head.rules,
+        })
     }
 
     /// Makes the state of a block before the first one that counts, and returns that block's height.

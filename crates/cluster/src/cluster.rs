@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use bowline_runtime::OpaqueArc;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
@@ -30,7 +32,7 @@ pub trait Service: Send + Sync + 'static {
 /// A running member; cheap to clone.
 #[derive(Clone)]
 pub struct Cluster {
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: OpaqueArc<Arc<Node>>,
     _stop: Arc<DropGuard>,
 }
 
@@ -39,7 +41,8 @@ impl Cluster {
     /// other nodes return at once. Damaged files result in [`Standing::Damaged`], not in an error.
     pub async fn open(settings: Settings, machine: Box<dyn StateMachine>) -> Result<Self, OpenError> {
         let (node, listener) = startup::launch(settings, machine)?;
-        let cluster = Self { _stop: Arc::new(node.stop.clone().drop_guard()), node: node.clone() };
+        let cluster =
+            Self { _stop: Arc::new(node.stop.clone().drop_guard()), node: OpaqueArc::new(node.clone()) };
         let started = node.consensus.spawn(node.clone().start(listener)).await;
         let Err(error) = started.unwrap_or_else(|error| Err(ClusterError::failed(error).into())) else {
             return Ok(cluster);
@@ -63,7 +66,7 @@ impl Cluster {
     /// Resigns the session, hands over leadership, syncs and closes everything, within ten seconds.
     pub async fn shutdown(&self) {
         self.begin_shutdown();
-        Box::pin(self.node.shut_down()).await;
+        self.node.shut_down().boxed().await;
     }
 
     /// This node's name.
@@ -110,7 +113,7 @@ impl Cluster {
     /// Waits until the local state contains everything that was committed before the call.
     pub async fn barrier(&self) -> Result<(), ClusterError> {
         self.node.require_quorum()?;
-        Box::pin(self.node.barrier()).await
+        self.node.barrier().boxed().await
     }
 
     /// The index of the last entry that the state machine has applied.
@@ -120,7 +123,7 @@ impl Cluster {
 
     /// Waits, without a time limit, until the state machine has applied `index`.
     pub async fn wait_applied(&self, index: u64) {
-        self.node.replica.wait_applied(index).await;
+        self.node.replica.wait_applied(index).boxed().await;
     }
 
     /// The names of all other members.
@@ -155,7 +158,7 @@ impl Cluster {
         time_max: Duration,
     ) -> Result<Bytes, CallError> {
         let request = Request::Call { service: service.to_owned(), body: request };
-        Ok(self.node.request(node, request, time_max).await.and_then(Response::into_body)?)
+        Ok(self.node.request(node, request, time_max).boxed().await.and_then(Response::into_body)?)
     }
 
     /// Sets the load that gossip reports.

@@ -14,6 +14,7 @@ mod exposition;
 mod failure_streak;
 mod json_lines;
 mod memory_budget;
+mod opaque_arc;
 mod readings;
 mod recent;
 mod recorder;
@@ -32,6 +33,7 @@ pub use compute::compute;
 pub use eviction::evict_if_full;
 pub use failure_streak::FailureStreak;
 pub use memory_budget::{MemoryBudget, MemoryPermit};
+pub use opaque_arc::OpaqueArc;
 pub use readings::{Distribution, Reading, Readings};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]

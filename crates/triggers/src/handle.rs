@@ -22,6 +22,7 @@ use std::sync::Arc;
 use bowline_deliveries::ActionRules;
 use bowline_deliveries::tables::JobStore;
 use bowline_http::schemas;
+use bowline_runtime::OpaqueArc;
 use bowline_store::StoreError;
 use bowline_types::{StreamId, TenantId, Timestamp, json_value};
 use serde::Serialize;
@@ -77,7 +78,7 @@ pub struct ConditionState {
 
 /// The operations on triggers; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Handle(Arc<Inner>);
+pub struct Handle(OpaqueArc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -96,7 +97,7 @@ impl Handle {
         let engine = dependencies.store.engine();
         let (tables, jobs) = (tables::open(&engine), bowline_deliveries::tables::open(&engine));
         let room = Room::new(config.bytes_max);
-        Self(Arc::new(Inner { config, dependencies, tables, jobs, backtests, room }))
+        Self(OpaqueArc::new(Inner { config, dependencies, tables, jobs, backtests, room }))
     }
 
     /// Makes a trigger.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use bowline_runtime::OpaqueArc;
 use bowline_types::{AgentId, TenantId};
 
 use super::agent::Agent;
@@ -21,7 +22,7 @@ type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState
 
 /// The agents of this node; cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Registry(Arc<Inner>);
+pub(crate) struct Registry(OpaqueArc<Inner>);
 
 struct Inner {
     node: Arc<Node>,
@@ -69,7 +70,7 @@ impl PartyName {
 
 impl Registry {
     pub(super) fn new(node: Arc<Node>, agents_max: u32, per_tenant_max: u32) -> Self {
-        Self(Arc::new(Inner {
+        Self(OpaqueArc::new(Inner {
             node,
             maps: RwLock::default(),
             position: AtomicU64::new(1),

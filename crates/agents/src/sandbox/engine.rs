@@ -9,6 +9,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use bowline_runtime::OpaqueArc;
 use bowline_ves::Hash;
 use bowline_wasm::{
     CacheFigures, Engine, EngineError, EngineSettings, Limits, Module, ModuleError, ValueType,
@@ -43,9 +44,9 @@ const SPARE_INSTANCES: (u32, u32) = (16, 1_000);
 /// The engine of all agents. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Sandbox {
-    engine: Engine,
+    engine: OpaqueArc<Engine>,
     #[cfg(feature = "components")]
-    general: Arc<GeneralEngine>,
+    general: OpaqueArc<GeneralEngine>,
     ticker: Arc<Ticker>,
 }
 
@@ -59,9 +60,9 @@ pub(crate) struct AgentModule {
 /// Compiled code, by the engine that runs it.
 #[derive(Debug, Clone)]
 pub(super) enum Code {
-    Metered(Module),
+    Metered(OpaqueArc<Module>),
     #[cfg(feature = "components")]
-    General(Arc<GeneralModule>),
+    General(OpaqueArc<GeneralModule>),
 }
 
 /// Why a module is refused.
@@ -110,9 +111,9 @@ impl Sandbox {
             instances_max: config.agents_max.saturating_add(spare),
         })?;
         #[cfg(feature = "components")]
-        let general = Arc::new(GeneralEngine::new(dir)?);
+        let general = OpaqueArc::new(GeneralEngine::new(dir)?);
         #[cfg(feature = "components")]
-        let general_ticking = Arc::clone(&general);
+        let general_ticking = general.clone();
         let ticking = engine.clone();
         let ticker = Ticker::start(move || {
             ticking.tick();
@@ -121,7 +122,7 @@ impl Sandbox {
         })
         .map_err(|error| EngineError::Engine(format!("cannot start the deadline thread: {error}")))?;
         Ok(Self {
-            engine,
+            engine: OpaqueArc::new(engine),
             #[cfg(feature = "components")]
             general,
             ticker: Arc::new(ticker),
@@ -139,11 +140,11 @@ impl Sandbox {
                 check_exports(|Export { name, parameters, .. }| {
                     module.exports(name).then(|| module.has_function(name, parameters, Some(ValueType::I32)))
                 })?;
-                Code::Metered(module)
+                Code::Metered(OpaqueArc::new(module))
             }
             #[cfg(feature = "components")]
             Err(ModuleError::Audit(_)) if code.starts_with(b"\0asm") => {
-                Code::General(self.general.module(code)?)
+                Code::General(self.general.module(code)?.into())
             }
             Err(ModuleError::Audit(error)) if cfg!(feature = "components") => {
                 return Err(ModuleRefused::Invalid(error.to_string()));

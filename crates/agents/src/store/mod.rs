@@ -35,7 +35,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bowline_cluster::Cluster;
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, OpaqueArc};
 use bowline_types::{AgentId, Timestamp};
 use bowline_ves::Hash;
 use tokio::sync::oneshot;
@@ -75,7 +75,7 @@ pub(crate) type KeyRecords = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The store of this node's agents. Clones are cheap and share one file.
 #[derive(Clone)]
-pub(crate) struct Store(Arc<Inner>);
+pub(crate) struct Store(OpaqueArc<Inner>);
 
 struct Inner {
     sink: Sink,
@@ -131,7 +131,7 @@ impl Store {
             sweep(&code, &found, now);
         }
         let writer = Writer::start(engine, Arc::clone(&file))?;
-        Ok((Self(Arc::new(Inner { sink: Sink::File(writer), file, code, crash_journal })), found))
+        Ok((Self(OpaqueArc::new(Inner { sink: Sink::File(writer), file, code, crash_journal })), found))
     }
 
     fn open_folder(dir: &Path) -> Result<(CodeFolder, CrashJournal, Arc<StoreFile>), StoreFault> {

@@ -35,7 +35,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bowline_deliveries::ActionRules;
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
-use bowline_runtime::Sealer;
+use bowline_runtime::{OpaqueArc, Sealer};
 use bowline_store::{AppendOutcome, Engine, EntityFilter, ReadQuery, StoreError, StoredEvent, VerifiedBatch};
 use bowline_types::{AgentId, EventId, Secret, TenantId, Timestamp};
 use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, sign_envelope};
@@ -83,7 +83,7 @@ const CATCH_UP_EVENTS_MAX: u64 = 1_000;
 
 /// The service; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Desk(Arc<Inner>);
+pub struct Desk(OpaqueArc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -138,7 +138,7 @@ impl Desk {
         let key = |purpose: &str| -> [u8; 32] {
             Sha256::digest(format!("bowline approvals {purpose}\n{}", secret.reveal().trim())).into()
         };
-        Self(Arc::new(Inner {
+        Self(OpaqueArc::new(Inner {
             engine: line.store.engine(),
             sealer: Sealer::new(&key("sealing")),
             node_key: SecretKey::from_seed(key("signing")),

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bowline_runtime::OpaqueArc;
 use bowline_ves::Hash;
 
 use crate::config::Rules;
@@ -76,7 +77,7 @@ impl From<StateError> for ReplayError {
 #[derive(Clone)]
 pub(crate) struct Replay {
     pub(crate) state: State,
-    pub(crate) executor: Arc<Executor>,
+    pub(crate) executor: OpaqueArc<Executor>,
     pub(crate) chain: ChainId,
     pub(crate) rules: Rules,
 }

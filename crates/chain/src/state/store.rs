@@ -8,9 +8,10 @@
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
 use bowline_durable::Integrity;
+use bowline_runtime::OpaqueArc;
 use bowline_ves::Hash;
 use redb::{Database, Durability, ReadableTable, WriteTransaction};
 
@@ -45,7 +46,7 @@ impl Default for StateSettings {
 /// The chain's state. Clones are cheap and share one file. Calls read and write the disk: on a thread that serves connections, the
 /// ones that write belong into `spawn_blocking`.
 #[derive(Clone)]
-pub struct State(Arc<Shared>);
+pub struct State(OpaqueArc<Shared>);
 
 struct Shared {
     dir: PathBuf,
@@ -75,7 +76,7 @@ impl State {
         let (engine, view) = Engine::open(dir, &settings)?;
         // Remove the leftovers of an interrupted restore or audit.
         drop(fs::remove_dir_all(dir.join(LEAVES_FOLDER)));
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(OpaqueArc::new(Shared {
             dir: dir.to_owned(),
             settings,
             writer: Mutex::new(engine),

@@ -7,6 +7,7 @@ pub(crate) mod pending;
 mod postgres;
 mod sqlite;
 
+use bowline_runtime::OpaqueArc;
 use bowline_store::{Engine, StoreError, SubsystemMigrations, migrations, reading, writing};
 
 use crate::pool::Dropped;
@@ -22,7 +23,7 @@ pub(crate) const DROPPED_MAX: u32 = 100_000;
 /// The rows of one chain.
 #[derive(Debug)]
 pub(crate) struct Tables {
-    engine: Engine,
+    engine: OpaqueArc<Engine>,
     chain: ChainId,
 }
 
@@ -37,12 +38,12 @@ impl Tables {
     /// `None` if the database does not have [`MIGRATIONS`].
     pub(crate) async fn open(engine: Engine, chain: ChainId) -> Result<Option<Self>, StoreError> {
         let exist = reading!(&engine, exist())?;
-        Ok(exist.then_some(Self { engine, chain }))
+        Ok(exist.then_some(Self { engine: OpaqueArc::new(engine), chain }))
     }
 
     /// `None` on SQLite, which only one process uses.
     pub(crate) fn pending(&self) -> Option<pending::PendingTable> {
-        match &self.engine {
+        match &*self.engine {
             Engine::Sqlite(_) => None,
             Engine::Postgres(store) => Some(pending::PendingTable::new(store.clone(), self.chain.clone())),
         }
@@ -56,7 +57,7 @@ impl Tables {
 
     pub(crate) async fn dropped(&self, id: TxId) -> Result<Option<Dropped>, StoreError> {
         let chain = self.chain.clone();
-        reading!(&self.engine, dropped(chain.as_str(), id))
+        reading!(&*self.engine, dropped(chain.as_str(), id))
     }
 
     pub(crate) async fn record_abandoned(&self, blocks: Vec<AbandonedBlock>) -> Result<(), StoreError> {
@@ -67,7 +68,7 @@ impl Tables {
     /// In the order in which they were written.
     pub(crate) async fn abandoned(&self) -> Result<Vec<AbandonedBlock>, StoreError> {
         let chain = self.chain.clone();
-        reading!(&self.engine, abandoned(chain.as_str()))
+        reading!(&*self.engine, abandoned(chain.as_str()))
     }
 
     pub(crate) async fn delete_abandoned(&self, block: AbandonedBlock) -> Result<(), StoreError> {
@@ -77,7 +78,7 @@ impl Tables {
 
     pub(crate) async fn final_height(&self) -> Result<Height, StoreError> {
         let chain = self.chain.clone();
-        reading!(&self.engine, final_height(chain.as_str()))
+        reading!(&*self.engine, final_height(chain.as_str()))
     }
 
     pub(crate) async fn raise_final_height(&self, height: Height) -> Result<(), StoreError> {

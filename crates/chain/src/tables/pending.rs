@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use bowline_runtime::OpaqueArc;
 use bowline_store::tables::postgres::{hash, refuse, refuse_commit};
 use bowline_store::{PostgresStore, StoreError};
 use sqlx::postgres::{PgArguments, PgRow};
@@ -18,7 +19,7 @@ use crate::{ChainId, SignedTransaction, TxId};
 /// The pending transactions of one chain.
 #[derive(Debug)]
 pub(crate) struct PendingTable {
-    store: PostgresStore,
+    store: OpaqueArc<PostgresStore>,
     chain: ChainId,
 }
 
@@ -33,7 +34,7 @@ pub(crate) enum Upsert {
 
 impl PendingTable {
     pub(super) fn new(store: PostgresStore, chain: ChainId) -> Self {
-        Self { store, chain }
+        Self { store: OpaqueArc::new(store), chain }
     }
 
     /// Stores the transactions whose nonces are free, and returns their IDs.

@@ -23,7 +23,7 @@ use std::time::Instant;
 
 use bowline_cluster::{Batch, Committed, Frozen, Input, SessionId, StateMachine, StorageCheck};
 use bowline_durable::Integrity;
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, OpaqueArc};
 use bowline_types::AgentId;
 use redb::{Database, Durability, ReadableDatabase as _, ReadableTable as _, WriteTransaction};
 
@@ -101,8 +101,12 @@ impl Replica {
         crash_journal.clear().map_err(super::failed(dir))?;
         std::fs::write(dir.join(UNSYNCED_MARKER), "").map_err(super::failed(dir))?;
         let proposer = Arc::new(Proposer::new(Arc::clone(&file)));
-        let store =
-            Store(Arc::new(Inner { sink: Sink::Log(Arc::clone(&proposer)), file, code, crash_journal }));
+        let store = Store(OpaqueArc::new(Inner {
+            sink: Sink::Log(Arc::clone(&proposer)),
+            file,
+            code,
+            crash_journal,
+        }));
         let state = Err("the store is not open".to_owned());
         Ok((
             store.clone(),
