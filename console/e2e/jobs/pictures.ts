@@ -23,7 +23,7 @@ export default async function (): Promise<void> {
     await take("events", `events?${site.ofStream}&open=${site.eventId}`, () =>
       button(page, "Verify")
         .click()
-        .then(() => told(page, "Verified")),
+        .then(() => told(page, /^Internally consistent/)),
     );
     await page.emulateMedia({ colorScheme: "light" });
     await until("the plots have three samples", async () => {
