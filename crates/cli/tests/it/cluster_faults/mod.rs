@@ -75,8 +75,16 @@ async fn the_check_fails_without_fencing(site: Arc<TestSite>) {
 #[cfg(debug_assertions)]
 async fn the_check_fails_without_serials(site: Arc<TestSite>) {
     let (mut nodes, workload) = scripted(site, "no-serials").await;
-    let counter = deliver_a_proposal_late(&nodes, &workload).await;
-    assert_eq!(workload.finish(&mut nodes).await.not_linearizable, [counter]);
+    // The proxy cannot see which encrypted proposal it holds, and only a late counter write does harm.
+    for _ in 0..5 {
+        let counter = deliver_a_proposal_late(&nodes, &workload).await;
+        let violations = workload.finish(&mut nodes).await.not_linearizable;
+        if !violations.is_empty() {
+            return assert_eq!(violations, [counter]);
+        }
+        nodes.rebalance().await;
+    }
+    panic!("the check missed five late proposals");
 }
 
 /// Injects each fault once. A soak continues with random faults, and gives each cluster size half of its time.
