@@ -182,7 +182,7 @@ async fn stops(engine: Engine, within: &'static str, says: &str, reports: bool) 
 }
 
 async fn who_cannot_write_reports_stops_and_says_so(engine: Engine) {
-    stops(engine, "workers/reports.rs", "report writer", true).await;
+    stops(engine, "workers::reports::ReportWriter", "report writer", true).await;
 }
 
 async fn who_cannot_prolong_claims_stops_and_says_so(engine: Engine) {
