@@ -95,7 +95,8 @@ impl Member {
                 "{node} is unreachable; `cluster remove --force` removes it, and abandons any messages that it has queued"
             )));
         }
-        if !force && member.report.is_some_and(|report| report.load.queued_writes > 0) {
+        // The count in gossip may be from before a partition, or from before the replay.
+        if !force && self.ask::<u64>(&member.name, &Request::QueuedWrites).await? > 0 {
             return Err(Error::conflict(format!(
                 "{node} has queued messages; replay them with `cluster resolve-partition`, or use `cluster remove --force`"
             )));

@@ -42,6 +42,8 @@ pub(crate) enum Request {
     Stop,
     /// Succeeds once the node has started completely.
     Probe,
+    /// How many messages the node has queued and not yet replayed.
+    QueuedWrites,
 }
 
 impl Request {
@@ -125,6 +127,7 @@ impl Service for PeerService {
             }
             Request::HoldReplay(is_held) => encode(member.hold_locally(is_held)),
             Request::Probe => encode(Ok(())),
+            Request::QueuedWrites => encode(Ok(member.workload.queued_writes())),
             Request::Diagnostics => encode(member.diagnostics()),
             Request::AuditLine { deep } => encode(member.host.services.audit_line(deep).await),
             Request::CopyLine => encode(member.copy_line().await),
