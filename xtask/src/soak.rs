@@ -73,7 +73,7 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 11] = [
+const TARGETS: [&str; 12] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -82,6 +82,7 @@ const TARGETS: [&str; 11] = [
     "envelope",
     "evidence",
     "header",
+    "inbound",
     "metering",
     "transaction",
     "user_file",
