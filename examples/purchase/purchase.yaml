@@ -58,4 +58,4 @@ triggers:
       - {condition_type: field_match, field: source_agent_id, operator: eq, value: 626f776c-696e-8000-8000-616374696f6e}
     actions:
       - action_type: rest
-        config: {url: "${WEBHOOK_URL}", record_outcome: true}
+        config: {url: "${WEBHOOK_URL}", signing_secrets: ["${WEBHOOK_SECRET}"], record_outcome: true}

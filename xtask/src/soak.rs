@@ -41,7 +41,7 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 13] = [
+const TESTS: [&str; 14] = [
     CLUSTER_TESTS,
     "what_was_acknowledged_survives_every_kill",
     "a_node_that_is_killed_while_it_anchors",
@@ -56,6 +56,8 @@ const TESTS: [&str; 13] = [
     "many_readers_get_each_casper_event",
     // Once, with the rules' own times, which takes an hour.
     "alerts_follow",
+    // Once, with 1,000 stories.
+    "stories_happen_exactly_once_across_kills",
     // Once, with a real node.
     CASPER_NODE_TEST,
     // Once, with twenty times as many seeds.

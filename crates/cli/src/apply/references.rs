@@ -28,7 +28,10 @@ pub(super) async fn check(api: &Api, resource: &Resource, file: &[Resource]) -> 
 fn target<'a>(action: &Value, config: &'a Value) -> Option<(Kind, &'a str)> {
     let kind = match action.as_str()? {
         "endpoint" => {
-            return Some((Kind::Endpoint, config.get("endpoint").unwrap_or(&config["endpoint_id"]).as_str()?));
+            return Some((
+                Kind::Endpoint,
+                config.get("endpoint").unwrap_or(&config["endpoint_id"]).as_str()?,
+            ));
         }
         "start_approval" => Kind::Workflow,
         "send_to_agent" => Kind::Agent,

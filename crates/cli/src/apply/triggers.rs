@@ -114,7 +114,9 @@ async fn resolve_endpoints(api: &Api, trigger: &mut Value) -> Result<(), Failure
                 );
             }
             Some(_) => {
-                return Err(Failure::usage("config.endpoint must be a name, and excludes config.endpoint_id"));
+                return Err(Failure::usage(
+                    "config.endpoint must be a name, and excludes config.endpoint_id",
+                ));
             }
         }
     }

@@ -52,10 +52,8 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
 async fn show(shell: Shell<'_>) -> Result<(), Failure> {
     shell.write("tool-caller.wasm", AGENT)?;
     shell.write("counter.wasm", CONTRACT)?;
-    let file = PURCHASE
-        .replace("../../crates/agents/modules/", "")
-        .replace("../../crates/chain/contracts/", "")
-        .replace("record_outcome:", r#"signing_secrets: ["${WEBHOOK_SECRET}"], record_outcome:"#);
+    let file =
+        PURCHASE.replace("../../crates/agents/modules/", "").replace("../../crates/chain/contracts/", "");
     shell.write("purchase.yaml", file)?;
     shell.show("apply -f purchase.yaml").await?;
     let (_, rejected) = shell.order("A-1", "reject", "approval.rejected").await?;

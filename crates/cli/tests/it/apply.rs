@@ -9,7 +9,7 @@ use crate::site::{TestSite, closed_url};
 
 pub(crate) const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
 const PURCHASE: &str = include_str!("../../../../examples/purchase/purchase.yaml");
-const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+pub(crate) const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 /// Continues the example's list of triggers.
 const MORE: &str = r#"
   - name: bursts
@@ -35,6 +35,7 @@ pub(crate) async fn a_file_is_validated_first_and_applied_once(site: Arc<TestSit
         ("BOWLINE_API_KEY", ADMIN_KEY),
         ("WEBHOOK_URL", url.as_str()),
         ("SECRET", SECRET),
+        ("WEBHOOK_SECRET", SECRET),
     ];
     let apply = async |text: &str, flags: &[&str]| {
         site.write("file.yaml", text);
@@ -70,7 +71,7 @@ pub(crate) async fn a_file_is_validated_first_and_applied_once(site: Arc<TestSit
         .replace("name: Review", "name: Open")
         .replace("counter.wasm", "counter-assemblyscript.wasm")
         .replace("entry: increment", "entry: decrement")
-        .replace("${WEBHOOK_URL}\", signing", "${WEBHOOK_URL}/v2\", signing")
+        .replace("shop, config: {url: \"${WEBHOOK_URL}", "shop, config: {url: \"${WEBHOOK_URL}/v2")
         .replace("priority: 1", "priority: 2");
     let planned = apply(&edited, &["--dry-run"]).await.json(0);
     assert_eq!(planned["resources"][8]["differences"], json!(["actions[0].priority: 1 -> 2"]));
@@ -84,5 +85,5 @@ pub(crate) async fn a_file_is_validated_first_and_applied_once(site: Arc<TestSit
     for kept in ["/0/revision", "/3/id", "/3/conditions/0/id", "/3/actions/0/id"] {
         assert_eq!(after.pointer(kept).unwrap(), before.pointer(kept).unwrap(), "{kept}");
     }
-    assert_eq!(kinds(&apply(&edited, &["--update-secrets"]).await, "updated"), ["endpoint"]);
+    assert_eq!(kinds(&apply(&edited, &["--update-secrets"]).await, "updated"), ["endpoint", "trigger"]);
 }

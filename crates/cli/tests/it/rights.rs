@@ -133,6 +133,7 @@ impl Tenant {
     pub(crate) fn path(&self, method: &str, path: &str) -> String {
         let id = match path {
             path if path.contains("/triggers/") => self.trigger["id"].as_str().unwrap(),
+            path if path.contains("/stories/") => &self.event_id,
             path if path.contains("/endpoints/") => &self.endpoint_id,
             path if path.contains("/dead-letters/") => &self.letter_id,
             _ => "00000000-0000-0000-0000-000000000001",
@@ -161,7 +162,7 @@ impl Tenant {
         .into_iter()
         .fold(path.to_owned(), |path, (name, value)| path.replace(name, value));
         // The organization of triggers and deliveries stands in a header.
-        match ["/triggers", "/endpoints", "/deliveries", "/queue", "/inbound"]
+        match ["/triggers", "/endpoints", "/deliveries", "/queue", "/inbound", "/stories"]
             .iter()
             .any(|part| path.contains(part))
         {

@@ -372,7 +372,9 @@ async fn span(
 
 /// The text of a field, whose name may have dots.
 fn text_of(event: &Value, field: &str) -> Option<String> {
-    let found = FieldPath::new(field).find(event)?;
+    // Queries also accept `a/b`.
+    let with_slashes = || event.pointer(&format!("/{}", field.replace('.', "/")));
+    let found = FieldPath::new(field).find(event).or_else(with_slashes)?;
     Some(found.as_str().map_or_else(|| found.to_string(), str::to_owned))
 }
 

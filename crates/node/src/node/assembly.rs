@@ -199,7 +199,12 @@ struct Ground<'n> {
 
 impl Ground<'_> {
     /// The parts with their roles, in the order of the list; each is built after those that stand behind it.
-    async fn build(self, parts: &[Box<dyn Part>], roles: Roles, automation: &Automation) -> Result<Vec<(Role, Built)>, Error> {
+    async fn build(
+        self,
+        parts: &[Box<dyn Part>],
+        roles: Roles,
+        automation: &Automation,
+    ) -> Result<Vec<(Role, Built)>, Error> {
         let mut built = Vec::with_capacity(parts.len());
         for part in parts.iter().rev() {
             let dependencies = Dependencies {

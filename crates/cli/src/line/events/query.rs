@@ -278,7 +278,9 @@ fn time_of(event: &Event, payload: &Value) -> Timestamp {
 
 /// The text of a field, whose name may have dots.
 fn text_of(payload: &Value, field: &str) -> Option<String> {
-    let found = FieldPath::new(field).find(payload)?;
+    // Queries also accept `a/b`.
+    let with_slashes = || payload.pointer(&format!("/{}", field.replace('.', "/")));
+    let found = FieldPath::new(field).find(payload).or_else(with_slashes)?;
     Some(found.as_str().map_or_else(|| found.to_string(), str::to_owned))
 }
 
