@@ -19,7 +19,6 @@ mod host;
 mod listener;
 mod metrics;
 mod model;
-mod native;
 mod notices;
 mod part;
 mod profile;
@@ -34,10 +33,10 @@ mod workbench;
 pub use config::Config;
 pub use deployments::{MODULE_BYTES_MAX, deployment_hash};
 pub use model::{
-    ActionGrant, AgentName, AgentState, CONTENT_BYTES_MAX, Capability, Content, ConversationId, Delivery,
-    Draft, FailureReason, Manifest, ManifestError, McpExposure, Message, MessageId, MessagePriority,
-    NameError, Party, Performative, Priority, Recipient, Resources, Scaling, Selection, SendError,
-    Supervision, SupervisionStrategy, ToolAccess, ToolKind,
+    AgentName, AgentState, CONTENT_BYTES_MAX, Capability, Content, ConversationId, Delivery, Draft,
+    FailureReason, Manifest, ManifestError, McpExposure, Message, MessageId, MessagePriority, NameError,
+    Party, Performative, Priority, Recipient, Resources, Scaling, Selection, SendError, Supervision,
+    SupervisionStrategy, ToolAccess, ToolKind,
 };
 pub use part::AgentPart;
 pub use workbench::{Handled, PendingToolCall, Workbench, WorkbenchError};

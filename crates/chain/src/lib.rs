@@ -9,7 +9,6 @@
 #[cfg(not(test))]
 extern crate bowline_route_macros as utoipa;
 
-mod accounts;
 mod activation;
 mod answers;
 mod archive;
@@ -47,7 +46,6 @@ mod tables;
 mod unique;
 mod watchdog;
 
-pub use accounts::{AccountsConfig, verify_call};
 pub use activation::Activation;
 pub use block_clock::ClockConfig;
 pub use config::{

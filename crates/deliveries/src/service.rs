@@ -4,9 +4,8 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use bowline_causation::Automation;
 use bowline_runtime::{Clock, Tasks};
 use bowline_store::{Engine, LineStore};
 
@@ -49,8 +48,6 @@ pub(crate) struct DeliveryContext {
     pub(crate) owners: HashMap<OwnerKind, Arc<dyn JobOwners>>,
     pub(crate) instance: String,
     pub(crate) actions: Arc<Actions>,
-    /// Set when the deliveries are part of a node.
-    pub(crate) automation: OnceLock<Automation>,
 }
 
 /// Deliveries; cheap to clone.
@@ -91,17 +88,7 @@ impl Deliveries {
         let actions = Arc::new(Actions::new(config, &secrets_key, &store, &clock, transport)?);
         let (config, engine) = (config.clone(), store.engine());
         let jobs = tables::open(&engine);
-        Ok(Self(Arc::new(DeliveryContext {
-            config,
-            jobs,
-            engine,
-            clock,
-            queue,
-            owners,
-            instance,
-            actions,
-            automation: OnceLock::new(),
-        })))
+        Ok(Self(Arc::new(DeliveryContext { config, jobs, engine, clock, queue, owners, instance, actions })))
     }
 
     /// The rules of actions, for subsystems whose users write actions.

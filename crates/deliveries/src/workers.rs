@@ -6,7 +6,6 @@
 //! same id.
 
 mod attempt;
-mod causal;
 mod claimer;
 mod claiming;
 mod claims;

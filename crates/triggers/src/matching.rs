@@ -87,7 +87,6 @@ pub(crate) struct MatchingContext {
     pub(crate) rules: Ruleset,
     groups: Groups,
     watch_limit: WatchLimit,
-    watch_quota: WatchLimit,
     pub(crate) pressure: Pressure,
     pub(crate) log: Log,
     /// Events that this process has still to match, of all streams.
@@ -147,8 +146,7 @@ impl Matcher {
             holder: Uuid::new_v4(),
             rules: Ruleset::default(),
             groups: Groups::default(),
-            watch_limit: WatchLimit::per_trigger(),
-            watch_quota: WatchLimit::per_tenant(config.tenant_watches_max),
+            watch_limit: WatchLimit::default(),
             pressure: Pressure::new(config),
             log: Log::new(config.log_each_event),
             lag: AtomicU64::new(0),

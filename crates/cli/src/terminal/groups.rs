@@ -6,23 +6,12 @@ use clap::Command;
 
 /// Roughly in the order in which a new user needs them.
 const GROUPS: [(&str, &[&str]); 9] = [
-    ("Server", &["serve", "demo", "apply", "config", "migrate"]),
+    ("Server", &["serve", "demo", "config", "migrate"]),
     (
         "Event",
-        &[
-            "append",
-            "inbound",
-            "tail",
-            "head",
-            "events",
-            "schemas",
-            "consumers",
-            "dead-letters",
-            "import",
-            "export",
-        ],
+        &["append", "tail", "head", "events", "schemas", "consumers", "dead-letters", "import", "export"],
     ),
-    ("Proof", &["prove", "verify", "commitments", "anchors"]),
+    ("Proof", &["verify", "commitments", "anchors"]),
     ("Trigger and approval", &["triggers", "endpoints", "deliveries", "queue", "approvals"]),
     ("Blockchain", &["chain", "accumulate-simulator", "chains", "indexer", "census", "casper"]),
     ("Agent", &["agent", "message", "cluster"]),

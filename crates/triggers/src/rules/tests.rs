@@ -4,7 +4,6 @@
 
 mod contracts;
 mod lookup;
-mod nested;
 mod packed;
 mod shares;
 

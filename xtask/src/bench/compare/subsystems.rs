@@ -120,8 +120,7 @@ fn matches(builds: &Pair<Build>, options: &Options) -> Result<Table> {
 
 fn deliveries(builds: &Pair<Build>, options: &Options) -> Result<Table> {
     let mut table = Table::new(&["jobs through", "tenants", "events"], &DELIVERIES);
-    // The other build may lack what the flags need.
-    for (queue, amount) in indexing::deliveries(options.quick).filter(|(_, amount)| amount.flags.is_empty()) {
+    for (queue, amount) in indexing::deliveries(options.quick) {
         let pairs = turn_by_turn(builds, options, |side| {
             delivery::measure(&builds.of(side).node, &builds.this.generator, queue, amount)
         })?;

@@ -110,8 +110,7 @@ impl AgentHost {
                 return Err(self.explain(Refusal::Invalid, format!("tool not called: {error}")));
             }
         };
-        let manifest = &self.identity.manifest;
-        if !manifest.tools.contains_key(&tool) && !manifest.actions.contains_key(&tool) {
+        if !self.identity.manifest.tools.contains_key(&tool) {
             let problem = "tool not called: it is not declared in the manifest";
             return Err(self.explain(Refusal::NotAllowed, problem));
         }
