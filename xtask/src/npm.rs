@@ -14,8 +14,8 @@ use crate::postgres::last_lines;
 
 /// Packages for the tests: the first verifies signed webhooks as a receiver does, the second is a server of tools, the third is what
 /// applications of a Casper network use, and the fourth is a client for WebSockets. The next three build and run the TypeScript client,
-/// the one behind them makes types of the API's description, and with the last one people sign in.
-const FOR_TESTS: [&str; 9] = [
+/// the one behind them makes types of the API's description, and with the next one people sign in. The last three send inbound events.
+const FOR_TESTS: [&str; 12] = [
     "standardwebhooks@1.1.1",
     "@modelcontextprotocol/server-everything@2026.8.31",
     "casper-js-sdk@5.0.12",
@@ -25,6 +25,9 @@ const FOR_TESTS: [&str; 9] = [
     "@noble/hashes@1.8.0",
     "openapi-typescript@7.13.0",
     "oidc-provider@9.16.1",
+    "cloudevents@10.0.0",
+    "@octokit/webhooks-methods@6.0.0",
+    "stripe@23.4.0",
 ];
 const MANUALLY: &str =
     "install Node.js 20.19 or newer with npm from nodejs.org (Debian 12 packages version 18)";

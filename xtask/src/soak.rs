@@ -41,7 +41,7 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 13] = [
+const TESTS: [&str; 14] = [
     CLUSTER_TESTS,
     "what_was_acknowledged_survives_every_kill",
     "a_node_that_is_killed_while_it_anchors",
@@ -56,6 +56,8 @@ const TESTS: [&str; 13] = [
     "many_readers_get_each_casper_event",
     // Once, with the rules' own times, which takes an hour.
     "alerts_follow",
+    // Once, with 1,000 stories.
+    "stories_happen_exactly_once_across_kills",
     // Once, with a real node.
     CASPER_NODE_TEST,
     // Once, with twenty times as many seeds.
@@ -73,7 +75,7 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 11] = [
+const TARGETS: [&str; 12] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -82,6 +84,7 @@ const TARGETS: [&str; 11] = [
     "envelope",
     "evidence",
     "header",
+    "inbound",
     "metering",
     "transaction",
     "user_file",

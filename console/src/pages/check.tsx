@@ -39,9 +39,9 @@ export const check = page({
       <>
         <Heading text="Verify files" />
         <p>
-          Find out whether a file from a Bowline node is genuine and unchanged: the proof of an approval or of a contract's
-          storage, the export of a stream, or an event together with its receipt or proof. Your browser checks it, and uploads
-          nothing.
+          Find out whether a file from a Bowline node is genuine and unchanged: a story's proof bundle, the proof of an approval
+          or of a contract's storage, the export of a stream, or an event together with its receipt or proof. Your browser checks
+          it, and uploads nothing.
         </p>
         <div class="columns">
           <div>

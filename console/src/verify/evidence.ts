@@ -21,10 +21,11 @@ import {
 import { checkFormat, hex, unhex } from "bowline-ves/signing";
 import { isObject } from "../api/json";
 import { APPROVAL_PROOFS, type ApprovalProof, ofApproval } from "./approval";
+import { BUNDLE_FORMAT, type Bundle, ofBundle } from "./bundle";
 import { hasStateProof, ofStateProof } from "./chain";
 import { ofCheckpoint } from "./checkpoints";
 import { keysFor } from "./keys";
-import { bare, type Show, type Step, Steps, type Trusted } from "./steps";
+import { bare, type Show, type Step, Steps, type Trusted, Unable } from "./steps";
 
 /** A larger file is read only if it is an export, which is read piece by piece. */
 const DOCUMENT_BYTES_MAX = 64 * 1024 * 1024;
@@ -59,6 +60,7 @@ function noteAmbiguous([problem]: string[], documents: unknown[], steps: Steps) 
   if (problem === undefined) return;
   const isLater = (document: Record<string, unknown>) =>
     APPROVAL_PROOFS.includes(String(document.format)) ||
+    String(document.format).startsWith(BUNDLE_FORMAT) ||
     ((document.receipt ?? document) as Partial<Receipt>).attestation?.path?.length;
   if (documents.filter(isObject).some(isLater)) throw new VerificationError(problem);
   steps.open(`Warning: ${problem}. The signature covers only the last value of a key and the nearest double of a number.`);
@@ -156,6 +158,9 @@ async function ofDocuments(documents: Record<string, unknown>[], trusted: Truste
     documents.find((one) => member in one && !(lacking in one)) as T | undefined;
   for (const { format } of documents)
     checkFormat("approval proof", Number(/^bowline-approval-proof\/(\d+)$/.exec(String(format))?.[1]), APPROVAL_PROOFS.length);
+  const bundle = documents.find((one) => String(one.format).startsWith(BUNDLE_FORMAT));
+  if (bundle && documents.length > 1) throw new Unable("A bundle is verified on its own. Select only that file.");
+  if (bundle) return ofBundle(bundle as unknown as Bundle, trusted, steps);
   const approval = documents.find((one) => APPROVAL_PROOFS.includes(String(one.format)));
   if (approval) return ofApproval(approval as unknown as ApprovalProof, trusted, steps);
   const state = documents.find(hasStateProof);

@@ -38,7 +38,8 @@ export function initialState({ states }: Definition): number | undefined {
 /** Whether the data meets all conditions of the rule. */
 export function applies({ conditions = [] }: Rule, data: unknown): boolean {
   return conditions.every(({ field, op, value = null }) => {
-    const found = field.split("/").slice(1).reduce(memberOf, data);
+    const tokens = field.startsWith("/") ? field.split("/").slice(1) : field.replaceAll("~", "~0").split(".");
+    const found = tokens.reduce(memberOf, data);
     const [a, b] = typeof found === "number" && typeof value === "number" ? [found, value] : [Number.NaN, Number.NaN];
     const results = {
       exists: found !== undefined,

@@ -19,6 +19,7 @@ mod host;
 mod listener;
 mod metrics;
 mod model;
+mod native;
 mod notices;
 mod part;
 mod profile;
@@ -33,10 +34,10 @@ mod workbench;
 pub use config::Config;
 pub use deployments::{MODULE_BYTES_MAX, deployment_hash};
 pub use model::{
-    AgentName, AgentState, CONTENT_BYTES_MAX, Capability, Content, ConversationId, Delivery, Draft,
-    FailureReason, Manifest, ManifestError, McpExposure, Message, MessageId, MessagePriority, NameError,
-    Party, Performative, Priority, Recipient, Resources, Scaling, Selection, SendError, Supervision,
-    SupervisionStrategy, ToolAccess, ToolKind,
+    ActionGrant, AgentName, AgentState, CONTENT_BYTES_MAX, Capability, Content, ConversationId, Delivery,
+    Draft, FailureReason, Manifest, ManifestError, McpExposure, Message, MessageId, MessagePriority,
+    NameError, Party, Performative, Priority, Recipient, Resources, Scaling, Selection, SendError,
+    Supervision, SupervisionStrategy, ToolAccess, ToolKind,
 };
 pub use part::AgentPart;
 pub use workbench::{Handled, PendingToolCall, Workbench, WorkbenchError};

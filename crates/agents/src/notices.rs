@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use bowline_causation::names;
 use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
 use bowline_runtime::{Shutdown, compute};
 use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
@@ -29,8 +30,7 @@ pub(crate) const AGENTS: StoreId = StoreId::from_bytes(NAME);
 /// The agent that signs these events.
 const SIGNER: AgentId = AgentId::from_bytes(NAME);
 
-const NAME: [u8; 16] =
-    [0x62, 0x6f, 0x77, 0x6c, 0x69, 0x6e, 0x80, 0, 0x80, 0, 0x61, 0x67, 0x65, 0x6e, 0x74, 0x73];
+const NAME: [u8; 16] = *names::AGENTS_STORE.as_bytes();
 
 /// Notices that are written to the line together.
 const TOGETHER_MAX: usize = 500;
@@ -130,7 +130,7 @@ impl Notices {
         self.made(NoticeRecord {
             tenant_id: message.tenant_id,
             event_id: EventId::new(event_id),
-            entity_type: "conversation".to_owned(),
+            entity_type: names::CONVERSATION.to_owned(),
             entity_id: message.conversation_id.to_string(),
             event_type: "agent.message".to_owned(),
             created_at: now,

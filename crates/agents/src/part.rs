@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bowline_causation::{ActionKind, Automation};
 use bowline_cluster::{ClusterNode, Settings};
 use bowline_http::openapi::Fragment;
 use bowline_line::Handle as Line;
@@ -29,6 +30,7 @@ use crate::config::Config;
 use crate::host::{Host, OpenError};
 use crate::listener::Listener;
 use crate::metrics::{AgentMetrics, METRICS_READ};
+use crate::native::{SendToAgent, Subscriber};
 use crate::notices::AGENTS;
 use crate::routes::AgentRoutes;
 use crate::store::{StoreFault, archive_at_rest, faults};
@@ -189,6 +191,14 @@ impl Part for AgentPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        bowline_part::build_alone(self, dependencies).await
+    }
+
+    async fn build_with(
+        &self,
+        dependencies: &Dependencies<'_>,
+        automation: &Automation,
+    ) -> Result<Built, PartError> {
         let without = |state: AgentRoutes| Built { routes: Some(state.into_router()), ..Built::default() };
         if !self.config.enabled {
             return Ok(without(AgentRoutes::Unset));
@@ -212,6 +222,9 @@ impl Part for AgentPart {
             Some(address) => Some(Listener::bind(address, host.clone(), metrics.clone()).await?),
             None => None,
         };
+        let handler = SendToAgent { host: host.clone(), journal: automation.journal().clone() };
+        automation.register(ActionKind::SendToAgent, Arc::new(handler));
+        let automation = automation.clone();
         let stopping = Shutdown::new();
         let member = self.member.get().cloned();
         let state = AgentRoutes::here(host.clone(), member.clone(), metrics.clone(), stopping.clone());
@@ -221,7 +234,10 @@ impl Part for AgentPart {
             facts: vec![Arc::new(Figures(host.clone()))],
             grace: GRACE,
             start: Box::new(move |PartTasks { followers, .. }| {
+                host.tools().connect(automation.clone());
+                host.subscriber().connect(automation);
                 host.start(followers);
+                followers.spawn("agents subscriptions", Subscriber::run(host, followers.shutdown().clone()));
                 if let Some(member) = member {
                     member.start(followers, metrics.clone());
                 }

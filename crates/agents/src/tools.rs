@@ -5,12 +5,14 @@
 //! file refuses to repeat a call. If a durable message or a timer caused the call, all of this holds even if the process is
 //! killed.
 
+mod native;
 mod queue;
 mod secrets;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bowline_causation::Automation;
 use bowline_deliveries::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
 use bowline_runtime::OpaqueArc;
 use bowline_types::{AgentId, Secret};
@@ -55,6 +57,8 @@ pub(crate) struct Tools(OpaqueArc<Inner>);
 struct Inner {
     host: WeakHost,
     client: ToolClient,
+    /// Set once all parts of the node have registered their actions.
+    automation: OnceLock<Automation>,
     /// Agents run on threads outside of the runtime.
     runtime: Handle,
     queue: CallQueue,
@@ -94,7 +98,17 @@ impl Tools {
         let runtime = Handle::try_current().map_err(|error| error.to_string())?;
         let (calls, stop, abort) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
         let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
-        Ok(Self(OpaqueArc::new(Inner { host, client, runtime, queue, secrets, calls, stop, abort })))
+        Ok(Self(OpaqueArc::new(Inner {
+            host,
+            client,
+            automation: OnceLock::new(),
+            runtime,
+            queue,
+            secrets,
+            calls,
+            stop,
+            abort,
+        })))
     }
 
     pub(crate) fn secrets(&self) -> &ToolSecrets {
@@ -134,7 +148,12 @@ impl Tools {
         let (tools, manifest) = (self.clone(), agent.manifest());
         let work = async move {
             let result = match (manifest.tools.get(&asked.tool), &mut ticket) {
-                (None, _) => Err(not_called("the agent's manifest has no such tool")),
+                (None, Ok(ticket)) => {
+                    tools.0.stop.run_until_cancelled(ticket.ready()).await;
+                    let grant = manifest.actions.get(&asked.tool);
+                    let Some(result) = tools.perform(grant, &asked, &arguments).await else { return };
+                    result
+                }
                 (_, Err(problem)) => {
                     Err(ToolError { outcome: ToolOutcome::Unreachable, problem: problem.clone() })
                 }
@@ -150,9 +169,14 @@ impl Tools {
         self.0.calls.spawn_on(work, &self.0.runtime);
     }
 
-    /// Tells an agent that the process ended before the tool answered. Returns at once.
+    /// Tells an agent that the process ended before the tool answered, or resumes a native action. Returns at once.
     pub(crate) fn interrupted(&self, agent: Arc<Agent>, call: ToolCallRecord) {
         let ToolCallRecord { id, tool, cause, .. } = call;
+        if agent.manifest().actions.contains_key(&tool)
+            && let Ok([arguments]) = serde_json::from_str::<[Content; 1]>(cause.content.as_str())
+        {
+            return self.call(&agent, &cause, ToolCall { id, tool, arguments });
+        }
         let problem = "the node terminated before the tool responded".to_owned();
         let (tools, unknown) = (self.clone(), ToolError { outcome: ToolOutcome::Unknown, problem });
         let work =

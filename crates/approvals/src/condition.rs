@@ -2,6 +2,7 @@
 //!
 //! A field that is missing meets no comparison but that it is another value.
 
+use bowline_types::FieldPath;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -34,7 +35,7 @@ pub enum Comparison {
 #[serde(deny_unknown_fields)]
 #[schema(as = WorkflowCondition)]
 pub struct Condition {
-    /// The field as a JSON pointer, such as `/amount`.
+    /// The field as a path, such as `customer.country`, or as a JSON pointer, such as `/amount`.
     pub field: String,
     /// The comparison operator.
     pub op: Comparison,
@@ -46,8 +47,12 @@ pub struct Condition {
 impl Condition {
     /// Why it can't be a condition, if that is so.
     pub(crate) fn problem(&self) -> Option<&'static str> {
-        if !self.field.starts_with('/') || self.field.len() > FIELD_BYTES_MAX {
-            return Some("the field must be a JSON pointer of at most 200 bytes, such as /amount");
+        // `amount > 5` is a misplaced expression. A name with such characters needs a pointer.
+        let is_expression = !self.field.starts_with('/') && self.field.contains([' ', '<', '>', '=']);
+        if is_expression || self.path().problem().is_some() || self.field.len() > FIELD_BYTES_MAX {
+            return Some(
+                "the field must be a path or JSON pointer of at most 200 bytes, such as items.0.sku",
+            );
         }
         let is_long = self.value.as_str().is_some_and(|text| text.len() > FIELD_BYTES_MAX);
         if self.value.is_array() || self.value.is_object() || is_long {
@@ -56,9 +61,18 @@ impl Condition {
         (self.compares_numbers() && !self.value.is_number()).then_some("this comparison needs a number")
     }
 
-    /// Whether it holds for that data.
+    pub(crate) fn path(&self) -> FieldPath<'_> {
+        FieldPath::new(&self.field)
+    }
+
+    /// Whether it reads that field, in either spelling.
+    pub(crate) fn reads(&self, field: &str) -> bool {
+        self.path().steps().eq(FieldPath::new(field).steps())
+    }
+
+    /// Whether it holds for that data. A member named `a.b` is ignored, so that a requester cannot mask the nested value.
     pub(crate) fn holds(&self, data: &Value) -> bool {
-        self.accepts(data.pointer(&self.field))
+        self.accepts(self.path().resolve(data))
     }
 
     /// The field and the reason why the data does not meet the condition.
@@ -73,7 +87,7 @@ impl Condition {
             Comparison::Gt => format!("a number above {value}"),
             Comparison::Gte => format!("a number of at least {value}"),
         };
-        let found = match data.pointer(field) {
+        let found = match self.path().resolve(data) {
             None => "missing".to_owned(),
             Some(Value::String(text)) => format!("the text \"{text:.FIELD_BYTES_MAX$}\""),
             Some(Value::Array(_)) => "a list".to_owned(),
@@ -108,7 +122,7 @@ impl Condition {
 /// Whether some data meets all of the conditions. If any value does, so does one at or next to a value that they name.
 pub(crate) fn can_all_hold(conditions: &[&Condition]) -> bool {
     conditions.iter().all(|condition| {
-        let on_field = || conditions.iter().filter(|other| other.field == condition.field);
+        let on_field = || conditions.iter().filter(|other| other.reads(&condition.field));
         let bounds = on_field().filter_map(|other| other.value.as_f64());
         let neighbours = bounds.flat_map(|bound| [bound.next_down(), bound.next_up()]).map(Value::from);
         let unnamed = Value::Array(Vec::new());
@@ -125,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_missing_field_meets_no_comparison_but_that_it_is_another() {
-        let data = json!({"amount": 1000, "by": {"name": "a"}});
+        let data = json!({"amount": 1000, "by": {"name": "a"}, "by.name": "b"});
         let holds = |field: &str, op, value| {
             let condition = Condition { field: field.to_owned(), op, value };
             assert_eq!(condition.problem(), None);
@@ -142,9 +156,12 @@ mod tests {
         );
         assert!(holds("/by", Comparison::Exists, json!(null)) && holds("/none", Comparison::Ne, json!(1)));
         assert!(!holds("/none", Comparison::Lt, json!(1)) && !holds("/by/name", Comparison::Gt, json!(0)));
+        assert!(
+            holds("by.name", Comparison::Eq, json!("a")) && holds("/by.name", Comparison::Eq, json!("b"))
+        );
         let wrong =
             |field: &str, op, value| Condition { field: field.to_owned(), op, value }.problem().is_some();
-        assert!(wrong("amount", Comparison::Eq, json!(1)) && wrong("/a", Comparison::Lt, json!("1")));
+        assert!(wrong("a..b", Comparison::Eq, json!(1)) && wrong("/a", Comparison::Lt, json!("1")));
         assert!(
             wrong("/a", Comparison::Eq, json!([1])) && wrong("/a", Comparison::Eq, json!("x".repeat(201)))
         );

@@ -18,7 +18,9 @@ use crate::people::normalized;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Address of the approvals API, conventionally port 3001. If unset, approvals are disabled.
+    /// Whether to run approvals without an address of their own. The node's main address serves their API below `/approvals`.
+    pub enabled: bool,
+    /// A separate address for the approvals API, conventionally port 3001. Setting it also enables approvals.
     pub address: Option<SocketAddr>,
     /// The TLS certificate for that address. If unset, the listener uses plain HTTP.
     pub tls: TlsConfig,
@@ -55,6 +57,7 @@ pub struct OrganizationName {
 impl Default for Config {
     fn default() -> Self {
         Self {
+            enabled: false,
             address: None,
             tls: TlsConfig::default(),
             secrets_key: None,

@@ -3,6 +3,7 @@
 //! The projection and the service use the same fold. An event with a forbidden action changes only the version; the node writes
 //! none, and it alone writes these streams.
 
+use bowline_causation::names;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{AgentId, StoreId, StreamId, TenantId, Timestamp, parse_foreign};
 use bowline_ves::{Hash, check_hashes};
@@ -18,17 +19,13 @@ use crate::record::{AnnotatedPublication, Publication, Record};
 use crate::tables::{Entry, EntryKind};
 
 /// The store of each organization that has its approvals.
-pub const STORE_ID: StoreId = StoreId::from_bytes([
-    0x62, 0x6f, 0x77, 0x6c, 0x69, 0x6e, 0x80, 0, 0x80, 0, 0x61, 0x70, 0x70, 0x72, 0x6f, 0x76,
-]);
+pub const STORE_ID: StoreId = names::APPROVALS_STORE;
 
 /// The agent that signs the node's own events: deadlines, and actions of machines with an API key.
-pub const NODE_AGENT: AgentId = AgentId::from_bytes([
-    0x62, 0x6f, 0x77, 0x6c, 0x69, 0x6e, 0x80, 0, 0x80, 0, 0x63, 0x6c, 0x6f, 0x63, 0x6b, 0,
-]);
+pub const NODE_AGENT: AgentId = names::APPROVALS_SIGNER;
 
 /// The entity type of approvals.
-pub(crate) const APPROVAL: &str = "approval";
+pub(crate) const APPROVAL: &str = names::APPROVAL;
 
 /// The entity type of workflows.
 const WORKFLOW: &str = "workflow";

@@ -171,8 +171,7 @@ impl Definition {
         let mut problems = Vec::new();
         for (index, rule) in self.transitions.iter().enumerate() {
             for condition in &rule.conditions {
-                let field =
-                    self.fields.iter().find(|field| condition.field.strip_prefix('/') == Some(&field.name));
+                let field = self.fields.iter().find(|field| condition.reads(&field.name));
                 let problem = check(condition, field);
                 problems.extend(
                     problem.map(|problem| Problem::new(format!("transitions[{index}].conditions"), problem)),

@@ -110,6 +110,15 @@ impl Sender {
         before: Option<&Self>,
     ) -> Result<Self, Vec<Problem>> {
         let NewSender { action_type, mut config } = new;
+        // A person's notifications must not act with the organization's rights.
+        if bowline_causation::ActionKind::parse(&action_type).is_some()
+            || config.contains_key("record_outcome")
+        {
+            return Err(vec![Problem::new(
+                "actionType",
+                "native actions and `record_outcome` are available only in triggers",
+            )]);
+        }
         let is_email = action_type == EMAIL;
         if is_email && config.contains_key(TO) {
             return Err(vec![Problem::new(

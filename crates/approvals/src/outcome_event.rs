@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use bowline_causation::{CausedBy, names};
 use bowline_store::StoredEvent;
 use bowline_types::{EventId, Timestamp, parse_foreign};
 use bowline_ves::Hash;
@@ -17,7 +18,7 @@ use crate::instance::{Document, Instance, Named};
 use crate::record::{Actor, Method, Record};
 
 /// The entity type of these events. Their entity id is the request's id.
-pub(crate) const ENTITY_TYPE: &str = "approval_outcome";
+pub(crate) const ENTITY_TYPE: &str = names::APPROVAL_OUTCOME;
 
 /// The payload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,6 +39,8 @@ pub(crate) struct OutcomeEvent {
     pub(crate) actor: Actor,
     pub(crate) decided_at: Timestamp,
     deciding_event_id: EventId,
+    #[serde(default, rename = "caused_by")]
+    caused_by: CausedBy,
 }
 
 impl OutcomeEvent {
@@ -60,6 +63,7 @@ impl OutcomeEvent {
             actor: record.actor,
             decided_at: instance.entered_at,
             deciding_event_id: event.envelope.event_id,
+            caused_by: CausedBy::event(event),
         })
     }
 

@@ -1,11 +1,12 @@
 //! Approvals as a part of the node: settings, tables, listener, check and audit.
 //!
-//! It wires and decides nothing. Without an address only the audit of documents remains.
+//! It wires and decides nothing. While approvals are disabled, only the audit of documents remains.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bowline_causation::{ActionKind, Automation};
 use bowline_deliveries::{DeliveryHandles, OwnersOf};
 use bowline_http::{Access, AccessConfig, Networks};
 use bowline_part::{
@@ -23,7 +24,7 @@ use crate::casper::{Casper, Registrar, Switches};
 use crate::chapters::ApprovalChapters;
 use crate::checks::requests::{self, OUTCOME_CHECKS, STUCK_CHECKS};
 use crate::checks::{CHAIN_CHECKS, CHAIN_KEY, CHECKS, ChainFacts, GRACE_SECS, STAFF_CHECKS, lacking_steps};
-use crate::desk::{Deadlines, Desk, Messages, Projecting, Registrations};
+use crate::desk::{Deadlines, Desk, Messages, Projecting, Registrations, StartApproval};
 use crate::entity::{STORE_ID, stream_of};
 use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
 use crate::messages::PeopleOwners;
@@ -210,9 +211,17 @@ impl Part for ApprovalsPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        let Some(address) = self.config.address.filter(|_| dependencies.runs_here) else {
+        bowline_part::build_alone(self, dependencies).await
+    }
+
+    async fn build_with(
+        &self,
+        dependencies: &Dependencies<'_>,
+        automation: &Automation,
+    ) -> Result<Built, PartError> {
+        if !(dependencies.runs_here && (self.config.enabled || self.config.address.is_some())) {
             return Ok(Built::default());
-        };
+        }
         metrics::declare();
         let line = &dependencies.line;
         let (secret, archive) = (self.secret(dependencies)?, self.archive()?);
@@ -220,12 +229,17 @@ impl Part for ApprovalsPart {
         if let Some(deliveries) = &self.deliveries {
             desk.send_by(deliveries.take()?.deliveries.actions());
         }
+        let handler = StartApproval { desk: desk.clone(), journal: automation.journal().clone() };
+        automation.register(ActionKind::StartApproval, Arc::new(handler));
         let Surroundings { access, limits, neighbours, .. } = &self.surroundings;
         let access = AccessConfig { vital_paths: VITAL_PATHS.map(str::to_owned).into(), ..access.clone() };
         // This listener is beside the API's, and the node's memory is for both.
         let own_limits = Limits { bytes_under_way_max: limits.bytes_under_way_max / 4, ..limits.clone() };
         let access = Access::new(&access, own_limits, Arc::clone(&line.store), Arc::clone(&line.clock));
-        let listener = Listener::bind(address, &self.config.tls, limits).await?;
+        let listener = match self.config.address {
+            Some(address) => Some(Listener::bind(address, &self.config.tls, limits).await?),
+            None => None,
+        };
         let settings = &self.config.casper;
         let chain = settings.has_chain().then(|| Casper::new(settings, &line.clock)).transpose();
         let chain = chain.map_err(PartError::Setting)?;
@@ -285,7 +299,9 @@ impl Part for ApprovalsPart {
                     leader.run(&mut Deadlines(desk), &shutdown).await;
                     Ok::<_, PartError>(())
                 });
-                listener.spawn(routes, servants);
+                if let Some(listener) = listener {
+                    listener.spawn(routes, servants);
+                }
             }),
             ..Built::default()
         })

@@ -62,6 +62,40 @@ pub(crate) struct Options {
     /// The state that each tenant's second trigger keeps for every event; it does not fire during the run
     #[arg(long, value_name = "KIND")]
     stateful: Option<Stateful>,
+    /// Events per request [default: follows from --tenants]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=ROUND_EVENTS))]
+    batch: Option<u64>,
+    /// Derive a second event from each one, and deliver that
+    #[arg(long, value_name = "KIND")]
+    via: Option<Via>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Via {
+    /// With the `append_event` action
+    Native,
+    /// With a webhook to an inbound source of the same node
+    Loopback,
+}
+
+impl Via {
+    /// The action that appends a `derived.received` event.
+    async fn action(self, settings: &Settings, tenant_id: TenantId) -> Result<Value> {
+        if matches!(self, Self::Native) {
+            return Ok(json!({ "action_type": "append_event", "config": {
+                "event_type": "derived.received", "entity_type": "order", "entity_id": "{{ entity_id }}",
+                "payload": { "order": "{{ order_id }}" },
+            } }));
+        }
+        let secret = format!("whsec_{}", SecretKey::random()?.public());
+        let source = json!({ "format": "standard_webhooks", "secret": secret });
+        let call = Call::put(&["api", "v1", "inbound-sources", "derived"], &source)?;
+        settings.client()?.text(&call.header("x-organization-id", tenant_id)).await?;
+        let mut action =
+            webhook(settings.url().join(&format!("api/v1/inbound/{tenant_id}/derived"))?.as_str());
+        action["config"]["signing_secrets"] = json!([secret]);
+        Ok(action)
+    }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -93,25 +127,31 @@ fn of_type(event_type: &str) -> Value {
 pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let client = settings.client()?;
     let receiver = Receiver::start().await?;
-    let batch = ROUND_EVENTS.div_ceil(options.tenants);
+    let batch = options.batch.unwrap_or(ROUND_EVENTS.div_ceil(options.tenants));
     let rounds = options.events.div_ceil(batch * options.tenants);
     let (mut workloads, mut burst) = (Vec::new(), Vec::new());
     for _ in 0..options.tenants {
-        let workload = new_tenant(&client, batch, &receiver.url).await?;
+        let workload = new_tenant(settings, batch, &receiver.url, options.via).await?;
         if let Some(stateful) = options.stateful {
-            create_trigger(&client, workload.tenant_id, stateful.condition(), &receiver.url).await?;
+            create_trigger(&client, workload.tenant_id, stateful.condition(), webhook(&receiver.url)).await?;
         }
         burst.extend(bodies(&workload, 0, rounds)?.into_iter().enumerate());
         workloads.push(workload);
     }
     burst.sort_by_key(|(round, _)| *round);
     let expected = burst.len() as u64 * batch;
-    let at_once = APPENDS_AT_ONCE_MAX.min(TENANT_APPENDS_AT_ONCE * workloads.len());
+    let at_once = if batch == 1 {
+        APPENDS_AT_ONCE_MAX
+    } else {
+        APPENDS_AT_ONCE_MAX.min(TENANT_APPENDS_AT_ONCE * workloads.len())
+    };
     let began = Instant::now();
     stream::iter(burst).map(Ok).try_for_each_concurrent(at_once, |(_, body)| ingest(&client, body)).await?;
     let appended_secs = began.elapsed().as_secs_f64();
     receiver.until(expected).await?;
     let (first, last) = receiver.span().context("nothing arrived")?;
+    // All events may be derived before the first one is delivered.
+    let first = if options.via.is_some() { began } else { first };
     let delivered_secs = (last - first).as_secs_f64();
 
     let workload = Workload { batch: 1, ..workloads.swap_remove(0) };
@@ -152,23 +192,26 @@ fn report(
 }
 
 /// A tenant with an agent, and with a trigger that calls `url`.
-async fn new_tenant(client: &Client, batch: u64, url: &str) -> Result<Workload> {
-    let tenant_id = TenantId::random();
+async fn new_tenant(settings: &Settings, batch: u64, url: &str, via: Option<Via>) -> Result<Workload> {
+    let (client, tenant_id) = (&settings.client()?, TenantId::random());
     let agent = BenchAgent { agent_id: AgentId::random(), key: SecretKey::random()? };
     client.text(&Call::register_agent(tenant_id, agent.agent_id, 1, &agent.key)?).await?;
-    create_trigger(client, tenant_id, of_type("order.created"), url).await?;
+    let mut action = webhook(url);
+    if let Some(via) = via {
+        create_trigger(client, tenant_id, of_type("derived.received"), action).await?;
+        action = via.action(settings, tenant_id).await?;
+    }
+    create_trigger(client, tenant_id, of_type("order.created"), action).await?;
     let (stores, agents) = (vec![StoreId::random()], vec![agent]);
     Ok(Workload { tenant_id, stores, agents, batch, payload_bytes: PAYLOAD_BYTES })
 }
 
-async fn create_trigger(client: &Client, tenant_id: TenantId, condition: Value, url: &str) -> Result<()> {
-    let body = json!({
-        "name": "bench", "registry": "line",
-        "conditions": [condition],
-        "actions": [{ "action_type": "rest", "config": {
-            "method": "POST", "url": url, "body_template": { "order": "{{ order_id }}" },
-        } }],
-    });
+fn webhook(url: &str) -> Value {
+    json!({ "action_type": "rest", "config": { "method": "POST", "url": url, "body_template": { "order": "{{ order_id }}" } } })
+}
+
+async fn create_trigger(client: &Client, tenant_id: TenantId, condition: Value, action: Value) -> Result<()> {
+    let body = json!({ "name": "bench", "registry": "line", "conditions": [condition], "actions": [action] });
     let call = Call::post(&["api", "v1", "triggers"], &body)?.header("x-organization-id", tenant_id);
     client.text(&call).await?;
     Ok(())

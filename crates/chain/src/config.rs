@@ -78,6 +78,8 @@ pub struct Config {
     pub genesis: Vec<GenesisAccount>,
     /// Namespaces in which only one account may deploy contracts. Applied only in the first block.
     pub namespaces: Vec<ReservedNamespace>,
+    /// The accounts that the node holds for organizations.
+    pub accounts: crate::AccountsConfig,
     /// How transactions are executed.
     pub execution: ExecutionConfig,
     /// The transaction pool.
@@ -249,6 +251,7 @@ impl Default for Config {
             faucet: 0,
             genesis: Vec::new(),
             namespaces: Vec::new(),
+            accounts: crate::AccountsConfig::default(),
             execution: ExecutionConfig::default(),
             pool: PoolConfig::default(),
             wasm: WasmConfig::default(),

@@ -9,6 +9,7 @@
 #[cfg(not(test))]
 extern crate bowline_route_macros as utoipa;
 
+mod accounts;
 mod activation;
 mod answers;
 mod archive;
@@ -46,6 +47,7 @@ mod tables;
 mod unique;
 mod watchdog;
 
+pub use accounts::{AccountsConfig, verify_call};
 pub use activation::Activation;
 pub use block_clock::ClockConfig;
 pub use config::{

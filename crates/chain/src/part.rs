@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
+use bowline_causation::{ActionKind, Automation};
 use bowline_http::openapi::Fragment;
 use bowline_part::{
     ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, KeyFileError, Look, Part,
@@ -21,6 +22,7 @@ use bowline_ves::SecretKey;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::accounts::Accounts;
 use crate::chapters::ChainChapters;
 use crate::checks::CHECKS;
 use crate::config::Config;
@@ -167,6 +169,14 @@ impl Part for ChainPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        bowline_part::build_alone(self, dependencies).await
+    }
+
+    async fn build_with(
+        &self,
+        dependencies: &Dependencies<'_>,
+        automation: &Automation,
+    ) -> Result<Built, PartError> {
         let without = |state: ChainRoutes| Built {
             routes: Some(Router::from(routes()).with_state(state)),
             ..Built::default()
@@ -183,15 +193,18 @@ impl Part for ChainPart {
         };
         let key = SecretKey::parse_hex(seed.reveal())
             .map_err(|error| KeyFileError { path: KEY_FILE.into(), problem: error.to_string() })?;
+        let block_seed = Secret::new(hex::encode(key.seed()));
         let building = Service::build(self.with_key(&seed), &dependencies.line, key, self.dir.clone());
         let service =
             Box::pin(building).await.map_err(|error| PartError::Setting(format!("the chain: {error}")))?;
         let chain = self.open.get_or_init(|| service.chain.clone()).clone();
         let (id, settings) = (chain.handle.chain(), fingerprint(&self.config));
         tracing::info!(component = "chain", chain = %id, account = %chain.handle.account(), settings, "Chain is open");
+        let accounts = Arc::new(Accounts::new(chain.clone(), automation.journal().clone(), block_seed));
+        automation.register(ActionKind::CallContract, Arc::clone(&accounts) as _);
         let listeners = Listeners::bind(&chain, &dependencies.metrics).await?;
         Ok(Built {
-            routes: Some(Router::from(routes()).with_state(ChainRoutes::here(chain.clone()))),
+            routes: Some(Router::from(routes()).with_state(ChainRoutes::here(chain.clone(), accounts))),
             chapters: vec![Arc::new(ChainChapters(chain.clone()))],
             facts: vec![Arc::new(Figures(chain))],
             grace: GRACE,

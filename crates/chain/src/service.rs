@@ -189,7 +189,7 @@ impl Chain {
     /// # Errors
     /// `TransactionFailed`: it is set aside. `Unavailable`: no block has it after 20 seconds, or the node stops. The transaction waits
     /// all the same then.
-    async fn wait_for(&self, id: TxId) -> Result<FoundReceipt, Refusal> {
+    pub(crate) async fn wait_for(&self, id: TxId) -> Result<FoundReceipt, Refusal> {
         let mut heights = self.handle.shared().final_heights();
         let included = async {
             loop {

@@ -1,6 +1,6 @@
 //! `bowline approvals`: workflows, approvals, and what waits for a person.
 //!
-//! The calls go to the node's listener of approvals, which is another address than its API. A person signs in once and
+//! The calls go to the node's main address, or to a separate listener of approvals. A person signs in once and
 //! gives the token as the API key. The node decides which steps a person may take.
 
 mod audit;
@@ -22,7 +22,7 @@ pub(crate) mod verify;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use bowline_client::{Call, Url, answers};
+use bowline_client::{Call, Client, Url, answers};
 use bowline_types::TenantId;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
@@ -35,11 +35,15 @@ use self::decide::Verb;
 use crate::terminal::args::parse_url;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::local::Remembered;
 use crate::terminal::output;
 use crate::terminal::program::{self, BOWLINE, Program};
 
 /// The path of the API.
 const API: [&str; 2] = ["api", "v1"];
+
+/// The conventional `approvals.address`.
+const SEPARATE_URL: &str = "http://127.0.0.1:3001";
 
 /// `bowline approvals`.
 #[derive(Debug, Args)]
@@ -53,16 +57,10 @@ pub(crate) struct Options {
 /// The approvals API address and the organization.
 #[derive(Debug, Args)]
 struct Listener {
-    /// The approvals API address (`approvals.address`)
-    #[arg(
-        long,
-        global = true,
-        env = "BOWLINE_APPROVALS_URL",
-        value_name = "URL",
-        default_value = "http://127.0.0.1:3001"
-    )]
+    /// The approvals API address [default: /approvals below --url if the node serves it, or else http://127.0.0.1:3001]
+    #[arg(long, global = true, env = "BOWLINE_APPROVALS_URL", value_name = "URL")]
     #[arg(value_parser = parse_url)]
-    approvals_url: Url,
+    approvals_url: Option<Url>,
     /// The organization, if the API key is valid for all organizations
     #[arg(long, global = true, env = "BOWLINE_ORGANIZATION", value_name = "UUID")]
     organization: Option<TenantId>,
@@ -213,7 +211,10 @@ fn with_advice(failure: Failure) -> Failure {
 }
 
 async fn dispatch(context: &Context, options: Options) -> Outcome {
-    let Options { listener, command } = options;
+    let Options { mut listener, command } = options;
+    if listener.approvals_url.is_none() && !matches!(command, Command::Key { .. }) {
+        listener.prefer_main_address(context, &command).await?;
+    }
     program::choose(Program { url: "--approvals-url or BOWLINE_APPROVALS_URL", ..BOWLINE });
     match command {
         Command::People(command) => people::run(context, &listener, command).await,
@@ -258,6 +259,27 @@ async fn dispatch(context: &Context, options: Options) -> Outcome {
 }
 
 impl Listener {
+    /// Selects the main address if it serves approvals, and there the saved tenant if the API key needs an organization.
+    async fn prefer_main_address(&mut self, context: &Context, command: &Command) -> Result<(), Failure> {
+        let url = parse_url(&format!("{}/approvals", context.server())).map_err(Failure::usage)?;
+        let response = context.client_at(&url)?.answer(&self.get(&["auth", "me"])).await;
+        let Ok((status @ (200 | 400 | 401 | 403 | 429 | 503), _)) = response else { return Ok(()) };
+        self.approvals_url = Some(url);
+        // Signing in does not use the API key, and has its own default organization.
+        let uses_key = !matches!(command, Command::People(people::Command::SignIn { .. }));
+        if status == 400 && uses_key && self.organization.is_none() {
+            self.organization = Remembered::load(context.data())?.map(|saved| saved.tenant_id);
+        }
+        Ok(())
+    }
+
+    fn client(&self, context: &Context) -> Result<Client, Failure> {
+        match &self.approvals_url {
+            Some(url) => context.client_at(url),
+            None => context.client_at(&parse_url(SEPARATE_URL).map_err(Failure::usage)?),
+        }
+    }
+
     fn get(&self, path: &[&str]) -> Call {
         self.of(Call::get(&[API.as_slice(), path].concat()))
     }
@@ -275,7 +297,7 @@ impl Listener {
 
     /// Makes a call, or prints it with `--curl`.
     async fn call(&self, context: &Context, call: &Call) -> Result<Option<String>, Failure> {
-        let client = context.client_at(&self.approvals_url)?;
+        let client = self.client(context)?;
         if context.prints(&client, call) {
             return Ok(None);
         }
@@ -288,7 +310,7 @@ impl Listener {
         context: &Context,
         call: &Call,
     ) -> Result<T, Failure> {
-        data_of(&context.client_at(&self.approvals_url)?.text(call).await?)
+        data_of(&self.client(context)?.text(call).await?)
     }
 
     /// Makes a call and shows what it answers.

@@ -12,6 +12,7 @@ mod bridge;
 mod clock;
 mod events;
 pub(crate) mod keys;
+mod organization;
 mod promote;
 mod replay;
 pub(crate) mod rpc;
@@ -24,6 +25,7 @@ mod trace;
 
 use clap::Subcommand;
 
+pub(crate) use self::show::explain_transaction;
 use crate::terminal::context::Context;
 use crate::terminal::exit::Outcome;
 
@@ -47,6 +49,8 @@ pub(crate) enum Command {
     Events(events::Options),
     /// Show an account's balance
     Account(show::AccountOptions),
+    /// Show the account that signs an organization's contract calls, and its spending
+    OrganizationAccount(organization::Options),
     /// List the contracts, or a contract's versions
     Contracts(show::ContractsOptions),
     /// Create a Rust project with a contract, a test and the SDK
@@ -100,6 +104,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Explain(options) => show::explain(context, options).await,
         Command::Events(options) => events::run(context, options).await,
         Command::Account(options) => show::account(context, options).await,
+        Command::OrganizationAccount(options) => organization::run(context, options).await,
         Command::Contracts(options) => show::contracts(context, options).await,
         Command::New(options) => scaffold::run(context, options),
         Command::Call(options) => Box::pin(acts::call(context, options)).await,

@@ -25,6 +25,7 @@ mod ports;
 mod receiver;
 mod reputation;
 mod sources;
+mod story;
 mod told;
 mod triggers;
 
@@ -96,6 +97,9 @@ pub(crate) struct Options {
     /// Run a three-node cluster instead: kill one node, partition another, and check that no message is lost
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "agents", "input", "repeat", "port"])]
     cluster: bool,
+    /// Follow an order through an approval, an agent, a contract call and a webhook instead, and verify one proof of it all offline
+    #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "agents", "cluster", "input", "repeat"])]
+    story: bool,
     /// A local development node [default: start anvil from --anvil, BOWLINE_ANVIL or PATH]
     #[arg(long, value_name = "URL", conflicts_with = "anvil")]
     rpc_url: Option<String>,
@@ -122,6 +126,9 @@ impl Options {
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     options.check()?;
+    if options.story {
+        return Box::pin(story::run(context, &options)).await;
+    }
     if options.triggers {
         return Box::pin(triggers::run(context, &options)).await;
     }

@@ -6,6 +6,7 @@ mod events;
 mod explain;
 mod export;
 mod head;
+mod story;
 pub(crate) mod tail;
 
 use clap::Subcommand;
@@ -32,8 +33,10 @@ pub(crate) enum Command {
     /// Commit events to Merkle roots, and prove that one is included
     #[command(subcommand)]
     Commitments(commitments::Command),
-    /// Show an event's history: created, sequenced, verified, committed, proven
+    /// Show the history, causes and effects of an event, delivery, approval, message or transaction
     Explain(explain::Options),
+    /// Write one file that proves an event with its causes and effects
+    Prove(story::ProveOptions),
 }
 
 pub(crate) fn run(context: &Context, command: Command) -> Outcome {
@@ -45,6 +48,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Events(what) => block_on(events::run(context, what)),
         Command::Export(options) => block_on(export::run(context, options)),
         Command::Commitments(what) => block_on(commitments::run(context, what)),
+        Command::Prove(options) => block_on(story::prove(context, options)),
         Command::Explain(options) => block_on(explain::run(context, options)),
     }
 }

@@ -8,6 +8,7 @@ mod agents;
 mod allocator;
 #[cfg(feature = "anchor")]
 mod anchors;
+mod apply;
 #[cfg(feature = "approvals")]
 mod approvals;
 mod audit_log;
@@ -24,6 +25,8 @@ mod consumers;
 mod dead_letters;
 #[cfg(feature = "demo")]
 mod demo;
+#[cfg(feature = "triggers")]
+mod inbound;
 mod keys;
 mod line;
 mod operate;
@@ -73,6 +76,11 @@ enum Command {
     Demo(demo::Options),
     #[command(flatten)]
     Line(line::Command),
+    /// Create or update schemas, endpoints, triggers, workflows, agents and contracts from one file.
+    Apply(apply::Options),
+    /// Manage sources of CloudEvents and signed webhooks.
+    #[cfg(feature = "triggers")]
+    Inbound(inbound::Options),
     #[cfg(feature = "consumers")]
     /// Read a stream through a named server-side cursor
     #[command(subcommand)]
@@ -167,6 +175,9 @@ fn run(cli: Cli) -> Outcome {
         #[cfg(feature = "demo")]
         Command::Demo(options) => block_on(demo::run(&context, options)),
         Command::Line(command) => line::run(&context, command),
+        Command::Apply(options) => block_on(apply::run(&context, options)),
+        #[cfg(feature = "triggers")]
+        Command::Inbound(options) => block_on(inbound::run(&context, options)),
         #[cfg(feature = "consumers")]
         Command::Consumers(what) => block_on(consumers::run(&context, what)),
         Command::Verify(what) => verify::run(&context, what),

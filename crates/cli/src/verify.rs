@@ -5,6 +5,7 @@
 
 #[cfg(feature = "anchor")]
 pub(crate) mod anchor;
+pub(crate) mod bundle;
 pub(crate) mod export;
 mod proof;
 mod receipt;
@@ -39,6 +40,8 @@ pub(crate) enum Command {
     #[cfg(feature = "approvals")]
     /// Check who decided an approval, and by which rules
     Approval(crate::approvals::verify::Options),
+    /// Check a file from `bowline prove`, and print its story
+    Bundle(bundle::Options),
     /// Check an event's inclusion proof against a Merkle root
     Proof(proof::Options),
     /// Check that a sequencer signed an event's number and time
@@ -58,6 +61,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Anchor(options) => block_on(anchor::run(context, options)),
         #[cfg(feature = "approvals")]
         Command::Approval(options) => crate::approvals::verify::run(context, options),
+        Command::Bundle(options) => bundle::run(context, options),
         Command::Proof(options) => proof::run(context, options),
         Command::Receipt(options) => receipt::run(context, options),
         #[cfg(feature = "chain")]

@@ -16,6 +16,7 @@ mod vault;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bowline_causation::ActionKind;
 use bowline_runtime::{Clock, Sealer};
 use bowline_store::LineStore;
 use bowline_types::{Secret, TenantId, Timestamp, parse_foreign};
@@ -33,16 +34,16 @@ pub use self::rules::{ActionRules, ActionScope, SealedConfig, SecretRotation, Te
 pub use self::secrets::{MASK, mask_secrets};
 use self::secrets::{masks_left, put_back, take_out};
 pub(crate) use self::settings::SettingsReader;
-use self::settings::{DEADLINE, expressions_memory_bytes};
+use self::settings::{DEADLINE, RECORD_OUTCOME, expressions_memory_bytes};
 pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template, TemplateError};
 use self::vault::{SecretBinding, Secrets, Vault};
 use crate::channels::{
-    DeliveryTiming, EmailAction, EmailServer, McpAction, NatsAction, NoticeAction, Programs, ReceiverLimit,
-    ReceiverLimits, SECRETS_MAX, Service, SigningSecret, TelegramAction, TelegramNode, TelegramSettings,
-    WebhookAction,
+    DeliveryTiming, EmailAction, EmailServer, McpAction, NativeAction, NatsAction, NoticeAction, Programs,
+    ReceiverLimit, ReceiverLimits, SECRETS_MAX, Service, SigningSecret, TelegramAction, TelegramNode,
+    TelegramSettings, WebhookAction,
 };
 use crate::guard::{Clients, Transport};
-use crate::outcome::{Failure, FailureCode, Outcome};
+use crate::outcome::{Failure, FailureCode, Outcome, ReceiverAnswer};
 use crate::tables::ActionRecord;
 use crate::{Config, FieldProblem};
 
@@ -54,7 +55,7 @@ pub(crate) struct Actions {
     telegram: TelegramSettings,
     email: EmailServer,
     limits: ReceiverLimits,
-    renderer: Renderer,
+    pub(crate) renderer: Renderer,
     /// None if actions may start no program.
     programs: Option<Programs>,
     /// Why this process could not send when it last had to; none if it could.
@@ -144,6 +145,7 @@ impl Actions {
             destination,
             endpoint,
             is_enabled,
+            records_outcome: config.get(RECORD_OUTCOME) == Some(&Value::Bool(true)),
             deadline,
             attempts_max,
             echoed,
@@ -151,7 +153,7 @@ impl Actions {
         }))
     }
 
-    /// Sends an action once.
+    /// Sends an action once. A native action is only rendered, as for a test; `workers::causal` performs it.
     pub(crate) async fn deliver(&self, action: &Action, input: &AttemptInput) -> Outcome {
         let http = self.clients.of(input.tenant_id);
         // Without the boxes, each webhook's task would be as large as that of the largest channel, and it is copied several times.
@@ -171,6 +173,12 @@ impl Actions {
             }
             Kind::Mcp(action) => Box::pin(action.deliver(http, &self.renderer, input)).await.into(),
             Kind::Nats(action) => Box::pin(action.deliver(http, &self.renderer, input)).await.into(),
+            Kind::Native(action) => {
+                let arguments = Box::pin(action.arguments(&self.renderer, input)).await;
+                arguments
+                    .map(|arguments| ReceiverAnswer::text(&format!("rendered, not performed: {arguments}")))
+                    .into()
+            }
         };
         action.echoed.masked(outcome)
     }
@@ -194,6 +202,7 @@ impl Actions {
             Kind::Email(_) => self.email.destination().to_owned(),
             Kind::Mcp(action) => action.destination(),
             Kind::Nats(action) => action.destination(),
+            Kind::Native(action) => action.destination.clone(),
         }
     }
 
@@ -204,6 +213,7 @@ impl Actions {
             Kind::Telegram(action) => Some(action.endpoint(&self.telegram)),
             Kind::Notice(action) => Some(action.endpoint().to_owned()),
             Kind::Email(action) => Some(action.endpoint(&self.email)),
+            Kind::Native(_) => None,
             Kind::Mcp(_) => address("server_url"),
             Kind::Nats(action) => Some(action.endpoint().to_owned()),
         };
@@ -217,6 +227,9 @@ impl Actions {
         config: &Map<String, Value>,
         names: TemplateNames<'_>,
     ) -> Result<Kind, Vec<FieldProblem>> {
+        if let Some(native) = ActionKind::parse(kind) {
+            return NativeAction::parse(native, config, names).map(Kind::Native);
+        }
         let http = self.clients.of(tenant_id);
         match kind {
             "rest" => WebhookAction::parse(config, names, http).map(Kind::Webhook),

@@ -4,8 +4,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bowline_causation::{DeliveryIndex, DeliveryStatus};
 use bowline_line::explain::{Chapter, ChapterSource, Subject};
 use bowline_store::{LineStore, StoreError};
+use bowline_types::{EventId, StreamId, TenantId};
+use uuid::Uuid;
 
 use crate::tables::{self, AttemptRecord, AttemptStatus, JobFilter, JobRecord, JobState, JobStore};
 
@@ -46,6 +49,37 @@ impl ChapterSource for DeliveryChapters {
             chapters.push(delivered(job));
         }
         Ok(chapters)
+    }
+}
+
+#[async_trait]
+impl DeliveryIndex for DeliveryChapters {
+    async fn event_of(&self, job_id: Uuid) -> Result<Option<(TenantId, StreamId, EventId)>, StoreError> {
+        let filter =
+            JobFilter { job_id: Some(job_id), limit: 1, without_events: true, ..JobFilter::default() };
+        Ok(self
+            .jobs
+            .jobs(filter)
+            .await?
+            .pop()
+            .map(|JobRecord { job, .. }| (job.tenant_id, job.stream, job.event_id)))
+    }
+
+    async fn of_event(
+        &self,
+        tenant_id: TenantId,
+        event_id: EventId,
+    ) -> Result<Vec<DeliveryStatus>, StoreError> {
+        let (tenant_id, event_id) = (Some(tenant_id), Some(event_id));
+        let filter =
+            JobFilter { tenant_id, event_id, limit: JOBS_MAX, without_events: true, ..JobFilter::default() };
+        let status = |record: JobRecord| DeliveryStatus {
+            id: record.job.job_id,
+            action_type: record.job.action_type,
+            state: record.state.as_str(),
+            error: record.last_error.filter(|_| record.state != JobState::Succeeded),
+        };
+        Ok(self.jobs.jobs(filter).await?.into_iter().rev().map(status).collect())
     }
 }
 

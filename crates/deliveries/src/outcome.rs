@@ -14,6 +14,13 @@ pub(crate) struct ReceiverAnswer {
     pub(crate) response: Option<String>,
 }
 
+impl ReceiverAnswer {
+    /// A result that did not come over HTTP.
+    pub(crate) fn text(text: &str) -> Self {
+        Self { http_status: None, response: snippet(text.as_bytes()) }
+    }
+}
+
 /// The side that caused a failure, which decides the job's next state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -31,6 +38,9 @@ pub(crate) enum Fault {
 /// Why an attempt failed: the stable word that begins an attempt's error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureCode {
+    ActionInterrupted,
+    ActionRejected,
+    ActionUnavailable,
     ActionUnreadable,
     AddressBlocked,
     Connect,
@@ -38,6 +48,7 @@ pub(crate) enum FailureCode {
     HttpStatus,
     Internal,
     Job,
+    LoopDetected,
     McpError,
     McpProtocol,
     McpToolError,
@@ -51,6 +62,7 @@ pub(crate) enum FailureCode {
     Shutdown,
     Smtp,
     SmtpServerMissing,
+    SpendingLimit,
     Store,
     Telegram,
     TelegramTokenMissing,
@@ -62,6 +74,9 @@ impl FailureCode {
     /// The word in attempts, in the log and on the wire.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
+            Self::ActionInterrupted => "ACTION_INTERRUPTED",
+            Self::ActionRejected => "ACTION_REJECTED",
+            Self::ActionUnavailable => "ACTION_UNAVAILABLE",
             Self::ActionUnreadable => "ACTION_UNREADABLE",
             Self::AddressBlocked => "ADDRESS_BLOCKED",
             Self::Connect => "CONNECT",
@@ -69,6 +84,7 @@ impl FailureCode {
             Self::HttpStatus => "HTTP_STATUS",
             Self::Internal => "INTERNAL",
             Self::Job => "JOB",
+            Self::LoopDetected => "LOOP_DETECTED",
             Self::McpError => "MCP_ERROR",
             Self::McpProtocol => "MCP_PROTOCOL",
             Self::McpToolError => "MCP_TOOL_ERROR",
@@ -81,6 +97,7 @@ impl FailureCode {
             Self::Shutdown => "SHUTDOWN",
             Self::Smtp => "SMTP",
             Self::SmtpServerMissing => "SMTP_SERVER_MISSING",
+            Self::SpendingLimit => "SPENDING_LIMIT",
             Self::Store => "STORE",
             Self::Telegram => "TELEGRAM",
             Self::TelegramTokenMissing => "TELEGRAM_TOKEN_MISSING",

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bowline_causation::Automation;
 use bowline_part::{
     Built, CheckName, Dependencies, Fault, Look, Neighbour, Offer, Part, PartError, PartTasks, Role,
     TraceKeeper,
@@ -224,6 +225,14 @@ impl Part for DeliveryPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        bowline_part::build_alone(self, dependencies).await
+    }
+
+    async fn build_with(
+        &self,
+        dependencies: &Dependencies<'_>,
+        automation: &Automation,
+    ) -> Result<Built, PartError> {
         let line = &dependencies.line;
         let redis = self.redis().await?;
         let deliveries = Deliveries::build_over(
@@ -239,6 +248,8 @@ impl Part for DeliveryPart {
             },
         )
         .map_err(PartError::Setting)?;
+        deliveries.0.automation.get_or_init(|| automation.clone());
+        automation.register_deliveries(Arc::new(DeliveryChapters::new(&line.store)));
         self.offer.give(DeliveryHandles { deliveries: deliveries.clone(), redis: redis.clone() });
         let traces = Traces { engine: line.store.engine(), clock: Arc::clone(&line.clock) };
         let neighbours = redis.into_iter().map(|redis| Arc::new(Redis(redis)) as Arc<dyn Neighbour>);

@@ -4,8 +4,9 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use bowline_causation::Automation;
 use bowline_runtime::{Clock, Tasks};
 use bowline_store::{Engine, LineStore};
 
@@ -48,6 +49,8 @@ pub(crate) struct DeliveryContext {
     pub(crate) owners: HashMap<OwnerKind, Arc<dyn JobOwners>>,
     pub(crate) instance: String,
     pub(crate) actions: Arc<Actions>,
+    /// Set when the deliveries are part of a node.
+    pub(crate) automation: OnceLock<Automation>,
 }
 
 /// Deliveries; cheap to clone.
@@ -88,7 +91,17 @@ impl Deliveries {
         let actions = Arc::new(Actions::new(config, &secrets_key, &store, &clock, transport)?);
         let (config, engine) = (config.clone(), store.engine());
         let jobs = tables::open(&engine);
-        Ok(Self(Arc::new(DeliveryContext { config, jobs, engine, clock, queue, owners, instance, actions })))
+        Ok(Self(Arc::new(DeliveryContext {
+            config,
+            jobs,
+            engine,
+            clock,
+            queue,
+            owners,
+            instance,
+            actions,
+            automation: OnceLock::new(),
+        })))
     }
 
     /// The rules of actions, for subsystems whose users write actions.

@@ -6,6 +6,7 @@
 //! same id.
 
 mod attempt;
+mod causal;
 mod claimer;
 mod claiming;
 mod claims;

@@ -67,11 +67,14 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         boxed(coordinator),
         #[cfg(feature = "agents")]
         boxed(agents),
+        boxed(bowline_stories::StoriesPart::new(&config.line.limits)),
         boxed(bowline_census::CensusPart::new(config.census.clone())),
         #[cfg(feature = "consumers")]
         boxed(bowline_consumers::ConsumerPart::new(config.consumers.clone())),
         #[cfg(feature = "anchor")]
         boxed(bowline_anchor::AnchorPart::new(config.anchor.clone())),
+        #[cfg(feature = "triggers")]
+        boxed(bowline_inbound::InboundPart::new(config.triggers.secrets_key.clone())),
         #[cfg(feature = "triggers")]
         boxed(bowline_indexer::IndexerPart::new(config.indexer.clone())),
         #[cfg(feature = "triggers")]

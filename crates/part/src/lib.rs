@@ -16,6 +16,7 @@ use std::fmt::Debug;
 use std::path::Path;
 
 use async_trait::async_trait;
+use bowline_causation::{Automation, RegistryGuard};
 use bowline_http::openapi::Fragment;
 use bowline_runtime::Checked;
 use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError};
@@ -157,4 +158,26 @@ pub trait Part: Debug + Send + Sync {
     /// # Errors
     /// Settings that can't be taken, a key that can't be had, an address that can't be bound.
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError>;
+
+    /// Builds it within a node. A part that offers or requests native actions overrides this.
+    ///
+    /// # Errors
+    /// As [`Self::build`].
+    async fn build_with(
+        &self,
+        dependencies: &Dependencies<'_>,
+        automation: &Automation,
+    ) -> Result<Built, PartError> {
+        let _ = automation;
+        self.build(dependencies).await
+    }
+}
+
+/// [`Part::build`] for a part that overrides [`Part::build_with`]: it can reach no other part's actions.
+///
+/// # Errors
+/// As [`Part::build`].
+pub async fn build_alone(part: &dyn Part, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+    let registry = RegistryGuard(Automation::new(dependencies.line.clone()));
+    part.build_with(dependencies, &registry.0).await
 }

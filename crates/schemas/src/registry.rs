@@ -59,6 +59,38 @@ pub struct NewSchema {
     pub created_by: Option<String>,
 }
 
+impl NewSchema {
+    /// Validates the schema without a store, as the successor of `previous`. A node's size limits and quotas are not checked.
+    ///
+    /// # Errors
+    /// [`RegisterError::Field`], or [`RegisterError::Unusable`] if it is invalid or incompatible.
+    pub fn validate(&self, previous: Option<&serde_json::Value>) -> Result<(), RegisterError> {
+        self.check_fields()?;
+        let (_, schema) = Document::compile(&self.schema_json).map_err(RegisterError::Unusable)?;
+        let problem =
+            previous.and_then(|old| objection(self.compatibility.unwrap_or_default(), old, &schema));
+        problem.map_or(Ok(()), |problem| Err(RegisterError::Unusable(problem)))
+    }
+
+    fn check_fields(&self) -> Result<(), RegisterError> {
+        let refuse = |field, problem| Err(RegisterError::Field { field, problem });
+        if self.event_type.is_empty() || self.event_type.len() > EVENT_TYPE_BYTES_MAX {
+            return refuse("eventType", format!("must be 1 to {EVENT_TYPE_BYTES_MAX} bytes"));
+        }
+        let description = self.description.as_deref().unwrap_or_default();
+        if description.chars().count() > DESCRIPTION_CHARS_MAX {
+            return refuse("description", format!("must be at most {DESCRIPTION_CHARS_MAX} characters"));
+        }
+        // A database can't store it.
+        for (field, text) in [("eventType", self.event_type.as_str()), ("description", description)] {
+            if text.contains('\0') {
+                return refuse(field, "must not contain a NUL character".to_owned());
+            }
+        }
+        Ok(())
+    }
+}
+
 /// A registration's result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Registered {
@@ -364,21 +396,7 @@ impl Registry {
         if bytes > max {
             return Err(RegisterError::TooLarge { bytes, max });
         }
-        let refuse = |field, problem| Err(RegisterError::Field { field, problem });
-        if new.event_type.is_empty() || new.event_type.len() > EVENT_TYPE_BYTES_MAX {
-            return refuse("eventType", format!("must be 1 to {EVENT_TYPE_BYTES_MAX} bytes"));
-        }
-        let description = new.description.as_deref().unwrap_or_default();
-        if description.chars().count() > DESCRIPTION_CHARS_MAX {
-            return refuse("description", format!("must be at most {DESCRIPTION_CHARS_MAX} characters"));
-        }
-        // A database can't store it.
-        for (field, text) in [("eventType", new.event_type.as_str()), ("description", description)] {
-            if text.contains('\0') {
-                return refuse(field, "must not contain a NUL character".to_owned());
-            }
-        }
-        Ok(())
+        new.check_fields()
     }
 
     fn record(&self, new: &NewSchema, version: u32, compatibility: SchemaCompatibility) -> SchemaRecord {

@@ -73,6 +73,8 @@ pub struct MatchingConfig {
     /// circuit breaker or were already attempted become dead letters, oldest first. Must be below `queue_critical_depth`; 0 means two
     /// fifths of it.
     pub queue_tenant_depth: u64,
+    /// Approximate maximum of events that wait in one organization's `not_followed_by` conditions. Further events are not watched.
+    pub tenant_watches_max: u64,
     /// Days to keep the record of which events were matched.
     pub processed_keep_days: u64,
     /// Whether to log every event, up to 100 per second.
@@ -92,6 +94,7 @@ impl Default for MatchingConfig {
             queue_high_depth: 10_000,
             queue_critical_depth: 50_000,
             queue_tenant_depth: 0,
+            tenant_watches_max: 500_000,
             processed_keep_days: 7,
             log_each_event: true,
         }
@@ -130,6 +133,7 @@ impl Config {
             ("matching.step_secs_max", step_secs_max),
             ("matching.tries_max", u64::from(tries_max)),
             ("matching.queue_critical_depth", queue_critical_depth),
+            ("matching.tenant_watches_max", self.matching.tenant_watches_max),
             ("matching.processed_keep_days", self.matching.processed_keep_days),
         ] {
             if value == 0 || value > max {

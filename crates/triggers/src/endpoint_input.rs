@@ -30,7 +30,7 @@ pub struct EndpointInput {
     #[serde(default = "yes")]
     pub enabled: bool,
     /// The settings of a `rest` action: `url`, `headers`, `body_template`, `signing_secrets`, `retry_secs`,
-    /// `rate_limit_per_minute` and so on.
+    /// `rate_limit_per_minute`, `record_outcome` and so on.
     pub config: Map<String, Value>,
 }
 

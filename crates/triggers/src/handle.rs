@@ -117,6 +117,20 @@ impl Handle {
         Ok(self.view(&self.put(record, None).await?))
     }
 
+    /// Creates a `line` trigger with a given ID unless it exists. It is `Absent` if that ID's trigger was deleted.
+    pub(crate) async fn create_with_id(
+        &self,
+        tenant_id: TenantId,
+        trigger_id: Uuid,
+        input: TriggerInput,
+    ) -> Result<(), TriggerError> {
+        let record = compose::new_record(tenant_id, input, self.actions(), self.now())?;
+        match self.put(TriggerRecord { trigger_id, ..record }, None).await {
+            Err(TriggerError::Changed { .. }) => self.record(tenant_id, trigger_id).await.map(drop),
+            result => result.map(drop),
+        }
+    }
+
     /// One trigger.
     ///
     /// # Errors

@@ -52,7 +52,7 @@ pub struct ConditionInput {
     pub id: Option<Uuid>,
     /// The condition type, such as `agent_id_equals`.
     pub condition_type: String,
-    /// The field.
+    /// The field: a name, a path such as `customer.country`, or a JSON pointer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
     /// The operator.
@@ -75,7 +75,7 @@ pub struct ActionInput {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<Uuid>,
     /// `rest`, `telegram`, `slack`, `discord`, `pagerduty`, `email`, `mcp`, `nats`, or `endpoint` for one of the organization's
-    /// endpoints.
+    /// endpoints. The native actions are `append_event`, `start_approval`, `send_to_agent` and `call_contract`.
     pub action_type: String,
     /// Priority among the organization's jobs, -10 to 10; higher values run first.
     #[serde(default)]

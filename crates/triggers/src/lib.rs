@@ -28,6 +28,7 @@ pub mod routes;
 mod rules;
 mod service;
 mod streams;
+mod subscriptions;
 pub mod tables;
 mod template_names;
 

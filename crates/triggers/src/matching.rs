@@ -87,6 +87,7 @@ pub(crate) struct MatchingContext {
     pub(crate) rules: Ruleset,
     groups: Groups,
     watch_limit: WatchLimit,
+    watch_quota: WatchLimit,
     pub(crate) pressure: Pressure,
     pub(crate) log: Log,
     /// Events that this process has still to match, of all streams.
@@ -146,7 +147,8 @@ impl Matcher {
             holder: Uuid::new_v4(),
             rules: Ruleset::default(),
             groups: Groups::default(),
-            watch_limit: WatchLimit::default(),
+            watch_limit: WatchLimit::per_trigger(),
+            watch_quota: WatchLimit::per_tenant(config.tenant_watches_max),
             pressure: Pressure::new(config),
             log: Log::new(config.log_each_event),
             lag: AtomicU64::new(0),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
+use bowline_causation::Automation;
 use bowline_deliveries::tables::{JobStore, QueueFacts};
 use bowline_deliveries::{Deliveries, DeliveryHandles, OwnersOf};
 use bowline_http::openapi::Fragment;
@@ -146,6 +147,14 @@ impl Part for TriggerPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        bowline_part::build_alone(self, dependencies).await
+    }
+
+    async fn build_with(
+        &self,
+        dependencies: &Dependencies<'_>,
+        automation: &Automation,
+    ) -> Result<Built, PartError> {
         let line = &dependencies.line;
         let DeliveryHandles { deliveries, redis } = self.deliveries.take()?;
         let (service, triggers) = Service::build(
@@ -183,6 +192,7 @@ impl Part for TriggerPart {
             }
             false => None,
         };
+        automation.register_subscriptions(Arc::new(triggers.clone()));
         let state = TriggerRoutes { triggers, deliveries, line: line.clone(), redis };
         Ok(Built {
             routes: Some(Router::from(routes()).merge(pages()).with_state(state)),

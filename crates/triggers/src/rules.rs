@@ -33,6 +33,7 @@ mod text_search;
 mod trigger;
 mod trigger_index;
 mod view;
+mod warnings;
 
 #[cfg(test)]
 mod tests;
@@ -52,6 +53,7 @@ pub(crate) use parse::{EVENT_TYPE_MATCHES, NODES_MAX, compile_conditions};
 pub(crate) use trigger::{Advance, Reversal, Rule, RuleAction};
 pub use trigger_index::{IndexLookup, TriggerIndex};
 pub(crate) use view::EventView;
+pub(crate) use warnings::warnings;
 
 /// The registry of triggers on an organization's own streams.
 pub(crate) const LINE: &str = "line";

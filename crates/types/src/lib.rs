@@ -8,6 +8,7 @@ mod code;
 mod engine;
 mod evm;
 mod field_filter;
+mod field_path;
 mod ids;
 mod json;
 mod limits;
@@ -25,6 +26,7 @@ pub use code::Code;
 pub use engine::EngineKind;
 pub use evm::{EvmAddress, EvmHash, ParseEvmError};
 pub use field_filter::{FieldFilter, ParseFilterError};
+pub use field_path::FieldPath;
 pub use ids::{
     AgentId, BatchId, CommandId, EventId, LetterId, ParseIdError, SchemaId, StoreId, StreamId, TenantId,
 };

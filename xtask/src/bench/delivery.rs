@@ -52,6 +52,8 @@ pub(super) struct Amount {
     pub(super) single: u64,
     /// Tenants that send them.
     pub(super) tenants: u64,
+    /// Further flags of the generator.
+    pub(super) flags: &'static [&'static str],
 }
 
 /// Where the workers get their jobs.
@@ -110,7 +112,7 @@ pub(super) fn measure(node: &Path, generator: &Program, queue: Queue, amount: Am
     let mut command = generator.command();
     command.args(["deliver", "--output", "json", "--url", &gateway.url(), "--api-key", ADMIN_API_KEY]);
     command.args(["--events", &amount.events.to_string(), "--single", &amount.single.to_string()]);
-    command.args(["--tenants", &amount.tenants.to_string()]);
+    command.args(["--tenants", &amount.tenants.to_string()]).args(amount.flags);
     let delivered = ask(&mut command, &format!("{} deliver", generator.name())).with_context(|| {
         let logs = [&gateway].into_iter().chain(&workers).map(Node::log_tail).collect::<Vec<_>>().join("\n");
         format!("the nodes' logs say:\n{logs}")

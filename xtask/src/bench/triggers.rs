@@ -25,9 +25,12 @@ use crate::{anvil, npm};
 const FULL: [u64; 2] = [100_000, 1_000_000];
 const QUICK: [u64; 2] = [10_000, 50_000];
 
-const DELIVERIES: [Amount; 2] = [
-    Amount { events: 50_000, single: 500, tenants: 1 },
-    Amount { events: 20_000, single: 100, tenants: 200 },
+const DELIVERIES: [Amount; 5] = [
+    Amount { events: 50_000, single: 500, tenants: 1, flags: &[] },
+    Amount { events: 20_000, single: 100, tenants: 200, flags: &[] },
+    Amount { events: 20_000, single: 100, tenants: 1, flags: &["--batch", "1"] },
+    Amount { events: 10_000, single: 100, tenants: 1, flags: &["--via", "native"] },
+    Amount { events: 10_000, single: 100, tenants: 1, flags: &["--via", "loopback"] },
 ];
 
 const PEER: &str = "0.16.10";
@@ -262,13 +265,13 @@ fn markdown(
     );
     text.push_str("| jobs through | tenants | events | deliveries/s | appended in s | came again | idle p50 ms | idle p99 ms | idle max ms |\n");
     text.push_str("|---|---:|---:|---:|---:|---:|---:|---:|---:|\n");
-    for (queue, Amount { events, single, tenants }, found) in delivered {
+    for (queue, Amount { events, single, tenants, flags }, found) in delivered {
         let Delivered { deliveries_per_sec, appended_seconds, repeats, p50_ms, p99_ms, max_ms } = found;
         writeln!(
             text,
             "| {} | {tenants} | {events} and {single} | {deliveries_per_sec:.0} | {appended_seconds:.1} | {repeats} | \
              {p50_ms:.1} | {p99_ms:.1} | {max_ms:.1} |",
-            queue.name()
+            [&[queue.name()], *flags].concat().join(" ")
         )?;
     }
     text.push_str("\n<!-- bench triggers end -->");

@@ -33,6 +33,8 @@ const WASM: &str = "bowline-wasm";
 const ACCUMULATE: &str = "bowline-accumulate";
 const LINE: &str = "bowline-line";
 const SCHEMAS: &str = "bowline-schemas";
+const CAUSATION: &str = "bowline-causation";
+const STORIES: &str = "bowline-stories";
 const PART: &str = "bowline-part";
 const DELIVERIES: &str = "bowline-deliveries";
 const AGENTS: &str = "bowline-agents";
@@ -44,6 +46,7 @@ const CHAIN: &str = "bowline-chain";
 const CLUSTER: &str = "bowline-cluster";
 const COORDINATOR: &str = "bowline-coordinator";
 const CONSUMERS: &str = "bowline-consumers";
+const INBOUND: &str = "bowline-inbound";
 const INDEXER: &str = "bowline-indexer";
 const TRIGGERS: &str = "bowline-triggers";
 const GATEWAY: &str = "bowline-gateway";
@@ -71,10 +74,11 @@ const LAYERS: &[Row] = &[
     Row { name: "bowline-wasm-oracle", layer: 1, may_use: &[WASM] },
     Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
     Row { name: LINE, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
+    Row { name: CAUSATION, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE] },
     Row { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: CLUSTER, layer: 2, may_use: &[TYPES, RUNTIME, DURABLE] },
-    Row { name: PART, layer: 2, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE] },
-    Row { name: DELIVERIES, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE, PART] },
+    Row { name: PART, layer: 2, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, CAUSATION] },
+    Row { name: DELIVERIES, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE, CAUSATION, PART] },
     Row {
         name: AGENTS,
         layer: 3,
@@ -87,6 +91,7 @@ const LAYERS: &[Row] = &[
             HTTP,
             WASM,
             LINE,
+            CAUSATION,
             PART,
             CLUSTER,
             DELIVERIES,
@@ -101,7 +106,20 @@ const LAYERS: &[Row] = &[
     Row {
         name: APPROVALS,
         layer: 3,
-        may_use: &[TYPES, FILES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, DELIVERIES, ROUTE_MACROS],
+        may_use: &[
+            TYPES,
+            FILES,
+            VES,
+            RUNTIME,
+            STORE,
+            PROJECTION,
+            HTTP,
+            LINE,
+            CAUSATION,
+            PART,
+            DELIVERIES,
+            ROUTE_MACROS,
+        ],
     },
     Row {
         name: INDEXER,
@@ -132,6 +150,7 @@ const LAYERS: &[Row] = &[
             WASM,
             ACCUMULATE,
             LINE,
+            CAUSATION,
             PART,
             ROUTE_MACROS,
         ],
@@ -141,11 +160,17 @@ const LAYERS: &[Row] = &[
         layer: 3,
         may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, CLUSTER, ROUTE_MACROS],
     },
+    Row {
+        name: STORIES,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, PART, ROUTE_MACROS],
+    },
+    Row { name: INBOUND, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
     Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
     Row {
         name: TRIGGERS,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, DELIVERIES, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, PART, DELIVERIES, ROUTE_MACROS],
     },
     Row {
         name: GATEWAY,
@@ -164,6 +189,8 @@ const LAYERS: &[Row] = &[
             HTTP,
             EVM,
             LINE,
+            CAUSATION,
+            STORIES,
             SCHEMAS,
             PART,
             DELIVERIES,
@@ -175,6 +202,7 @@ const LAYERS: &[Row] = &[
             CHAIN,
             CONSUMERS,
             COORDINATOR,
+            INBOUND,
             INDEXER,
             TRIGGERS,
             GATEWAY,
@@ -195,6 +223,9 @@ const LAYERS: &[Row] = &[
             WASM,
             ACCUMULATE,
             LINE,
+            CAUSATION,
+            STORIES,
+            SCHEMAS,
             PART,
             DELIVERIES,
             AGENTS,

@@ -13,6 +13,7 @@ import { CheckHere } from "../../ui/Check";
 import { shell } from "../../ui/format";
 import { Action } from "../../ui/forms";
 import { Facts } from "../../ui/lists";
+import { Story } from "../../ui/Story";
 import { Timeline } from "../../ui/Timeline";
 import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, Time } from "../../ui/values";
 import { checkEvent, type ProvenEvent } from "../../verify/evidence";
@@ -70,6 +71,7 @@ export const event = page({
           <div>
             <h2>Timeline</h2>
             <Timeline chapters={life.chapters} />
+            {stored && <Story id={event_id} tenant={stored.tenant_id} />}
           </div>
         </div>
         <CommandLine

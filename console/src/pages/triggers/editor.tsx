@@ -9,6 +9,7 @@ import { page } from "../../frame/page";
 import { go } from "../../frame/place";
 import { Action, Checkbox, DIGITS, Field, Form, LiveForm, Select, TextArea, type Values } from "../../ui/forms";
 import { CommandLine, Folded, Heading, Link } from "../../ui/values";
+import { ActionForm } from "./ActionForm";
 import { ConditionItem, Trials } from "./trials";
 
 /** Streams whose last events are looked at for completion, and events of each. */
@@ -155,10 +156,6 @@ function PartsEditor({ parts, samples, onChange }: { parts: Parts; samples: Samp
       Remove
     </button>
   );
-  const addAction = ({ url }: Values, _: unknown, form: HTMLFormElement) => {
-    onChange({ conditions, actions: [...actions, { action_type: "rest", config: { url } }] });
-    form.reset();
-  };
   const take = ({ parts: text = "" }: Values) => {
     const given = parseExact(text) as Partial<Parts> | null;
     const lists = [given?.conditions, given?.actions];
@@ -185,13 +182,12 @@ function PartsEditor({ parts, samples, onChange }: { parts: Parts; samples: Samp
         {actions.map((one, at) => (
           <li>
             <strong>{one.action_type}</strong> <code>{String(one.config?.url ?? writeExact(one.config))}</code>{" "}
+            {one.config?.record_outcome === true && "(records its outcome) "}
             {removal(`action ${one.action_type}`, { actions: actions.toSpliced(at, 1) })}
           </li>
         ))}
       </ul>
-      <Form actions={{ "Add action": addAction }}>
-        <Field label="Webhook URL" name="url" type="url" required placeholder="https://" />
-      </Form>
+      <ActionForm onAdd={(one) => onChange({ conditions, actions: [...actions, one] })} />
       <Folded summary="Edit as JSON (groups, rates, averages and other actions)">
         <Form actions={{ Apply: take }}>
           <TextArea key={text} label="Conditions and actions" name="parts" rows={12} value={text} />

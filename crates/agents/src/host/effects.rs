@@ -163,9 +163,12 @@ impl Worker {
 }
 
 /// The disk's record of a tool call: if the process ends before the answer, the agent gets a `failure` after the next
-/// start.
+/// start. A native action is resumed instead, so its record has the arguments, wrapped in a list, as the content.
 fn under_way(agent: &Agent, cause: &Message, call: &ToolCall) -> Change {
-    let cause = Arc::new(Message { content: Content::null(), ..cause.clone() });
+    let is_native = agent.manifest().actions.contains_key(&call.tool);
+    let content =
+        is_native.then(|| Content::of(&[&call.arguments]).ok()).flatten().unwrap_or_else(Content::null);
+    let cause = Arc::new(Message { content, ..cause.clone() });
     let (agent, id, tool) = (agent.id(), call.id.clone(), call.tool.clone());
     Change::ToolCall(Box::new(ToolCallRecord { agent, id, tool, cause }))
 }

@@ -134,7 +134,7 @@ impl LogRing {
     }
 
     /// Adds a line of the host, unless there are too many.
-    pub(super) fn tell(&self, level: LogLevel, text: String, at: Timestamp) {
+    pub(crate) fn tell(&self, level: LogLevel, text: String, at: Timestamp) {
         let mut lines = self.lines();
         if lines.admits(Instant::now()) {
             lines.push(at, level, text);

@@ -62,6 +62,7 @@ pub(crate) use self::revision::Revision;
 pub(crate) use self::trial::Candidate;
 use crate::config::Config;
 use crate::deployments::Deployments;
+use crate::native::Subscriber;
 use crate::notices::Notices;
 use crate::router::{Router, Tasks};
 use crate::sandbox::Sandbox;
@@ -85,6 +86,7 @@ struct Inner {
     tasks: Tasks,
     notices: Notices,
     tools: Tools,
+    subscriber: Subscriber,
     deployments: Deployments,
     loader: loading::ModuleLoader,
     /// Held while a switch of the node changes, so that the disk ends up with its latest position.
@@ -148,6 +150,10 @@ impl Host {
 
     pub(crate) fn notices(&self) -> &Notices {
         &self.0.notices
+    }
+
+    pub(crate) fn subscriber(&self) -> &Subscriber {
+        &self.0.subscriber
     }
 
     pub(crate) fn tools(&self) -> &Tools {

@@ -88,6 +88,7 @@ impl Host {
         let host = Self(Arc::new(Inner {
             tasks: Tasks::new(router.clone(), registry.clone(), Arc::clone(&clock)),
             notices: Notices::new(line.clone(), store.clone(), secret),
+            subscriber: crate::native::Subscriber::default(),
             tools: Tools::new(link.clone(), &config, secret).map_err(OpenError::Failed)?,
             deployments: Deployments::new(link.clone(), deployments),
             config,

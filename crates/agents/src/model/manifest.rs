@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Capability, McpExposure, ToolAccess};
+use super::{ActionGrant, Capability, McpExposure, ToolAccess};
 
 /// MiB of memory that an agent may have.
 const MEMORY_MIB_MAX: u64 = 512;
@@ -21,6 +21,9 @@ const MAILBOX_MAX: usize = 1_000_000;
 
 /// Capabilities, subscriptions, tools and environment variables of one agent.
 const ENTRIES_MAX: usize = 100;
+
+/// Event types that one agent subscribes to.
+const EVENT_PATTERNS_MAX: usize = 32;
 
 /// Instances of one agent.
 const INSTANCES_MAX: u32 = 100;
@@ -50,6 +53,12 @@ pub struct Manifest {
     pub environment: BTreeMap<String, String>,
     /// Tools that the agent may call, keyed by the name it uses for each.
     pub tools: BTreeMap<String, ToolAccess>,
+    /// Native actions that the agent may call as tools, keyed by the name it uses for each.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub actions: BTreeMap<String, ActionGrant>,
+    /// Types of the organization's events that the agent receives as messages; `*` is a wildcard.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<String>,
     /// How failures are handled.
     pub supervision: Supervision,
     /// The number of instances, each with its own mailbox.
@@ -181,6 +190,8 @@ impl Manifest {
         let Resources { memory_mib, gas, call_ms, mailbox, sends, .. } = self.resources;
         let Supervision { failures_max, period_secs, .. } = self.supervision;
         let entries = |count: usize| (1..=ENTRIES_MAX + 1).contains(&(count + 1));
+        let is_pattern =
+            |pattern: &String| (1..=128).contains(&pattern.len()) && !pattern.contains(char::is_control);
         let checks = [
             ((1..=MEMORY_MIB_MAX).contains(&memory_mib), "resources.memory_mib", "expected 1 to 512"),
             (
@@ -201,13 +212,31 @@ impl Manifest {
             (entries(self.subscriptions.len()), "subscriptions", "must have at most 100 entries"),
             (entries(self.environment.len()), "environment", "must have at most 100 entries"),
             (entries(self.tools.len()), "tools", "must have at most 100 entries"),
+            (entries(self.actions.len()), "actions", "must have at most 100 entries"),
+            (
+                self.actions.keys().all(|name| !self.tools.contains_key(name)),
+                "actions",
+                "must not reuse the name of a tool",
+            ),
+            (
+                self.events.len() <= EVENT_PATTERNS_MAX && self.events.iter().all(is_pattern),
+                "events",
+                "must have at most 32 event types of 1 to 128 bytes",
+            ),
             ((1..=INSTANCES_MAX).contains(&self.scaling.instances), "scaling.instances", "expected 1 to 100"),
             ((1..=FAILURES_MAX).contains(&failures_max), "supervision.failures_max", "expected 1 to 1,000"),
             ((1..=PERIOD_SECS_MAX).contains(&period_secs), "supervision.period_secs", "expected 1 to 86,400"),
         ];
         let found = checks.into_iter().filter(|(holds, ..)| !holds);
         let found = found.map(|(_, field, problem)| ManifestError { field, problem: problem.to_owned() });
-        found.chain(self.mcp.as_ref().and_then(McpExposure::problem)).collect()
+        let arguments = self.actions.iter().flat_map(|(tool, grant)| {
+            grant.arguments.iter().filter_map(move |(name, value)| {
+                let problem =
+                    format!("{tool}.arguments.{name}: {}", grant.action.argument_problem(name, value)?);
+                Some(ManifestError { field: "actions", problem })
+            })
+        });
+        found.chain(arguments).chain(self.mcp.as_ref().and_then(McpExposure::problem)).collect()
     }
 
     /// The manifest with masks in place of its tools' secrets.

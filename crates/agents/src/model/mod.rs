@@ -23,4 +23,4 @@ pub use self::names::{AgentName, Capability, ConversationId, MessageId, NameErro
 pub use self::performative::Performative;
 pub use self::state::AgentState;
 pub(crate) use self::tool::TOOL_TIMEOUT_MS_MAX;
-pub use self::tool::{McpExposure, ToolAccess, ToolKind};
+pub use self::tool::{ActionGrant, McpExposure, ToolAccess, ToolKind};

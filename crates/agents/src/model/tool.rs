@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use bowline_causation::ActionKind;
 use bowline_deliveries::MASK;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -81,6 +82,19 @@ pub enum ToolKind {
     Http,
     /// A tool of an MCP server.
     Mcp,
+}
+
+/// A native action that an agent may call as a tool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentAction)]
+pub struct ActionGrant {
+    /// `append_event`, `start_approval`, `send_to_agent` or `call_contract`.
+    #[schema(value_type = String)]
+    pub action: ActionKind,
+    /// Arguments that the agent cannot change, such as the contract. It passes the others with each call.
+    #[serde(default)]
+    pub arguments: Map<String, Value>,
 }
 
 /// How an agent appears to MCP clients. The tool has the agent's name.

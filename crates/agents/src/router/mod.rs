@@ -230,6 +230,7 @@ impl Router {
     ) -> Result<Vec<Routed>, SendError> {
         let inner = &*self.0;
         rules::check(&draft)?;
+        rules::check_conversation(origin, &draft)?;
         let depth = rules::depth(origin.cause.as_deref(), inner.chain_max).ok_or_else(|| self.cut(origin))?;
         let receivers = inner.addressing.receivers(&inner.network, origin, &draft)?;
         let message = compose(origin, draft, depth, inner.clock.now());

@@ -263,7 +263,14 @@ impl Open {
             prefers_async: upload.prefers_async,
         };
         let deployment = self.at_chosen(&NodeRequest::Deploy(Box::new(call)), choose).await?;
-        self.record(member, tenant_id, "agent.deployed", name).await;
+        self.record(member, tenant_id, "agent.deployed", name.clone()).await;
+        if let Some(agent) = self.host.agents().find(tenant_id, name.as_str()) {
+            self.host.subscriber().reconcile(&self.host, &agent).await.map_err(|problem| {
+                let message =
+                    format!("the agent was deployed, but does not receive its `events` yet: {problem}");
+                ApiError::new(Code::AgentStateConflict, message)
+            })?;
+        }
         Ok(deployment)
     }
 

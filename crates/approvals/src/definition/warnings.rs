@@ -97,7 +97,7 @@ impl Definition {
             let is_routed = |number: f64| {
                 let number = Value::from(number);
                 rules.iter().any(|rule| {
-                    rule.conditions.iter().all(|other| other.field != *field || other.accepts(Some(&number)))
+                    rule.conditions.iter().all(|other| !other.reads(field) || other.accepts(Some(&number)))
                 })
             };
             let bound = value.as_f64().filter(|bound| is_routed(bound.next_down()) && is_routed(f64::MAX))?;

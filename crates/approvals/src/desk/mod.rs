@@ -13,6 +13,7 @@ mod identities;
 mod invitations;
 mod lists;
 mod messages;
+mod native;
 mod organizations;
 mod outcomes;
 mod people;
@@ -46,6 +47,7 @@ use uuid::Uuid;
 
 pub(crate) use self::lists::{Filter, Match, TextQuery};
 pub(crate) use self::messages::Messages;
+pub(crate) use self::native::StartApproval;
 pub(crate) use self::organizations::OrganizationFilter;
 pub(crate) use self::rebuild::Projecting;
 pub use self::rebuild::RebuildProgress;

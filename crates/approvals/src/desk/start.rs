@@ -3,16 +3,17 @@
 //! The key determines the request's id, and the line accepts only one first event for an id. Keys therefore need no table, never
 //! expire, and hold across processes.
 
+use bowline_causation::CausedBy;
 use bowline_store::StoreError;
 use bowline_types::{EventId, Timestamp, parse_foreign};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 use uuid::{Builder, Uuid};
 
 use super::acts::{begun, statement};
-use super::{Desk, busy};
+use super::{Desk, Statement, busy, payload};
 use crate::caller::Caller;
 use crate::definition::hash_of;
 use crate::entity::stream_of;
@@ -37,13 +38,21 @@ pub struct NewInstance {
     pub data: Value,
 }
 
+#[derive(Serialize)]
+struct FirstRecord<'a> {
+    #[serde(flatten)]
+    record: &'a Record,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    caused_by: Option<&'a CausedBy>,
+}
+
 impl Desk {
     /// Begins an approval.
     ///
     /// # Errors
     /// The workflow is not published, the input is invalid, or the line rejects the event.
     pub async fn start(&self, caller: &Caller, new: NewInstance) -> Result<Instance, Refusal> {
-        self.start_with_id(caller, ascending_id(self.now()), new).await?.ok_or_else(busy)
+        self.start_with_id(caller, ascending_id(self.now()), new, None).await?.ok_or_else(busy)
     }
 
     /// Starts a request unless the caller has used the key before. Returns the request, and whether it already existed.
@@ -66,18 +75,19 @@ impl Desk {
         if let Some(existing) = self.find_started(caller, id, &new).await? {
             return Ok((existing, true));
         }
-        if let Some(started) = self.start_with_id(caller, id, new.clone()).await? {
+        if let Some(started) = self.start_with_id(caller, id, new.clone(), None).await? {
             return Ok((started, false));
         }
         Ok((self.find_started(caller, id, &new).await?.ok_or_else(busy)?, true))
     }
 
     /// Returns `None` if the id is taken.
-    async fn start_with_id(
+    pub(super) async fn start_with_id(
         &self,
         caller: &Caller,
         id: Uuid,
         new: NewInstance,
+        caused_by: Option<&CausedBy>,
     ) -> Result<Option<Instance>, Refusal> {
         let NewInstance { workflow_id, title, data } = new;
         let workflow = self.workflow(caller.tenant_id, workflow_id).await?;
@@ -90,8 +100,10 @@ impl Desk {
             affiliation,
             ..Record::new(caller.actor.clone(), Instance::unseen(workflow.hash), action)
         };
+        let payload = payload(&FirstRecord { record: &record, caused_by });
         // The first event has the approval's id, so that `explain` finds the approval by it.
-        let written = self.write(caller, EventId::new(id), statement(id, &record)).await?;
+        let written =
+            self.write(caller, EventId::new(id), Statement { payload, ..statement(id, &record) }).await?;
         written.map(|written| begun(id, &record, &written)).transpose()
     }
 

@@ -89,7 +89,24 @@ impl Desk {
         let mut warnings = compute(move || resolved.warnings())
             .await
             .map_err(|error| StoreError::Internal(error.to_string()))?;
-        let name = normalized(&definition.name);
+        let named = self.workflows_named(tenant_id, &definition.name).await?;
+        if let Some((id, version)) = named.into_iter().find(|(other, _)| Some(*other) != id) {
+            let message = format!(
+                "workflow {id} already has this name; to publish its version {}, use PUT /api/v1/workflows/{id}",
+                version + 1
+            );
+            warnings.push(Problem::new("name", message));
+        }
+        Ok(warnings)
+    }
+
+    /// The IDs and versions of the published workflows with this name, ignoring case.
+    pub(super) async fn workflows_named(
+        &self,
+        tenant_id: TenantId,
+        name: &str,
+    ) -> Result<Vec<(Uuid, u32)>, StoreError> {
+        let (name, mut found) = (normalized(name), Vec::new());
         for offset in (0..COMPARED_NAMES_MAX).step_by(PAGE_WORKFLOWS) {
             let listing = Listing {
                 status: Some("PUBLISHED".to_owned()),
@@ -98,22 +115,13 @@ impl Desk {
                 ..Listing::default()
             };
             let (page, next) = self.workflows(tenant_id, listing).await?;
-            if let Some(other) =
-                page.iter().find(|other| Some(other.id) != id && normalized(&other.definition.name) == name)
-            {
-                let Workflow { id, version, .. } = other;
-                let message = format!(
-                    "workflow {id} already has this name; to publish its version {}, use PUT /api/v1/workflows/{id}",
-                    version + 1
-                );
-                warnings.push(Problem::new("name", message));
-                break;
-            }
+            let named = page.iter().filter(|workflow| normalized(&workflow.definition.name) == name);
+            found.extend(named.map(|workflow| (workflow.id, workflow.version)));
             if next.is_none() {
                 break;
             }
         }
-        Ok(warnings)
+        Ok(found)
     }
 
     /// Retires a workflow: no approval can begin with it any more, and those that have go on.

@@ -36,7 +36,7 @@ fn each_fault_of_a_workflow_is_named() {
         ("state 10 is terminal", |value| value["transitions"][0]["fromState"] = json!(10)),
         ("the quorum must be between 1 and 20", |value| value["transitions"][0]["quorum"] = json!(0)),
         ("made of A-Z", |value| value["transitions"][0]["requiredRoles"] = json!(["boss"])),
-        ("JSON pointer", |value| value["transitions"][1]["conditions"][0]["field"] = json!("amount")),
+        ("JSON pointer", |value| value["transitions"][1]["conditions"][0]["field"] = json!("items[0]")),
         ("needs a number", |value| value["transitions"][1]["conditions"][0]["value"] = json!("much")),
         ("without control characters", |value| value["name"] = json!("a\nb")),
         ("between 1 and 87600", |value| value["states"][1]["slaHours"] = json!(0)),

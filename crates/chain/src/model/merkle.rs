@@ -31,16 +31,47 @@ pub fn receipts_root(receipts: &[Receipt]) -> Hash {
 
 fn root(mut nodes: Vec<Hash>) -> Hash {
     while nodes.len() > 1 {
-        nodes = nodes
-            .chunks(2)
-            .map(|pair| match pair {
-                [left, right] => node_of(left, right),
-                [single, ..] => *single,
-                [] => Hash::ZERO,
-            })
-            .collect();
+        nodes = parents(&nodes);
     }
     nodes.first().copied().unwrap_or(Hash::ZERO)
+}
+
+fn parents(nodes: &[Hash]) -> Vec<Hash> {
+    let parent = |pair: &[Hash]| match pair {
+        [left, right] => node_of(left, right),
+        [single, ..] => *single,
+        [] => Hash::ZERO,
+    };
+    nodes.chunks(2).map(parent).collect()
+}
+
+/// The siblings between one of these content hashes and their root.
+pub(crate) fn merkle_path(contents: &[Hash], mut index: usize) -> Vec<Hash> {
+    let (mut nodes, mut path): (Vec<_>, _) =
+        (contents.iter().map(|content| tagged(0, &[content])).collect(), Vec::new());
+    while nodes.len() > 1 {
+        path.extend(nodes.get(index ^ 1));
+        (nodes, index) = (parents(&nodes), index / 2);
+    }
+    path
+}
+
+/// The root to which a path leads from the content at `index` of `count`; `None` if the path does not fit that position.
+pub(crate) fn root_of_path(
+    content: &Hash,
+    (mut index, mut count): (u32, u32),
+    path: &[Hash],
+) -> Option<Hash> {
+    let (mut node, mut siblings) = ((index < count).then(|| tagged(0, &[content]))?, path.iter());
+    while count > 1 {
+        if index % 2 == 1 {
+            node = node_of(siblings.next()?, &node);
+        } else if index + 1 < count {
+            node = node_of(&node, siblings.next()?);
+        }
+        (index, count) = (index / 2, count.div_ceil(2));
+    }
+    siblings.next().is_none().then_some(node)
 }
 
 fn tagged(tag: u8, hashes: &[&Hash]) -> Hash {
@@ -52,6 +83,20 @@ fn tagged(tag: u8, hashes: &[&Hash]) -> Hash {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_proves_its_own_position_and_no_other() {
+        for count in 1..=17_u8 {
+            let contents: Vec<_> = (0..count).map(|byte| Hash::new([byte; 32])).collect();
+            let expected = Some(root(contents.iter().map(|content| tagged(0, &[content])).collect()));
+            for (index, content) in contents.iter().enumerate() {
+                let path = merkle_path(&contents, index);
+                let proven = (0..=count)
+                    .filter(|at| root_of_path(content, ((*at).into(), count.into()), &path) == expected);
+                assert_eq!(proven.map(usize::from).collect::<Vec<_>>(), [index]);
+            }
+        }
+    }
     use crate::model::{Account, Action, Transaction};
 
     #[test]

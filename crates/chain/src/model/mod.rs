@@ -27,7 +27,7 @@ pub(crate) use header::SIGNED_HEADER_BYTES;
 #[cfg(test)]
 pub(crate) use header::tests::header as test_header;
 pub use header::{Header, SignedHeader};
-pub(crate) use merkle::{leaf_of, node_of};
+pub(crate) use merkle::{leaf_of, merkle_path, node_of, root_of_path};
 pub use merkle::{receipts_root, transactions_root};
 pub use names::{Account, Address, ChainId, Height, NameError, Namespace, TxId};
 pub use original::decode_original;

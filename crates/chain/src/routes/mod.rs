@@ -5,16 +5,19 @@
 //! transactions. Each route checks the credential, then whether a chain runs, then the request. Nothing here
 //! decides about the chain.
 
+mod accounts;
 mod calls;
 mod clock;
 mod operators;
 mod reads;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_http::{ApiError, EventStreamLimits, EventStreams, Routes, routes};
 use bowline_types::Code;
 
+use crate::accounts::Accounts;
 use crate::service::Chain;
 
 /// Limits of event streams. A reader resumes where it was.
@@ -32,14 +35,14 @@ pub(crate) enum ChainRoutes {
     /// The chain runs in another process, to which its folder belongs.
     Elsewhere,
     /// The chain, and the streams that are open.
-    Here(Chain, EventStreams),
+    Here(Chain, EventStreams, Arc<Accounts>),
 }
 
 impl ChainRoutes {
     /// The routes of a chain that this process runs.
-    pub(crate) fn here(chain: Chain) -> Self {
+    pub(crate) fn here(chain: Chain, accounts: Arc<Accounts>) -> Self {
         let streams = EventStreams::new(STREAMS, chain.stopping.clone());
-        Self::Here(chain, streams)
+        Self::Here(chain, streams, accounts)
     }
 
     fn chain(&self) -> Result<&Chain, ApiError> {
@@ -47,8 +50,12 @@ impl ChainRoutes {
     }
 
     fn served(&self) -> Result<(&Chain, &EventStreams), ApiError> {
+        self.parts().map(|(chain, streams, _)| (chain, streams))
+    }
+
+    fn parts(&self) -> Result<(&Chain, &EventStreams, &Accounts), ApiError> {
         let problem = match self {
-            Self::Here(chain, streams) => return Ok((chain, streams)),
+            Self::Here(chain, streams, accounts) => return Ok((chain, streams, accounts)),
             Self::Unset => "this node has no contract chain; set `chain.id`",
             Self::Elsewhere => {
                 "another process runs the chain; send the request to the one with the role `chain`"
@@ -62,6 +69,8 @@ impl ChainRoutes {
 pub(crate) fn routes() -> Routes<ChainRoutes> {
     Routes::default()
         .with(routes!(calls::call))
+        .with(routes!(accounts::account))
+        .with(routes!(accounts::put_contract))
         .with(routes!(reads::status))
         .with(routes!(reads::stats))
         .with(routes!(reads::pool))

@@ -19,7 +19,7 @@ pub(super) async fn export(
     export: impl Fn() -> Call,
     page: Page,
 ) -> Outcome {
-    let client = context.client_at(&listener.approvals_url)?;
+    let client = listener.client(context)?;
     let (mut cursor, mut is_within_names) = (page.cursor, false);
     loop {
         let call = export().query("cursor", cursor);

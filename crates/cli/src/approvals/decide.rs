@@ -168,7 +168,7 @@ pub(super) async fn acted(
     call: &Call,
     is_typed: impl Fn(Uuid, &Record) -> bool,
 ) -> Result<String, Failure> {
-    let client = context.client_at(&listener.approvals_url)?;
+    let client = listener.client(context)?;
     let refused = match client.text(call).await {
         // The node holds a key for this person.
         Ok(text) => return Ok(text),

@@ -105,7 +105,7 @@ pub(super) async fn download(context: &Context, listener: &Listener, options: Do
     })?;
     let call =
         listener.get(&["workflow-instances", &id.to_string(), "documents", &document.sha256.to_string()]);
-    let mut response = context.client_at(&listener.approvals_url)?.open(&call).await?;
+    let mut response = listener.client(context)?.open(&call).await?;
     let mut content = Vec::new();
     while content.len() as u64 <= document.bytes
         && let Some(chunk) = response.chunk().await?

@@ -129,7 +129,7 @@ async fn next_matches(
 }
 
 async fn export(context: &Context, listener: &Listener, call: &Call) -> Outcome {
-    let client = context.client_at(&listener.approvals_url)?;
+    let client = listener.client(context)?;
     if !context.prints(&client, call) {
         let mut file = client.open(call).await?;
         while let Some(bytes) = file.chunk().await? {

@@ -18,7 +18,7 @@ const RATE_LIMIT_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(context: &Context, listener: &Listener, cursor: u64) -> Outcome {
     context.refuse_curl()?;
-    let client = context.client_at(&listener.approvals_url)?;
+    let client = listener.client(context)?;
     let mut total = RebuildProgress { next: Some(cursor), ..RebuildProgress::default() };
     while let Some(cursor) = total.next {
         let call = listener.post(&["workflow-instances", "rebuild"], &json!({ "cursor": cursor }))?;

@@ -111,7 +111,7 @@ pub(super) async fn find(context: &Context, listener: &Listener, workflow: &str)
     loop {
         let call = listener.get(&["workflows"]).query("status", Some("PUBLISHED"));
         let call = call.query("limit", Some(PAGE)).query("cursor", cursor);
-        let text = context.client_at(&listener.approvals_url)?.text(&call).await?;
+        let text = listener.client(context)?.text(&call).await?;
         let Workflows { data, next } = answers::parse(&text)?;
         let named = data.into_iter().filter(|known| normalized(&known.name) == normalized(workflow));
         found.extend(named.map(|known| known.id));

@@ -273,8 +273,11 @@ pub(super) async fn blocks(context: &Context, options: BlocksOptions) -> Outcome
 }
 
 pub(super) async fn explain(context: &Context, options: TransactionOptions) -> Outcome {
-    let hash = options.hash.to_string();
-    let call = Call::get(&["api", "v1", "chain", "transactions", &hash, "explain"]);
+    explain_transaction(context, &options.hash.to_string()).await
+}
+
+pub(crate) async fn explain_transaction(context: &Context, hash: &str) -> Outcome {
+    let call = Call::get(&["api", "v1", "chain", "transactions", hash, "explain"]);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;

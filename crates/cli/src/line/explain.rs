@@ -8,6 +8,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use super::story;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -16,8 +17,8 @@ use crate::terminal::output;
 /// `bowline explain`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The event's number in the stream, its id, or at least the first 8 digits of its id; or an agent's name, or the
-    /// id of a message between agents
+    /// The event's number in the stream, its id, or at least the first 8 digits of its id; or an agent's name, the
+    /// id of a delivery, approval or message, or a transaction hash
     #[arg(value_name = "EVENT", value_parser = Explained::parse)]
     event: Explained,
     #[command(flatten)]
@@ -32,12 +33,16 @@ pub(crate) struct Options {
 enum Explained {
     /// An event, or a message of agents.
     Event(EventRef),
+    Transaction(bowline_ves::Hash),
     #[cfg(feature = "agents")]
     Agent(String),
 }
 
 impl Explained {
     fn parse(text: &str) -> Result<Self, String> {
+        if let Ok(hash) = bowline_ves::Hash::parse_hex(text) {
+            return Ok(Self::Transaction(hash));
+        }
         match EventRef::parse(text) {
             Ok(event) => Ok(Self::Event(event)),
             #[cfg(feature = "agents")]
@@ -130,9 +135,18 @@ pub(crate) async fn whole_id_of(
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
-    #[cfg_attr(not(feature = "agents"), allow(clippy::infallible_destructuring_match))]
+    let tenant = options.stream.tenant;
     let event = match options.event {
         Explained::Event(event) => event,
+        Explained::Transaction(hash) => {
+            return match story::fetch(context, tenant, &hash.to_string()).await? {
+                Some(story) => story::print(context, &story),
+                #[cfg(feature = "chain")]
+                None => crate::chain::explain_transaction(context, &hash.to_string()).await,
+                #[cfg(not(feature = "chain"))]
+                None => Err(Failure::no("no action sent this transaction")),
+            };
+        }
         #[cfg(feature = "agents")]
         Explained::Agent(name) => {
             return crate::agents::explain(context, options.stream.tenant, name).await;
@@ -144,21 +158,33 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         .query("tenant_id", options.stream.tenant)
         .query("store_id", options.stream.store);
     let answered = context.call(&call).await;
-    #[cfg(feature = "agents")]
     if answered
         .as_ref()
         .is_err_and(|failure| failure.code.as_deref() == Some(bowline_types::Code::EventNotFound.as_str()))
-        && crate::agents::explain_message(context, options.stream.tenant, &event_id).await?
     {
-        return Ok(Exit::Done);
+        let conversation = story::conversation_of(context, tenant, &event_id).await?;
+        if let Some(story) = story::fetch(context, tenant, conversation.as_ref().unwrap_or(&event_id)).await?
+        {
+            return story::print(context, &story);
+        }
+        #[cfg(feature = "agents")]
+        if crate::agents::explain_message(context, tenant, &event_id).await? {
+            return Ok(Exit::Done);
+        }
     }
     let Some(text) = answered? else { return Ok(Exit::Done) };
     let explanation: Explanation = answers::parse(&text)?;
     // A chapter that does not hold gives exit code 1, for scripts.
     let holds = explanation.chapters.iter().all(|chapter| chapter.status != "wrong");
     let exit = if holds { Exit::Done } else { Exit::No };
+    // The chapters must be shown even if the story cannot be traced, since they name the damage.
+    let story = story::fetch(context, tenant, &explanation.event_id.to_string()).await;
+    let exit = story.as_ref().map_or_else(Failure::report, |_| exit);
+    let story = story.ok().flatten().filter(|story| story.steps.len() > 1);
     if context.is_json() {
-        output::line(&text)?;
+        let mut members: Map<String, Value> = answers::parse(&text)?;
+        members.extend(story.map(|story| ("story".to_owned(), serde_json::json!(story))));
+        output::line(&Value::Object(members).to_string())?;
         return Ok(exit);
     }
     let number = explanation.sequence_number.map(|number| format!(", number {number}")).unwrap_or_default();
@@ -174,6 +200,10 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         [at, chapter.name.clone(), chapter.status.clone(), chapter.told.clone()]
     };
     output::table(["when", "chapter", "", "what"], explanation.chapters.iter().map(row))?;
+    if let Some(story) = &story {
+        output::line("\nCauses and effects:")?;
+        story::print(context, story)?;
+    }
     if options.figures {
         let figures = explanation.chapters.iter().flat_map(|chapter| {
             chapter.details.iter().map(|(name, value)| {

@@ -6,12 +6,23 @@ use clap::Command;
 
 /// Roughly in the order in which a new user needs them.
 const GROUPS: [(&str, &[&str]); 9] = [
-    ("Server", &["serve", "demo", "config", "migrate"]),
+    ("Server", &["serve", "demo", "apply", "config", "migrate"]),
     (
         "Event",
-        &["append", "tail", "head", "events", "schemas", "consumers", "dead-letters", "import", "export"],
+        &[
+            "append",
+            "inbound",
+            "tail",
+            "head",
+            "events",
+            "schemas",
+            "consumers",
+            "dead-letters",
+            "import",
+            "export",
+        ],
     ),
-    ("Proof", &["verify", "commitments", "anchors"]),
+    ("Proof", &["prove", "verify", "commitments", "anchors"]),
     ("Trigger and approval", &["triggers", "endpoints", "deliveries", "queue", "approvals"]),
     ("Blockchain", &["chain", "accumulate-simulator", "chains", "indexer", "census", "casper"]),
     ("Agent", &["agent", "message", "cluster"]),

@@ -86,6 +86,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     }
 }
 
+/// Prints a response's warnings to standard error.
+fn print_warnings(response: &Value) {
+    for warning in response["data"]["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        crate::terminal::output::talk(&format!("warning: {warning}"));
+    }
+}
+
 /// A JSON or YAML file; `-` is standard input.
 pub(super) fn read_json(path: &Path) -> Result<Value, Failure> {
     Ok(Document::read(path)?.value()?)
@@ -103,7 +110,7 @@ pub(super) fn with_file(
 
 /// Makes a call that needs an organization. An administrator's key has none, so the remembered tenant is used; it is
 /// made on first use.
-pub(super) async fn call_for_one(
+pub(crate) async fn call_for_one(
     context: &Context,
     organization: OrganizationArgs,
     call: Call,

@@ -52,6 +52,11 @@ pub(crate) async fn no_path_answers_a_stranger(site: Arc<TestSite>) {
             let answer = stranger.ask(&method.to_uppercase(), &asked, "{}").await;
             let public = PUBLIC.contains(&path.as_str());
             walked += 1;
+            // A sender authenticates with its source's secret instead of a credential.
+            if path.starts_with("/api/v1/inbound/") {
+                answer.refused(401, "INVALID_TOKEN");
+                continue;
+            }
             assert_eq!(answer.status == 401, !public, "{method} {path}: {}", answer.text);
             if public {
                 assert_eq!(answer.status, 200, "{method} {path}: {}", answer.text);

@@ -3,6 +3,9 @@
 //! The per-subsystem lists have their own `external` modules.
 
 on_both! {
+    inbound {
+        authentic_messages_are_appended_once,
+    }
     approvals {
         a_purchase_is_approved_and_proven,
     }
@@ -80,6 +83,9 @@ tests! { Sqlite:
     }
     console_sessions {
         a_browser_has_a_session_and_never_the_key,
+    }
+    console_story {
+        a_story_is_drawn_and_its_bundle_is_checked,
     }
     console_agents {
         an_agent_is_deployed_asked_and_suspended,

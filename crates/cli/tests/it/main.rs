@@ -17,6 +17,7 @@ mod anchor_crashes;
 mod anchor_doctor;
 mod anchors;
 mod api_key_life;
+mod apply;
 mod approvals;
 mod approvals_chain;
 mod approvals_cli;
@@ -71,6 +72,7 @@ mod console_approvals;
 mod console_chain;
 mod console_screens;
 mod console_sessions;
+mod console_story;
 mod consumers;
 mod contract;
 mod corrections;
@@ -80,6 +82,7 @@ mod demo_anchor;
 mod demo_approvals;
 mod demo_casper;
 mod demo_chain;
+mod demo_story;
 mod demo_triggers;
 mod deploy_contract;
 mod distant_database;
@@ -96,6 +99,7 @@ mod follow;
 mod full;
 mod health_check;
 mod hostile;
+mod inbound;
 mod isolation;
 mod key_commands;
 mod key_life;
@@ -103,6 +107,7 @@ mod letters;
 mod limits;
 mod line;
 mod load;
+mod native_actions;
 mod node;
 mod offline;
 mod operations;
@@ -125,9 +130,11 @@ mod schema_changes;
 mod schemas;
 mod separate;
 mod server;
+mod shop;
 mod site;
 mod stalled_work;
 mod stopping;
+mod stories;
 mod strace;
 mod terminal;
 mod triggers_api;
@@ -135,6 +142,7 @@ mod triggers_chain;
 mod triggers_crashes;
 mod triggers_delivery;
 mod triggers_followed;
+mod triggers_native_rights;
 mod triggers_queue;
 mod triggers_reorgs;
 mod two_nodes;
@@ -176,6 +184,17 @@ mod of_cluster;
 mod of_compatibility;
 
 on_both! {
+    apply {
+        a_file_is_validated_first_and_applied_once,
+    }
+    native_actions {
+        loops_invalid_events_and_overspending_become_dead_letters,
+        agents_receive_events_and_act_within_their_grants,
+    }
+    stories {
+        stories_happen_exactly_once_across_kills,
+        a_story_is_found_by_any_id_and_proven,
+    }
     saved_files {
         a_resaved_export_verifies_and_imports,
         append_reports_what_it_drops_and_csv_has_no_formulas,
@@ -427,6 +446,12 @@ tests! { Sqlite:
         a_start_names_variables_that_are_not_read,
         programs_get_json_and_deletions_are_confirmed,
         top_shows_a_node_in_80_columns_and_24_lines,
+    }
+    demo_story {
+        the_demo_proves_an_approved_order_and_stops_a_rejected_one,
+    }
+    triggers_native_rights {
+        an_agents_key_cannot_manage_native_actions,
     }
     demo_approvals {
         the_demo_has_a_purchase_approved_and_proven,

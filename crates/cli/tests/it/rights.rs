@@ -133,6 +133,7 @@ impl Tenant {
     pub(crate) fn path(&self, method: &str, path: &str) -> String {
         let id = match path {
             path if path.contains("/triggers/") => self.trigger["id"].as_str().unwrap(),
+            path if path.contains("/stories/") => &self.event_id,
             path if path.contains("/endpoints/") => &self.endpoint_id,
             path if path.contains("/dead-letters/") => &self.letter_id,
             _ => "00000000-0000-0000-0000-000000000001",
@@ -156,11 +157,15 @@ impl Tenant {
             ("{action_id}", part("actions")),
             ("{id}", id),
             ("{name}", "billing"),
+            ("{organization_id}", &self.author.stream.tenant_id.to_string()),
         ]
         .into_iter()
         .fold(path.to_owned(), |path, (name, value)| path.replace(name, value));
         // The organization of triggers and deliveries stands in a header.
-        match ["/triggers", "/endpoints", "/deliveries", "/queue"].iter().any(|part| path.contains(part)) {
+        match ["/triggers", "/endpoints", "/deliveries", "/queue", "/inbound", "/stories"]
+            .iter()
+            .any(|part| path.contains(part))
+        {
             true => filled,
             false => self.author.path("", "").replace("/api/v1/ves/", &filled),
         }
@@ -202,6 +207,7 @@ impl Tenant {
             ("POST", "/api/v1/consumers/{name}/nack") => {
                 json!({"token": "00000000-0000-0000-0000-000000000001"})
             }
+            ("PUT", "/api/v1/inbound-sources/{name}") => json!({"format": "github", "secret": JWT_SECRET}),
             ("POST", "/api/v1/triggers") => trigger(),
             ("POST", "/api/v1/endpoints") => endpoint(),
             ("POST", "/api/v1/endpoints/{id}/replay") => json!({"since": "2026-01-01T00:00:00Z"}),

@@ -16,15 +16,28 @@ use super::echo::EchoedSecrets;
 use super::template::Fields;
 use crate::JobOwner;
 use crate::channels::{
-    DeliveryTiming, EmailAction, McpAction, NatsAction, NoticeAction, TelegramAction, WebhookAction,
+    DeliveryTiming, EmailAction, McpAction, NativeAction, NatsAction, NoticeAction, TelegramAction,
+    WebhookAction,
 };
 use crate::outcome::{Failure, FailureCode};
 use crate::retry::later;
 use crate::tables::JobRecord;
 
 /// All words of the column `action_type`.
-pub(crate) const ACTION_TYPES: [&str; 8] =
-    ["rest", "telegram", "slack", "discord", "pagerduty", "email", "mcp", "nats"];
+pub(crate) const ACTION_TYPES: [&str; 12] = [
+    "rest",
+    "telegram",
+    "slack",
+    "discord",
+    "pagerduty",
+    "email",
+    "mcp",
+    "nats",
+    "append_event",
+    "start_approval",
+    "send_to_agent",
+    "call_contract",
+];
 
 /// Bytes of text of the lists and objects that templates get of an event that is too large as a tree. A byte of them takes up to
 /// 160 bytes of memory.
@@ -42,6 +55,7 @@ pub(crate) enum Kind {
     Email(EmailAction),
     Mcp(McpAction),
     Nats(NatsAction),
+    Native(NativeAction),
 }
 
 impl Kind {
@@ -54,6 +68,7 @@ impl Kind {
             Self::Email(_) => EmailAction::TIME_MAX,
             Self::Mcp(action) => action.time_max(),
             Self::Nats(_) => NatsAction::TIME_MAX,
+            Self::Native(_) => NativeAction::TIME_MAX,
         }
     }
 
@@ -61,7 +76,12 @@ impl Kind {
     pub(crate) fn timing(&self) -> Option<&DeliveryTiming> {
         match self {
             Self::Webhook(action) => Some(action.timing()),
-            Self::Telegram(_) | Self::Notice(_) | Self::Email(_) | Self::Mcp(_) | Self::Nats(_) => None,
+            Self::Telegram(_)
+            | Self::Notice(_)
+            | Self::Email(_)
+            | Self::Mcp(_)
+            | Self::Nats(_)
+            | Self::Native(_) => None,
         }
     }
 
@@ -70,9 +90,13 @@ impl Kind {
         matches!(self, Self::Webhook(_))
     }
 
-    /// Whether it is a webhook without TLS, which needs none of the system's certificates.
-    pub(crate) fn is_plain_http(&self) -> bool {
-        matches!(self, Self::Webhook(action) if action.is_plain_http())
+    /// Whether it works without the system's certificates.
+    pub(crate) fn needs_no_tls(&self) -> bool {
+        self.native().is_some() || matches!(self, Self::Webhook(action) if action.is_plain_http())
+    }
+
+    pub(crate) fn native(&self) -> Option<&NativeAction> {
+        if let Self::Native(action) = self { Some(action) } else { None }
     }
 
     /// Whether its receiver gets the event itself, in place of what a template makes of it.
@@ -80,7 +104,7 @@ impl Kind {
         match self {
             Self::Webhook(action) => action.sends_the_event(),
             Self::Nats(action) => action.sends_the_event(),
-            Self::Telegram(_) | Self::Notice(_) | Self::Email(_) | Self::Mcp(_) => false,
+            Self::Telegram(_) | Self::Notice(_) | Self::Email(_) | Self::Mcp(_) | Self::Native(_) => false,
         }
     }
 }
@@ -95,6 +119,8 @@ pub(crate) struct Action {
     pub(crate) endpoint: String,
     /// Whether it is sent at all.
     pub(crate) is_enabled: bool,
+    /// Whether the end of each delivery is appended as an event.
+    pub(crate) records_outcome: bool,
     /// The time after a job was made from which on its delivery is worthless.
     pub(crate) deadline: Option<Duration>,
     /// Attempts at one job, if the action says.

@@ -81,6 +81,9 @@ impl Actions {
             Kind::Email(email) => email.describe(renderer, input).await?,
             Kind::Mcp(mcp) => mcp.describe(renderer, input).await?,
             Kind::Nats(nats) => nats.describe(renderer, input).await?,
+            Kind::Native(native) => {
+                RequestView::message("PERFORM", [], native.arguments(renderer, input).await?.to_string())
+            }
         };
         Ok(view.masked(action))
     }

@@ -11,6 +11,9 @@ use crate::{FieldProblem, TemplateNames};
 /// The setting that actions of every type have: seconds after which a delivery is worthless.
 pub(crate) const DEADLINE: &str = "deadline_secs";
 
+/// The setting, common to all actions, that appends each delivery's outcome as an event.
+pub(crate) const RECORD_OUTCOME: &str = "record_outcome";
+
 /// The longest deadline: 30 days.
 const DEADLINE_SECS_MAX: u64 = 2_592_000;
 
@@ -32,12 +35,23 @@ pub(crate) struct SettingsReader<'a> {
 impl<'a> SettingsReader<'a> {
     /// Starts to read; any key but `known` and the deadline is a problem.
     pub(crate) fn new(config: &'a Map<String, Value>, known: &[&str]) -> Self {
-        let unknown = config.keys().filter(|key| !known.contains(&key.as_str()) && *key != DEADLINE);
+        let unknown = config
+            .keys()
+            .filter(|key| !known.contains(&key.as_str()) && *key != DEADLINE && *key != RECORD_OUTCOME);
         let mut reader = Self { config, problems: Vec::new(), expression_count: 0 };
         for key in unknown.take(PROBLEMS_MAX) {
-            reader.refuse(key, format!("unknown setting; expected one of {}, {DEADLINE}", known.join(", ")));
+            reader.refuse(
+                key,
+                format!(
+                    "unknown setting; expected one of {}, {RECORD_OUTCOME}, {DEADLINE}",
+                    known.join(", ")
+                ),
+            );
         }
         reader.number(DEADLINE, (1, DEADLINE_SECS_MAX), DEADLINE_SECS_MAX);
+        if reader.get(RECORD_OUTCOME).is_some_and(|value| !value.is_boolean()) {
+            reader.refuse(RECORD_OUTCOME, "must be true or false");
+        }
         reader
     }
 

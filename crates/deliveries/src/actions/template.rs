@@ -228,6 +228,23 @@ mod tests {
     }
 
     #[test]
+    fn required_fields_may_be_null_but_not_missing() {
+        let strictly = |source: &str| {
+            let fields = fields();
+            let mut rendering = Rendering::new(&fields);
+            rendering.require_fields();
+            Template::parse(source).unwrap().render_json(&mut rendering).map_err(|error| error.to_string())
+        };
+        for source in
+            ["{{ gone }}", "a {{ gone }}", "{{ gone | int }}", "{{ gone | upper }}", "{{ 'a' ~ gone }}"]
+        {
+            assert!(strictly(source).is_err_and(|error| error.contains("no field `gone`")), "{source}");
+        }
+        assert_eq!(strictly("{{ gone | default(3) }}"), Ok(json!(3)));
+        assert_eq!(strictly("{{ owner }}"), Ok(json!(null)));
+    }
+
+    #[test]
     fn a_name_is_looked_up_as_the_engine_does() {
         let event =
             json!({"a": {"b": {"c": 1}, "none": 2}, "list": [1], "text": "x", "null": null, "true": 3});

@@ -13,6 +13,7 @@ use bowline_types::{EventId, TenantId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::causal::{self, CausalAttempt};
 use super::claimer::Claimer;
 use super::claims::HeldClaims;
 use super::conclusion::{Attempt, Conclusion, ReturnReason, bar, cancel, conclude, give_back, leave};
@@ -140,10 +141,17 @@ impl AttemptRunner {
             return Err(Box::new(give_back(&job, DISABLED_PAUSE, ReturnReason::Disabled, now)));
         }
         let action = ready.action(action_id).cloned();
-        if let Some(Err(failure)) = &action
-            && failure.code == FailureCode::SecretsUnreadable
-        {
-            let is_noted = self.unable.add(action_id, &failure.message, Instant::now());
+        let for_others = action.as_ref().and_then(|action| match action {
+            Ok(action) => causal::unavailable(&self.context, action),
+            Err(failure) => (failure.code == FailureCode::SecretsUnreadable).then(|| failure.clone()),
+        });
+        if let Some(failure) = &for_others {
+            let is_noted = match failure.code {
+                FailureCode::SecretsUnreadable => {
+                    self.unable.add(action_id, &failure.message, Instant::now())
+                }
+                _ => self.unable.exclude(action_id, Instant::now()),
+            };
             let wait = if is_noted { Duration::ZERO } else { BUSY_PAUSE };
             return Err(Box::new(leave(&job, wait, failure, self.context.clock.now())));
         }
@@ -269,8 +277,8 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
         return;
     }
     // No fault of the job's or its receiver's, so no attempt is counted.
-    let is_plain_http = job.action.as_ref().is_ok_and(|action| action.kind.is_plain_http());
-    if !is_plain_http && let Err(error) = runner.context.actions.can_send() {
+    let needs_no_tls = job.action.as_ref().is_ok_and(|action| action.kind.needs_no_tls());
+    if !needs_no_tls && let Err(error) = runner.context.actions.can_send() {
         tracing::error!(component = "triggers", error, "Nothing can be delivered, jobs wait");
         return runner.report(give_back(&job.job, DISABLED_PAUSE, ReturnReason::Busy, clock.now())).await;
     }
@@ -346,7 +354,13 @@ async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>,
         Err(failure) => return Outcome::Failed(failure),
     };
     let time_max = action.kind.time_max() + SLACK;
-    let outcome = match tokio::time::timeout(time_max, runner.context.actions.deliver(action, &input)).await {
+    let causal = CausalAttempt {
+        context: &runner.context,
+        action,
+        record: &event.record,
+        owner_name: &job.ready.name,
+    };
+    let outcome = match tokio::time::timeout(time_max, causal.run(&input)).await {
         Ok(outcome) => outcome,
         Err(_) => Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not finish")),
     };
@@ -357,141 +371,4 @@ async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>,
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::tables::{ActionRecord, BreakerReport, BreakerSettings, JobEnd, JobState};
-    use async_trait::async_trait;
-    use bowline_runtime::{Clock, ManualClock};
-    use bowline_store::{LineStore, Schema, SqliteConfig, SqliteStore};
-    use bowline_types::{StoreId, StreamId};
-    use uuid::Uuid;
-
-    use super::*;
-    use crate::{Config, Deliveries, Dependencies, JobOwners, OwnerChanges, OwnerKind, OwnerRecord, tables};
-
-    const OWNER: JobOwner = JobOwner { kind: OwnerKind::new("trigger"), id: Uuid::from_u128(7) };
-    const ACTION_ID: Uuid = Uuid::from_u128(8);
-
-    /// One owner, whose action this release does not know.
-    #[derive(Debug)]
-    struct OneOwner(OwnerRecord);
-
-    #[async_trait]
-    impl JobOwners for OneOwner {
-        fn kind(&self) -> OwnerKind {
-            OwnerKind::new("trigger")
-        }
-
-        async fn owner(&self, id: Uuid) -> Result<Option<OwnerRecord>, StoreError> {
-            Ok((id == OWNER.id).then(|| self.0.clone()))
-        }
-
-        fn revision(&self) -> u64 {
-            0
-        }
-
-        async fn changes(&self, after: u64) -> Result<OwnerChanges, StoreError> {
-            Ok(OwnerChanges { changed: Vec::new(), revision: after })
-        }
-
-        fn example_event(&self) -> serde_json::Value {
-            serde_json::json!({})
-        }
-    }
-
-    fn owner(breaker: BreakerSettings) -> OwnerRecord {
-        OwnerRecord {
-            tenant_id: TenantId::random(),
-            name: "an owner".to_owned(),
-            is_enabled: true,
-            breaker,
-            actions: vec![ActionRecord {
-                action_id: ACTION_ID,
-                action_type: "of another release".to_owned(),
-                priority: 0,
-                config: "{}".to_owned(),
-                sealed: None,
-            }],
-        }
-    }
-
-    fn job_of(tenant_id: TenantId, now: Timestamp) -> ClaimedJob {
-        let job = NewJob {
-            job_id: Uuid::new_v4(),
-            tenant_id,
-            owner: OWNER,
-            action_id: ACTION_ID,
-            action_type: "of another release".to_owned(),
-            priority: 0,
-            stream: StreamId::new(TenantId::random(), StoreId::random()),
-            sequence_number: 1,
-            event_id: EventId::random(),
-            occurrence: Uuid::new_v4(),
-            event: "{}".into(),
-        };
-        let job = JobRecord {
-            job,
-            state: JobState::Running,
-            tag: 1,
-            attempts: 1,
-            attempts_before: 0,
-            due_at: now,
-            created_at: now,
-            ended_at: None,
-            last_error: None,
-        };
-        ClaimedJob { job, claim: 1, is_unfinished: false }
-    }
-
-    #[tokio::test]
-    async fn a_job_that_was_lost_takes_no_breakers_probe() {
-        let folder = tempfile::tempdir().unwrap();
-        let schema = Schema::with(&[tables::MIGRATIONS]);
-        let config = SqliteConfig { schema, ..SqliteConfig::at(folder.path().join("bowline.db")) };
-        let store: Arc<dyn LineStore> = Arc::new(SqliteStore::open(config).await.unwrap().0);
-        let jobs = tables::open(&store.engine());
-        let now = Timestamp::from_micros(1_000_000_000);
-        let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(now));
-        let settings = BreakerSettings { failure_threshold: 1, recovery_secs: 0, half_open_calls_max: 1 };
-        let owner = owner(settings);
-        let claimed = job_of(owner.tenant_id, now);
-        let key = BreakerKey::Owner(OWNER);
-        let failed = BreakerReport { key: key.clone(), succeeded: false, settings };
-        jobs.report_deliveries(vec![failed], now).await.unwrap();
-        assert_eq!(jobs.half_open_breakers(now).await.unwrap().len(), 1);
-
-        let dependencies = Dependencies {
-            store: Arc::clone(&store),
-            clock: Arc::clone(&clock),
-            queue: None,
-            owners: vec![Arc::new(OneOwner(owner))],
-            secrets_key: [7; 32],
-            instance: "one".to_owned(),
-        };
-        let context = Deliveries::build(&Config::default(), dependencies).unwrap().0;
-        let (conclusions, mut reports) = mpsc::channel(8);
-        let runner = Arc::new(AttemptRunner {
-            breakers: Arc::new(Breakers::new(Arc::clone(&jobs), clock)),
-            owners: OwnerCache::new(&context.owners, Arc::clone(&context.actions)),
-            context,
-            held_claims: Arc::default(),
-            unable: Arc::default(),
-            conclusions,
-        });
-        let job = Arc::new(runner.prepare(claimed.clone()).await.expect("its owner is there"));
-        let probes = async || jobs.breakers(Some(vec![key.clone()])).await.unwrap()[0].probes;
-        run_attempt(Arc::clone(&runner), Arc::clone(&job)).await;
-        let lost = reports.recv().await.unwrap();
-        assert_eq!(lost.report.end, JobEnd::Retry { due_at: now, counts: false });
-        assert_eq!(probes().await, 0, "no other job could try the breaker out");
-        // A job whose claim is held takes it.
-        runner.held_claims.take(
-            claimed.job.job.job_id,
-            claimed.claim,
-            Instant::now() + Duration::from_secs(60),
-        );
-        run_attempt(runner, job).await;
-        assert_eq!(reports.recv().await.unwrap().report.end, JobEnd::Dead);
-        assert_eq!(probes().await, 1);
-        store.close().await;
-    }
-}
+mod tests;

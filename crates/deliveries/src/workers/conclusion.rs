@@ -8,7 +8,7 @@ use metrics::counter;
 
 use crate::breakers::Breakers;
 use crate::metrics::{HELD_BACK, RETRIES, record_attempt};
-use crate::outcome::{Failure, Fault, Outcome};
+use crate::outcome::{Failure, FailureCode, Fault, Outcome};
 use crate::retry::{later, pause, random};
 use crate::tables::{
     AttemptRecord, AttemptStatus, BreakerKey, BreakerReport, BreakerSettings, ClaimedJob, JobEnd, JobReport,
@@ -221,7 +221,12 @@ pub(crate) fn give_back(
 
 /// The job waits for a worker that can open its action's secrets, and says so.
 pub(crate) fn leave(job: &ClaimedJob, wait: Duration, failure: &Failure, now: Timestamp) -> Conclusion {
-    let mut conclusion = give_back(job, wait, ReturnReason::Secrets, now);
+    let reason = if failure.code == FailureCode::SecretsUnreadable {
+        ReturnReason::Secrets
+    } else {
+        ReturnReason::Busy
+    };
+    let mut conclusion = give_back(job, wait, reason, now);
     conclusion.report.error = Some(failure.text());
     conclusion
 }

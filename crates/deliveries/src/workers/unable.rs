@@ -39,6 +39,13 @@ impl UnableActions {
                 "This worker has another secrets key than the process that sealed an action: its jobs are left to other workers"
             );
         }
+        drop(known);
+        self.exclude(action_id, now)
+    }
+
+    /// The same without a log entry, for a native action whose subsystem runs in another process.
+    pub(crate) fn exclude(&self, action_id: Uuid, now: Instant) -> bool {
+        let mut known = self.known();
         known.until.retain(|_, until| *until > now);
         if known.until.len() >= ACTIONS_MAX && !known.until.contains_key(&action_id) {
             return false;

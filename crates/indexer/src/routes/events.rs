@@ -7,7 +7,9 @@ use axum::Json;
 use axum::extract::State;
 use bowline_http::{Access, AnswerRoom, ApiError, Data, Params, Principal, Work, data, limit, schemas};
 use bowline_store::{EntityFilter, Permission, ReadQuery, StoredEvent};
-use bowline_types::{EventId, EvmHash, FieldFilter, StreamId, Timestamp, block_seconds, chain_stream};
+use bowline_types::{
+    EventId, EvmHash, FieldFilter, FieldPath, StreamId, Timestamp, block_seconds, chain_stream,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::{IntoParams, ToSchema};
@@ -370,7 +372,9 @@ async fn span(
 
 /// The text of a field, whose name may have dots.
 fn text_of(event: &Value, field: &str) -> Option<String> {
-    let found = event.pointer(&format!("/{}", field.replace('.', "/")))?;
+    // Queries also accept `a/b`.
+    let with_slashes = || event.pointer(&format!("/{}", field.replace('.', "/")));
+    let found = FieldPath::new(field).find(event).or_else(with_slashes)?;
     Some(found.as_str().map_or_else(|| found.to_string(), str::to_owned))
 }
 

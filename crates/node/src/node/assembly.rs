@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bowline_causation::{Automation, RegistryGuard};
 use bowline_gateway::{Drain, Serves};
 use bowline_line::{AutoCommit, PayloadCheck};
 use bowline_part::{Built, Dependencies, Examiner, KeyFiles, Part, PartTasks, Role};
@@ -62,6 +63,7 @@ pub struct Assembly {
     figures: FiguresReader,
     drain: Drain,
     tasks: Tasks,
+    registry: RegistryGuard,
 }
 
 impl Assembly {
@@ -98,7 +100,8 @@ impl Assembly {
         );
         let store_is_shared = config.store.url.is_some() && !roles.is_all();
         let ground = Ground { line: &handle, keys, metrics: &metrics, instance, store_is_shared };
-        let mut built = ground.build(parts, roles).await?;
+        let registry = RegistryGuard(Automation::new(handle.clone()));
+        let mut built = ground.build(parts, roles, &registry.0).await?;
         let figures = built.iter_mut().flat_map(|(_, part)| std::mem::take(&mut part.store_figures));
         let figures = FiguresReader::start(store.engine(), figures.collect()).await;
         let drain = Drain::default();
@@ -113,7 +116,7 @@ impl Assembly {
             serves: if roles.has(Role::GATEWAY) { Serves::Everything } else { Serves::VitalSigns },
         };
         let tasks = Tasks::new(Shutdown::new());
-        Ok((Self { roles, store, handle, line, parts: built, figures, drain, tasks }, gateway))
+        Ok((Self { roles, store, handle, line, parts: built, figures, drain, tasks, registry }, gateway))
     }
 
     /// The roles of this process.
@@ -145,7 +148,7 @@ impl Assembly {
     where
         S: Future<Output = Result<(), bowline_http::Error>> + Send,
     {
-        let Self { roles, store, handle: _, line, parts, figures, drain, tasks } = self;
+        let Self { roles, store, handle: _, line, parts, figures, drain, tasks, registry: _registry } = self;
         let grace = parts.iter().map(|(_, part)| part.grace).fold(TASKS_GRACE, Duration::max);
         let followers = Tasks::new(Shutdown::new());
         line.spawn(&tasks);
@@ -196,7 +199,12 @@ struct Ground<'n> {
 
 impl Ground<'_> {
     /// The parts with their roles, in the order of the list; each is built after those that stand behind it.
-    async fn build(self, parts: &[Box<dyn Part>], roles: Roles) -> Result<Vec<(Role, Built)>, Error> {
+    async fn build(
+        self,
+        parts: &[Box<dyn Part>],
+        roles: Roles,
+        automation: &Automation,
+    ) -> Result<Vec<(Role, Built)>, Error> {
         let mut built = Vec::with_capacity(parts.len());
         for part in parts.iter().rev() {
             let dependencies = Dependencies {
@@ -207,7 +215,7 @@ impl Ground<'_> {
                 instance: self.instance.clone(),
                 metrics: self.metrics.clone(),
             };
-            built.push((part.role(), part.build(&dependencies).await?));
+            built.push((part.role(), part.build_with(&dependencies, automation).await?));
         }
         built.reverse();
         Ok(built)

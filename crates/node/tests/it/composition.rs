@@ -72,6 +72,11 @@ async fn every_operation_of_every_part_is_served_and_refuses_a_stranger() {
         for Operation { path, method, is_public, .. } in described {
             let asked = path.replace(['{', '}'], "");
             let (status, text) = node.ask(&method, &asked, None).await;
+            // A sender authenticates with its source's secret instead of a credential.
+            if path.starts_with("/api/v1/inbound/") {
+                assert_eq!((status, is_public), (401, true), "{text}");
+                continue;
+            }
             assert_eq!((status, is_public), (401, false), "{method} {path}: {text}");
             // Whoever is admitted reaches the part: what it says of such a request is its own business.
             let (status, text) = node.ask(&method, &asked, Some(ADMIN_KEY)).await;

@@ -132,7 +132,7 @@ impl Handle {
                 if facts.is_blank() {
                     return Err(TriggerError::field(
                         "event",
-                        "no trigger applies to it: its payload was removed, or contains only a block's transactions",
+                        "no trigger applies to it: its payload was removed, or contains only a block's transactions or an index entry",
                     ));
                 }
                 return Ok((facts, Some(event)));

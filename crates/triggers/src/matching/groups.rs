@@ -15,7 +15,7 @@ use super::MatchingContext;
 use super::combiner::Combiner;
 use super::commit::CommitEnd;
 use super::lane::Lane;
-use crate::tables::{self, MatchCommit};
+use crate::tables::{self, MatchCommit, Watch};
 
 /// Jobs of a small step at most.
 const SMALL_JOBS_MAX: usize = 64;
@@ -113,8 +113,7 @@ async fn read_group(context: &MatchingContext, cursors: Vec<(StreamId, u64)>) ->
 }
 
 async fn commit_alone(context: &MatchingContext, mut step: MatchCommit) -> Result<CommitEnd, StoreError> {
-    let find_crowded = |triggers| context.tables.crowded_triggers(triggers);
-    let trimmed = context.watch_limit.trim(&mut step.watching.begun, find_crowded);
+    let trimmed = trim_watches(context, &mut step.watching.begun);
     let Ok(unwatched) = timeout(context.step_time_max(), trimmed).await else { return Ok(CommitEnd::Late) };
     let unwatched = unwatched?;
     if context.commit(step).await?.is_none() {
@@ -122,6 +121,16 @@ async fn commit_alone(context: &MatchingContext, mut step: MatchCommit) -> Resul
     }
     context.log.unwatched(&unwatched);
     Ok(CommitEnd::All)
+}
+
+/// Removes and returns the watches of triggers and organizations that are at their limit.
+async fn trim_watches(context: &MatchingContext, begun: &mut Vec<Watch>) -> Result<Vec<Watch>, StoreError> {
+    let find_crowded = |triggers| context.tables.crowded_triggers(triggers);
+    let mut unwatched = context.watch_limit.trim(begun, find_crowded).await?;
+    let quota = context.config.tenant_watches_max.cast_signed();
+    let find_full = |tenants| tables::watches::tenants_at_quota(context.store.engine(), tenants, quota);
+    unwatched.extend(context.watch_quota.trim(begun, find_full).await?);
+    Ok(unwatched)
 }
 
 async fn commit_group(

@@ -138,7 +138,8 @@ impl Log {
         for ((tenant_id, trigger_id), events) in unwatched {
             tracing::warn!(
                 component = "triggers", %tenant_id, %trigger_id, events, code = "TOO_MANY_WATCHES",
-                "TOO_MANY_WATCHES: a trigger waits for 100000 events whether another one follows, and these set off nothing"
+                "TOO_MANY_WATCHES: events are not watched: the trigger has 100000 open watches, or its organization has reached \
+                 triggers.matching.tenant_watches_max"
             );
         }
         self.lines.store(0, Ordering::Relaxed);

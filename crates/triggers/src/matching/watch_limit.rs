@@ -1,7 +1,8 @@
-//! Holds triggers to [`OPEN_MAX`] open watches, without a count in each step.
+//! Holds triggers to [`OPEN_MAX`] open watches and organizations to their quota, without a count in each step.
 //!
 //! A count reads all of a trigger's watches, so it is made outside the step's transaction and serves many steps. A trigger may
-//! therefore exceed the limit by [`WATCHES_A_COUNT`] for each process, and by the steps under way.
+//! therefore exceed the limit by [`WATCHES_A_COUNT`] for each process, and by the steps under way. An organization is counted in the
+//! same way, once per hundredth of its quota.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,9 +24,12 @@ const CROWDED_TTL: Duration = Duration::from_secs(1);
 /// Triggers whose counts are kept. Beyond that all are forgotten, and made again when they are needed.
 const TRIGGERS_MAX: usize = 50_000;
 
-/// The last count of each trigger's open watches.
-#[derive(Debug, Default)]
+/// The last count of each owner's open watches.
+#[derive(Debug)]
 pub(super) struct WatchLimit {
+    /// The trigger or the organization.
+    owner: fn(&Watch) -> Uuid,
+    watches_per_count: usize,
     counts: Mutex<HashMap<Uuid, Count>>,
 }
 
@@ -38,13 +42,22 @@ struct Count {
 }
 
 impl Count {
-    fn is_fresh(&self) -> bool {
-        self.offered < WATCHES_A_COUNT && self.crowded_at.is_none_or(|at| at.elapsed() < CROWDED_TTL)
+    fn is_fresh(&self, watches_per_count: usize) -> bool {
+        self.offered < watches_per_count && self.crowded_at.is_none_or(|at| at.elapsed() < CROWDED_TTL)
     }
 }
 
 impl WatchLimit {
-    /// Removes the watches of triggers at the limit, and returns them. `find_crowded` says which of some triggers are there.
+    pub(super) fn per_trigger() -> Self {
+        Self { owner: |watch| watch.trigger_id, watches_per_count: WATCHES_A_COUNT, counts: Mutex::default() }
+    }
+
+    pub(super) fn per_tenant(quota: u64) -> Self {
+        let watches_per_count = usize::try_from(quota / 100).unwrap_or(usize::MAX);
+        Self { owner: |watch| watch.organization_id.uuid(), watches_per_count, counts: Mutex::default() }
+    }
+
+    /// Removes the watches of owners at the limit, and returns them. `find_crowded` says which of some owners are there.
     pub(super) async fn trim<F>(
         &self,
         begun: &mut Vec<Watch>,
@@ -57,29 +70,30 @@ impl WatchLimit {
         if !uncounted.is_empty() {
             crowded.extend(find_crowded(uncounted.keys().copied().collect()).await?);
             let mut counts = self.counts();
-            for (trigger_id, offered) in uncounted {
+            for (owner_id, offered) in uncounted {
                 if counts.len() >= TRIGGERS_MAX {
                     counts.clear();
                 }
-                let crowded_at = crowded.contains(&trigger_id).then(Instant::now);
-                counts.insert(trigger_id, Count { crowded_at, offered });
+                let crowded_at = crowded.contains(&owner_id).then(Instant::now);
+                counts.insert(owner_id, Count { crowded_at, offered });
             }
         }
-        Ok(begun.extract_if(.., |watch| crowded.contains(&watch.trigger_id)).collect())
+        Ok(begun.extract_if(.., |watch| crowded.contains(&(self.owner)(watch))).collect())
     }
 
-    /// Returns the triggers that a fresh count found at the limit, and the number of watches of each one that has no such count.
+    /// Returns the owners that a fresh count found at the limit, and the number of watches of each one that has no such count.
     fn offer(&self, begun: &[Watch]) -> (BTreeSet<Uuid>, BTreeMap<Uuid, usize>) {
         let (mut crowded, mut uncounted) = (BTreeSet::new(), BTreeMap::<Uuid, usize>::new());
-        begun.iter().for_each(|watch| *uncounted.entry(watch.trigger_id).or_default() += 1);
+        begun.iter().for_each(|watch| *uncounted.entry((self.owner)(watch)).or_default() += 1);
         let mut counts = self.counts();
-        uncounted.retain(|trigger_id, offered| {
-            let Some(count) = counts.get_mut(trigger_id).filter(|count| count.is_fresh()) else {
+        uncounted.retain(|owner_id, offered| {
+            let Some(count) = counts.get_mut(owner_id).filter(|count| count.is_fresh(self.watches_per_count))
+            else {
                 return true;
             };
             count.offered += *offered;
             if count.crowded_at.is_some() {
-                crowded.insert(*trigger_id);
+                crowded.insert(*owner_id);
             }
             false
         });
@@ -125,7 +139,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_count_serves_many_steps() {
-        let limit = WatchLimit::default();
+        let limit = WatchLimit::per_trigger();
         assert_eq!(step(&limit, &[1, 1, 2], None).await, (2, 0));
         for _ in 2..WATCHES_A_COUNT {
             tokio::time::advance(CROWDED_TTL).await;
@@ -136,7 +150,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_crowded_trigger_soon_finds_new_room() {
-        let limit = WatchLimit::default();
+        let limit = WatchLimit::per_trigger();
         assert_eq!(step(&limit, &[1], Some(1)).await, (1, 1));
         assert_eq!(step(&limit, &[1], None).await, (0, 1));
         tokio::time::advance(CROWDED_TTL).await;
@@ -145,7 +159,7 @@ mod tests {
 
     #[tokio::test]
     async fn counts_are_bounded() {
-        let (limit, triggers) = (WatchLimit::default(), Vec::from_iter(0..=TRIGGERS_MAX as u128));
+        let (limit, triggers) = (WatchLimit::per_trigger(), Vec::from_iter(0..=TRIGGERS_MAX as u128));
         assert_eq!(step(&limit, &triggers, Some(0)).await, (TRIGGERS_MAX + 1, 1));
         assert_eq!(limit.counts().len(), 1);
     }

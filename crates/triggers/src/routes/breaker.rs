@@ -41,7 +41,7 @@ pub(super) async fn set(
     PathParams(id): PathParams<Uuid>,
     written: Written<BreakerInput>,
 ) -> Result<Json<Data<TriggerBreaker>>, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     let settings = written.within(organization)?;
     let breaker = state.triggers.set_breaker(organization, id, settings).await?;
     state.record(&member, organization, "circuit_breaker.changed", id).await;
@@ -59,7 +59,7 @@ pub(super) async fn reset(
     PathParams(id): PathParams<Uuid>,
     _: NoMembers,
 ) -> Result<Json<Data<TriggerBreaker>>, ApiError> {
-    let organization: TenantId = state.organization_of(&member, Permission::Write, id).await?;
+    let organization: TenantId = state.authorize_change(&member, id).await?;
     let breaker = state.triggers.reset_breaker(organization, id).await?;
     state.record(&member, organization, "circuit_breaker.reset", id).await;
     tracing::info!(component = "api", trigger_id = %id, by = member.who(), "Circuit breaker reset");

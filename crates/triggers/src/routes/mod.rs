@@ -21,13 +21,14 @@ mod written;
 
 pub(crate) use self::receiver_page::pages;
 pub use self::trials::ActionTest;
+use bowline_causation::ActionKind;
 use bowline_deliveries::RedisQueue;
 use bowline_http::{Action, ApiError, Member, Routes, routes};
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
 use uuid::Uuid;
 
-use crate::{Deliveries, Handle, Missing, TriggerError};
+use crate::{ActionInput, Deliveries, Handle, Missing, TriggerError};
 
 /// The state of the routes of triggers and deliveries.
 #[derive(Debug, Clone)]
@@ -56,6 +57,15 @@ impl TriggerRoutes {
         }
     }
 
+    /// The organization of a trigger, if the member may change the trigger or run its actions.
+    async fn authorize_change(&self, member: &Member, trigger_id: Uuid) -> Result<TenantId, ApiError> {
+        let organization = self.organization_of(member, Permission::Write, trigger_id).await?;
+        if member.principal.agent_id.is_some() {
+            authorize_actions(member, &self.triggers.get(organization, trigger_id).await?.actions)?;
+        }
+        Ok(organization)
+    }
+
     /// Writes what a member did into the audit log.
     async fn record(&self, member: &Member, tenant_id: TenantId, name: &'static str, subject: impl ToString) {
         let action = Action { tenant_id, name, subject: subject.to_string() };
@@ -76,6 +86,18 @@ impl TriggerRoutes {
             found => found,
         }
     }
+}
+
+/// Native actions act for the whole organization, which a credential that is bound to one agent may not do unless it is an administrator's.
+fn authorize_actions(member: &Member, actions: &[ActionInput]) -> Result<(), ApiError> {
+    let native =
+        actions.iter().map(|action| &action.action_type).find(|name| ActionKind::parse(name).is_some());
+    let bound = member.principal.agent_id.filter(|_| member.principal.require(Permission::Admin).is_err());
+    let Some((agent_id, action)) = bound.zip(native) else { return Ok(()) };
+    let message = format!(
+        "the credential is bound to agent {agent_id}, so it needs the `admin` permission to manage a trigger with the action `{action}`"
+    );
+    Err(ApiError::auth(Code::InsufficientPermissions, "insufficient_permissions", message))
 }
 
 /// The routes and their description, which needs no state.

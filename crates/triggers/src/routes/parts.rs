@@ -10,9 +10,9 @@ use bowline_http::{
 use bowline_store::Permission;
 use uuid::Uuid;
 
-use super::TriggerRoutes;
 use super::triggers::TRIGGER_BYTES;
 use super::written::Written;
+use super::{TriggerRoutes, authorize_actions};
 use crate::{ActionInput, ConditionInput};
 
 /// A change of a part in the audit log: it is one of the trigger.
@@ -31,7 +31,7 @@ pub(super) async fn add_condition(
     PathParams(id): PathParams<Uuid>,
     written: Written<ConditionInput>,
 ) -> Result<(StatusCode, Json<Data<ConditionInput>>), ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     let condition = written.within(organization)?;
     let added = state.triggers.add_condition(organization, id, condition).await?;
     state.record(&member, organization, CHANGED, id).await;
@@ -69,7 +69,7 @@ pub(super) async fn update_condition(
     PathParams((id, condition_id)): PathParams<(Uuid, Uuid)>,
     written: Written<ConditionInput>,
 ) -> Result<Json<Data<ConditionInput>>, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     let condition = written.within(organization)?;
     let updated = state.triggers.update_condition(organization, id, condition_id, condition).await?;
     state.record(&member, organization, CHANGED, id).await;
@@ -87,7 +87,7 @@ pub(super) async fn delete_condition(
     member: Member,
     PathParams((id, condition_id)): PathParams<(Uuid, Uuid)>,
 ) -> Result<StatusCode, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     state.triggers.delete_condition(organization, id, condition_id).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok(StatusCode::NO_CONTENT)
@@ -106,8 +106,9 @@ pub(super) async fn add_action(
     PathParams(id): PathParams<Uuid>,
     written: Written<ActionInput>,
 ) -> Result<(StatusCode, Json<Data<ActionInput>>), ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     let action = written.within(organization)?;
+    authorize_actions(&member, std::slice::from_ref(&action))?;
     let added = state.triggers.add_action(organization, id, action).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok((StatusCode::CREATED, data(added)))
@@ -144,8 +145,9 @@ pub(super) async fn update_action(
     PathParams((id, action_id)): PathParams<(Uuid, Uuid)>,
     written: Written<ActionInput>,
 ) -> Result<Json<Data<ActionInput>>, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     let action = written.within(organization)?;
+    authorize_actions(&member, std::slice::from_ref(&action))?;
     let updated = state.triggers.update_action(organization, id, action_id, action).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok(data(updated))
@@ -162,7 +164,7 @@ pub(super) async fn delete_action(
     member: Member,
     PathParams((id, action_id)): PathParams<(Uuid, Uuid)>,
 ) -> Result<StatusCode, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     state.triggers.delete_action(organization, id, action_id).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok(StatusCode::NO_CONTENT)

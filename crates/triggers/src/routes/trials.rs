@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::TriggerRoutes;
 use super::written::Written;
+use crate::rules::warnings;
 use crate::{
     Backtest, BacktestQuery, ConditionState, EventRef, Explanation, Rule, TestSend, TriggerError,
     TriggerInput, trigger_owner,
@@ -50,6 +51,17 @@ pub(super) struct DryRun {
     /// The payload of a custom test event.
     #[schema(value_type = Option<Object>)]
     event: Option<Value>,
+}
+
+/// The result of a dry run.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct DryRunResult {
+    /// Whether the trigger would fire, and why.
+    #[serde(flatten)]
+    explanation: Explanation,
+    /// Conditions that can never match. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// The past events for a back-test, and the trigger if it is unsaved.
@@ -114,7 +126,7 @@ pub struct ActionTest {
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/dry-run", operation_id = "dry_run_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")),
     request_body = DryRun, responses(
-    (status = 200, description = "Whether it would fire, and why", body = Data<Explanation>),
+    (status = 200, description = "Whether it would fire, and why", body = Data<DryRunResult>),
     (status = 404, description = "`TRIGGER_NOT_FOUND` or `EVENT_NOT_FOUND`")))]
 pub(super) async fn dry_run(
     State(state): State<TriggerRoutes>,
@@ -122,7 +134,7 @@ pub(super) async fn dry_run(
     member: Member,
     PathParams(id): PathParams<Uuid>,
     written: Written<DryRun>,
-) -> Result<Json<Data<Explanation>>, ApiError> {
+) -> Result<Json<Data<DryRunResult>>, ApiError> {
     let organization = state.organization_of(&member, Permission::Read, id).await?;
     let wanted = written.within(organization)?;
     if wanted.trigger.is_some() {
@@ -130,13 +142,16 @@ pub(super) async fn dry_run(
     }
     let event = wanted.event(&member)?;
     let _turn = access.turn(Work::Computes, organization).await?;
-    Ok(data(state.triggers.dry_run(organization, Rule::Stored(id), event).await?))
+    let trigger = state.triggers.get(organization, id).await?;
+    let warnings = warnings(trigger.registry.as_deref(), &trigger.conditions);
+    let explanation = state.triggers.dry_run(organization, Rule::Stored(id), event).await?;
+    Ok(data(DryRunResult { explanation, warnings }))
 }
 
 /// Run this test on an unsaved trigger definition.
 #[utoipa::path(post, path = "/api/v1/triggers/dry-run", operation_id = "dry_run_new_trigger", tag = "triggers",
     request_body = DryRun, responses(
-    (status = 200, description = "The same response as for a saved trigger", body = Data<Explanation>),
+    (status = 200, description = "The same response as for a saved trigger", body = Data<DryRunResult>),
     (status = 400, description = "`INVALID_TRIGGER`"),
     (status = 404, description = "`EVENT_NOT_FOUND`")))]
 pub(super) async fn dry_run_given(
@@ -144,13 +159,15 @@ pub(super) async fn dry_run_given(
     access: Access,
     member: Member,
     written: Written<DryRun>,
-) -> Result<Json<Data<Explanation>>, ApiError> {
+) -> Result<Json<Data<DryRunResult>>, ApiError> {
     let organization = member.one(Permission::Read)?;
     let mut wanted = written.within(organization)?;
     let trigger = wanted.trigger.take().ok_or_else(|| missing("trigger"))?;
     let event = wanted.event(&member)?;
     let _turn = access.turn(Work::Computes, organization).await?;
-    Ok(data(state.triggers.dry_run(organization, Rule::Given(trigger), event).await?))
+    let warnings = warnings(trigger.registry.as_deref(), &trigger.conditions);
+    let explanation = state.triggers.dry_run(organization, Rule::Given(trigger), event).await?;
+    Ok(data(DryRunResult { explanation, warnings }))
 }
 
 /// Back-test a trigger to see when it would have fired on past events.
@@ -206,7 +223,7 @@ pub(super) async fn test(
     PathParams((trigger_id, action_id)): PathParams<(Uuid, Uuid)>,
     written: Written<Trial>,
 ) -> Result<Json<Data<TestAttempt>>, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, trigger_id).await?;
+    let organization = state.authorize_change(&member, trigger_id).await?;
     let Trial { event } = written.within(organization)?;
     // An action that hands events to an endpoint is sent by that one.
     let (owner_id, sent_id) = state.triggers.sender_of(organization, trigger_id, action_id).await?;

@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::TriggerRoutes;
 use super::trigger_pages::TriggerPages;
 use super::written::Written;
+use super::{TriggerRoutes, authorize_actions};
+use crate::rules::warnings;
 use crate::{TriggerChanges, TriggerInput, TriggerList, TriggerView};
 
 /// Bytes of the conditions and actions of one trigger at most, about.
@@ -51,9 +52,10 @@ pub(super) async fn create(
 ) -> Result<(StatusCode, Json<Data<Trigger>>), ApiError> {
     let organization = member.one(Permission::Write)?;
     let input = written.within(organization)?;
+    authorize_actions(&member, &input.actions)?;
     let view = state.triggers.create(organization, input).await?;
     state.record(&member, organization, "trigger.created", view.id).await;
-    Ok((StatusCode::CREATED, data(shown(organization, view))))
+    Ok((StatusCode::CREATED, data(with_warnings(organization, view))))
 }
 
 /// List an organization's triggers, oldest first.
@@ -105,13 +107,14 @@ pub(super) async fn update(
     headers: HeaderMap,
     written: Written<TriggerChanges>,
 ) -> Result<Json<Data<Trigger>>, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     let changes = written.within(organization)?;
+    authorize_actions(&member, changes.actions.as_deref().unwrap_or_default())?;
     let done = done_by(changes.enabled, ["trigger.changed", "trigger.enabled", "trigger.disabled"]);
     let (view, parked) =
         state.triggers.change_and_count(organization, id, changes, expected(&headers)?).await?;
     state.record(&member, organization, done, id).await;
-    let mut trigger = shown(organization, view);
+    let mut trigger = with_warnings(organization, view);
     if trigger.view.enabled {
         trigger.waiting_deliveries = Some(state.triggers.waiting_deliveries(id).await?);
     } else {
@@ -130,7 +133,7 @@ pub(super) async fn delete(
     member: Member,
     PathParams(id): PathParams<Uuid>,
 ) -> Result<StatusCode, ApiError> {
-    let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let organization = state.authorize_change(&member, id).await?;
     state.triggers.delete(organization, id).await?;
     state.record(&member, organization, "trigger.deleted", id).await;
     tracing::info!(component = "api", trigger_id = %id, by = member.who(), "Trigger deleted");
@@ -152,11 +155,19 @@ pub(super) struct Trigger {
     /// After an update to an enabled trigger: the deliveries that were waiting, up to 1,000. They are sent using this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting_deliveries: Option<u64>,
+    /// After a create or update: conditions that can never match. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// A trigger of an organization.
 pub(super) fn shown(organization_id: TenantId, view: TriggerView) -> Trigger {
-    Trigger { view, organization_id, parked_deliveries: None, waiting_deliveries: None }
+    Trigger { view, organization_id, parked_deliveries: None, waiting_deliveries: None, warnings: Vec::new() }
+}
+
+fn with_warnings(organization_id: TenantId, view: TriggerView) -> Trigger {
+    let warnings = warnings(view.registry.as_deref(), &view.conditions);
+    Trigger { warnings, ..shown(organization_id, view) }
 }
 
 /// The action's name in the audit log: of a change that switches nothing, of one that enables, and of one that disables.

@@ -13,7 +13,7 @@ use crate::FieldProblem;
 
 /// What a shown trigger has and a written one has not: it may be sent back, and says nothing, as the
 /// path says which one is meant.
-const SHOWN_ALONE: [&str; 10] = [
+const SHOWN_ALONE: [&str; 11] = [
     "id",
     "is_stateful",
     "created_at",
@@ -21,6 +21,7 @@ const SHOWN_ALONE: [&str; 10] = [
     "revision",
     "parked_deliveries",
     "waiting_deliveries",
+    "warnings",
     "health",
     "outage",
     "signing_secret",

@@ -101,8 +101,8 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
     }
 
     fn test(&self, condition_type: String, test: &Test) -> ConditionExplanation {
-        let field = self.fields.get(&FieldName::of(&test.field));
-        let holds = field.is_some_and(|field| Asked::from(&test.expected).accepts(test.operator, field));
+        let (name, asked) = (FieldName::of(&test.field), Asked::from(&test.expected));
+        let holds = self.fields.read(&name, |field| asked.accepts(test.operator, field)).unwrap_or(false);
         let actual = self.facts.get(&test.field).map(shortened);
         let told = match (&actual, test.operator) {
             (None, _) => format!("the event has no {}", test.field),

@@ -2,9 +2,13 @@
 //!
 //! It refuses to guess: what a field is not is absent, and a chain's event without the fields of one is an error.
 
+use std::sync::Arc;
+
+use bowline_causation::is_bookkeeping;
 use bowline_store::StoredEvent;
 use bowline_types::{
-    JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, json_value, public_tenant,
+    FieldPath, JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, json_value,
+    public_tenant,
 };
 use bowline_ves::{EVENT_TYPE_BYTES_MAX, Envelope, Payload};
 use serde_json::{Map, Value};
@@ -12,7 +16,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::decimal::Decimal;
-use super::outline::outline;
+use super::outline::{LazyPayload, outline};
 use super::{CASPER, CHAIN, LINE, is_of_evm};
 
 /// The type, on the envelope, of an event that says that the chain took another one back.
@@ -56,6 +60,8 @@ pub(crate) struct Facts {
     pub(crate) retracts: bool,
     /// Bytes of memory that all values of the payload take, about; 0 for an example.
     pub(crate) tree_bytes: usize,
+    /// The nested values, if the fields are only an outline.
+    pub(crate) lazy: Option<Arc<LazyPayload>>,
 }
 
 impl Facts {
@@ -66,7 +72,7 @@ impl Facts {
     /// A chain's event that no indexer writes, or a payload that is too large even for an outline.
     pub(crate) fn of(event: &StoredEvent) -> Result<Self, String> {
         let envelope = &event.envelope;
-        if is_block_body(envelope) {
+        if is_hidden(envelope) {
             // A follower has a block later than it was made.
             let made_at = envelope.created_at.parse().unwrap_or(event.receipt.sequenced_at);
             return Ok(Self::blank(event, made_at));
@@ -83,6 +89,8 @@ impl Facts {
             Payload::Encrypted(_) => None,
             Payload::Removed => return Ok(Self::blank(event, event.receipt.sequenced_at)),
         };
+        let lazy =
+            (tree_bytes > JSON_TREE_BYTES_MAX).then(|| Arc::new(LazyPayload::new(envelope.payload.text())));
         if envelope.stream.tenant_id == public_tenant() {
             let Some(Value::Object(fields)) = payload else {
                 return Err("a chain's event whose payload is not an object".to_owned());
@@ -96,7 +104,7 @@ impl Facts {
                 ),
                 false => Self::of_chain(fields, envelope.event_type == RETRACTED)?,
             };
-            return Ok(Self { tree_bytes, ..facts });
+            return Ok(Self { tree_bytes, lazy, ..facts });
         }
         let mut fields = match payload {
             Some(Value::Object(fields)) => fields,
@@ -115,7 +123,7 @@ impl Facts {
             fields.insert(name.to_owned(), value);
         }
         let facts = Self::of_line(fields, envelope.stream.tenant_id, happened_at, envelope.event_id.uuid());
-        Ok(Self { tree_bytes, ..facts })
+        Ok(Self { tree_bytes, lazy, ..facts })
     }
 
     /// The facts of a payload that a user made up, for an organization.
@@ -174,6 +182,7 @@ impl Facts {
             occurrence: event.envelope.event_id.uuid(),
             retracts: false,
             tree_bytes: 0,
+            lazy: None,
         }
     }
 
@@ -193,6 +202,7 @@ impl Facts {
             occurrence: occurrence.ok_or("the payload's occurrence is not a UUID")?,
             retracts,
             tree_bytes: 0,
+            lazy: None,
             fields,
         })
     }
@@ -215,6 +225,7 @@ impl Facts {
             occurrence,
             retracts: false,
             tree_bytes: 0,
+            lazy: None,
             fields,
         }
     }
@@ -230,6 +241,7 @@ impl Facts {
             occurrence,
             retracts: false,
             tree_bytes: 0,
+            lazy: None,
             fields,
         }
     }
@@ -245,7 +257,7 @@ impl Facts {
         Some(first)
     }
 
-    /// The value of a field; none if it is absent or null.
+    /// The top-level field of that name, or else the value at that path; none if it is absent or null.
     pub(crate) fn get(&self, name: &str) -> Option<&Value> {
         let own = self.fields.get(name).filter(|value| !value.is_null());
         own.or_else(|| match name {
@@ -255,8 +267,18 @@ impl Facts {
             "owner" if self.event_type == "Transfer" => {
                 self.fields.get("to").filter(|value| !value.is_null())
             }
-            _ => None,
+            _ => self.nested(FieldPath::new(name)).filter(|value| !value.is_null()),
         })
+    }
+
+    fn nested(&self, path: FieldPath<'_>) -> Option<&Value> {
+        let mut steps = path.steps();
+        let root = self.fields.get(&*steps.next()?)?;
+        match &self.lazy {
+            // A scalar may come from the envelope, which overrides the payload.
+            Some(lazy) if root.is_object() || root.is_array() => lazy.get(path),
+            _ => steps.try_fold(root, |value, step| FieldPath::child(value, &step)),
+        }
     }
 
     /// When it happened.
@@ -265,10 +287,11 @@ impl Facts {
     }
 }
 
-/// Whether an event has a part of a block's transactions.
-pub(super) fn is_block_body(envelope: &Envelope) -> bool {
-    (&*envelope.event_type, &*envelope.entity_type) == BLOCK_BODY
-        && envelope.stream.tenant_id == public_tenant()
+/// Whether triggers ignore an event: it has a part of a block's transactions, or only indexes other events.
+pub(super) fn is_hidden(envelope: &Envelope) -> bool {
+    let is_block_body = (&*envelope.event_type, &*envelope.entity_type) == BLOCK_BODY
+        && envelope.stream.tenant_id == public_tenant();
+    is_block_body || is_bookkeeping(envelope)
 }
 
 /// The seconds of a block's time, which is a text if it is too large for an exact number.

@@ -122,6 +122,15 @@ pub(crate) fn memory_of(record: &TriggerRecord) -> Result<u64, Vec<FieldProblem>
     Ok(own + following.map_or(0, |(_, rule)| trigger_bytes(&rule, &[])))
 }
 
+/// The conditions on the follow-up event and the field that both events share, if the trigger has valid ones.
+pub(super) fn follow_up(
+    registry: Option<&str>,
+    conditions: &[ConditionRecord],
+) -> Option<(Node, Option<Box<str>>)> {
+    let Written { nodes, same, .. } = read(registry, conditions).ok()??;
+    Some((Node::All(nodes), same))
+}
+
 fn read(
     registry: Option<&str>,
     conditions: &[ConditionRecord],

@@ -8,7 +8,7 @@ use std::cell::OnceCell;
 use std::collections::HashSet;
 use std::fmt;
 
-use bowline_types::LiteralValue;
+use bowline_types::{FieldPath, LiteralValue};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Number, Value};
@@ -30,8 +30,8 @@ pub(super) enum Given<'e> {
     Number(Number),
     Text(Cow<'e, str>),
     List(Cow<'e, [Value]>),
-    /// No condition looks into one.
-    Object,
+    /// Always a [`Value::Object`].
+    Object(Cow<'e, Value>),
 }
 
 /// The value of a field, whose number or items are read once.
@@ -65,6 +65,29 @@ impl<'e> Field<'e> {
 
     pub(super) fn of_text(text: &'e str) -> Self {
         Self::new(Given::Text(Cow::Borrowed(text)))
+    }
+
+    /// A copy of a value that is expensive to compare, so that it can be cached; none of any other.
+    pub(super) fn copy_if_large(value: &Value) -> Option<Self> {
+        match value {
+            Value::String(text) if text.len() > SCANNED_TEXT_BYTES_MAX => {
+                Some(Self::new(Given::Text(Cow::Owned(text.clone()))))
+            }
+            Value::Array(items) => {
+                let scalars = items.iter().filter(|item| !item.is_array() && !item.is_object());
+                Some(Self::new(Given::List(scalars.cloned().collect())))
+            }
+            _ => None,
+        }
+    }
+
+    /// The member or item that one step of a path selects.
+    pub(super) fn child(&self, step: &str) -> Option<&Value> {
+        match &self.given {
+            Given::Object(object) => object.get(step),
+            Given::List(items) => items.get(FieldPath::index(step)?),
+            Given::Nothing | Given::Flag(_) | Given::Number(_) | Given::Text(_) => None,
+        }
     }
 
     pub(super) fn is_nothing(&self) -> bool {
@@ -120,7 +143,7 @@ impl<'e> Field<'e> {
         match &self.given {
             Given::Number(number) => number.is_u64() || number.is_i64(),
             Given::Text(digits) => digits.parse::<u64>().is_ok(),
-            Given::Nothing | Given::Flag(_) | Given::List(_) | Given::Object => false,
+            Given::Nothing | Given::Flag(_) | Given::List(_) | Given::Object(_) => false,
         }
     }
 
@@ -129,7 +152,7 @@ impl<'e> Field<'e> {
             Given::Number(number) => Parsed::Number(Decimal::of(number)),
             Given::Text(text) => Parsed::Number(Decimal::parse(text)),
             Given::List(_) => Parsed::List(Box::default()),
-            Given::Nothing | Given::Flag(_) | Given::Object => Parsed::Number(None),
+            Given::Nothing | Given::Flag(_) | Given::Object(_) => Parsed::Number(None),
         })
     }
 }
@@ -155,7 +178,7 @@ impl<'e> From<&'e Value> for Field<'e> {
             Value::Number(number) => Given::Number(number.clone()),
             Value::String(text) => Given::Text(Cow::Borrowed(text)),
             Value::Array(list) => Given::List(Cow::Borrowed(list)),
-            Value::Object(_) => Given::Object,
+            Value::Object(_) => Given::Object(Cow::Borrowed(value)),
         })
     }
 }
@@ -212,7 +235,8 @@ impl<'e> Visitor<'e> for GivenVisitor {
     }
 
     fn visit_map<A: MapAccess<'e>>(self, members: A) -> Result<Given<'e>, A::Error> {
-        LiteralValue::deserialize(MapAccessDeserializer::new(members)).map(|_| Given::Object)
+        LiteralValue::deserialize(MapAccessDeserializer::new(members))
+            .map(|LiteralValue(object)| Given::Object(Cow::Owned(object)))
     }
 }
 

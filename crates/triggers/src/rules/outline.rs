@@ -1,16 +1,73 @@
 //! The outline of a payload whose values would take too much memory: all that a condition can look at.
 //!
-//! Conditions read an event's own fields and the plain items of its lists, and nothing within an object. So they decide the same on
-//! the outline as on the whole, and no writer hides an event from a trigger by padding it.
+//! The outline has the top-level fields and the plain items of their lists. [`LazyPayload`] parses a nested value when a path asks for
+//! it. So conditions decide the same as on the whole payload, and no writer hides an event from a trigger by padding it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::OnceLock;
 
-use bowline_types::{JSON_TREE_BYTES_MAX, json_value};
+use bowline_types::{FieldPath, JSON_TREE_BYTES_MAX, json_value};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 /// Bytes of a payload that has an outline; its values then take about 32 times as much at most.
 const TEXT_BYTES_MAX: usize = JSON_TREE_BYTES_MAX / 32;
+
+/// A payload that is parsed only along the paths that are read, each level once.
+#[derive(Debug)]
+pub(crate) struct LazyPayload {
+    text: Box<str>,
+    root: Span,
+}
+
+/// A value's position in the payload.
+#[derive(Debug)]
+struct Span {
+    bytes: Range<usize>,
+    level: OnceLock<Box<Level>>,
+}
+
+/// A value's outline, and the positions of its children.
+#[derive(Debug)]
+struct Level {
+    outline: OnceLock<Value>,
+    members: BTreeMap<String, Span>,
+    items: Vec<Span>,
+}
+
+impl LazyPayload {
+    pub(super) fn new(text: &str) -> Self {
+        Self { text: text.into(), root: Span { bytes: 0..text.len(), level: OnceLock::new() } }
+    }
+
+    /// The outline of the value at a path.
+    pub(super) fn get(&self, path: FieldPath<'_>) -> Option<&Value> {
+        let span = path.steps().try_fold(&self.root, |span, step| {
+            let Level { members, items, .. } = self.level(span);
+            members.get(&*step).or_else(|| items.get(FieldPath::index(&step)?))
+        })?;
+        Some(self.level(span).outline.get_or_init(|| field(&self.text[span.bytes.clone()])))
+    }
+
+    fn level<'s>(&self, span: &'s Span) -> &'s Level {
+        span.level.get_or_init(|| {
+            let text = &self.text[span.bytes.clone()];
+            let locate = |child: &RawValue| {
+                let start = child.get().as_ptr().addr() - self.text.as_ptr().addr();
+                Span { bytes: start..start + child.get().len(), level: OnceLock::new() }
+            };
+            let items: Vec<&RawValue> = serde_json::from_str(text).unwrap_or_default();
+            let members =
+                members(text).into_iter().flatten().map(|(name, child)| (name, locate(child))).collect();
+            Box::new(Level {
+                outline: OnceLock::new(),
+                members,
+                items: items.into_iter().map(locate).collect(),
+            })
+        })
+    }
+}
 
 /// The members of a payload as they are written; none if it is no object.
 pub(crate) fn members(payload: &str) -> Option<BTreeMap<String, &RawValue>> {
@@ -28,18 +85,18 @@ pub(super) fn outline(payload: &str) -> Result<Value, String> {
         ));
     }
     let Some(members) = members(payload) else { return Ok(Value::Null) };
-    Ok(members.into_iter().map(|(name, value)| (name, field(value))).collect())
+    Ok(members.into_iter().map(|(name, value)| (name, field(value.get()))).collect())
 }
 
-fn field(value: &RawValue) -> Value {
-    match serde_json::from_str::<Vec<&RawValue>>(value.get()) {
-        Ok(items) => items.into_iter().filter_map(plain).collect(),
+fn field(value: &str) -> Value {
+    match serde_json::from_str::<Vec<&RawValue>>(value) {
+        Ok(items) => items.into_iter().map(RawValue::get).filter_map(plain).collect(),
         Err(_) => plain(value).unwrap_or_else(|| Map::new().into()),
     }
 }
 
-fn plain(value: &RawValue) -> Option<Value> {
-    Some(value.get()).filter(|text| !text.starts_with(['{', '['])).and_then(|text| json_value(text).ok())
+fn plain(value: &str) -> Option<Value> {
+    Some(value).filter(|text| !text.starts_with(['{', '['])).and_then(|text| json_value(text).ok())
 }
 
 #[cfg(test)]

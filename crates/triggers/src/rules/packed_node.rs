@@ -151,7 +151,7 @@ impl Kind<'_> {
             Self::Any(nodes) => nodes.clone().any(|node| node.kind.holds(fields)),
             Self::Not(nodes) => !nodes.clone().all(|node| node.kind.holds(fields)),
             Self::Test { operator, field, expected } => {
-                fields.get(field).is_some_and(|actual| expected.accepts(*operator, actual))
+                fields.read(field, |actual| expected.accepts(*operator, actual)).unwrap_or(false)
             }
             Self::Average(_) | Self::Rate(_) => false,
         }

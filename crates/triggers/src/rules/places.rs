@@ -219,9 +219,9 @@ impl Many {
     fn find(&self, event: &EventView<'_>, found: &mut Vec<u32>) {
         found.extend(&self.plain);
         for Ordered { field, at_least, slots } in &self.ordered {
-            let Some(actual) = event.fields.get(field).and_then(|field| field.number()) else { continue };
+            let rank = event.fields.read(field, |field| Some(field.number()?.rank()));
+            let Some(actual) = rank.flatten() else { continue };
             // Bounds that are just met are candidates of either kind.
-            let actual = actual.rank();
             let met = if *at_least { slots.range(..=(actual, NONE)) } else { slots.range((actual, 0)..) };
             found.extend(met.map(|(_, slot)| slot));
         }

@@ -42,12 +42,14 @@ impl Shape {
     pub(super) fn name_of(&self, hashing: &RandomState, event: &EventView<'_>) -> Option<u64> {
         let mut hasher = self.hasher(hashing);
         for (name, form) in &self.fields {
-            let field = event.fields.get(name)?;
-            match form {
-                Form::Number => name_number(&mut hasher, field.number()?),
-                Form::Text => name_text(&mut hasher, field.text()?),
-                Form::Flag => hasher.write_u8(u8::from(field.flag()?)),
-            }
+            event.fields.read(name, |field| {
+                match form {
+                    Form::Number => name_number(&mut hasher, field.number()?),
+                    Form::Text => name_text(&mut hasher, field.text()?),
+                    Form::Flag => hasher.write_u8(u8::from(field.flag()?)),
+                }
+                Some(())
+            })??;
         }
         Some(table::kept(hasher.finish()))
     }

@@ -4,6 +4,7 @@
 
 mod contracts;
 mod lookup;
+mod nested;
 mod packed;
 mod shares;
 

@@ -4,15 +4,17 @@
 //! it can't be matched has no view, and neither has a large one: its [`Facts`] are made first.
 
 use std::borrow::Cow;
-use std::fmt;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::{fmt, ptr};
 
 use bowline_store::StoredEvent;
-use bowline_types::{TenantId, public_tenant};
+use bowline_types::{FieldPath, TenantId, public_tenant};
 use bowline_ves::Payload;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use uuid::Uuid;
 
-use super::facts::{COMPLETES, Facts, MESSAGES, RETRACTED, is_block_body};
+use super::facts::{COMPLETES, Facts, MESSAGES, RETRACTED, is_hidden};
 use super::field_name::{
     AGENT_ID, CHAIN_ID, ENTITY_ID, ENTITY_TYPE, EVENT_TYPE, FieldName, KNOWN_COUNT, OCCURRENCE, OWNER,
     REGISTRY, SCORE, SOURCE_AGENT_ID, TIMESTAMP, TO, VALUE, known,
@@ -48,13 +50,17 @@ pub(super) struct Fields<'e> {
     values: Vec<Field<'e>>,
     /// All others, ascending by name.
     others: Vec<(Cow<'e, str>, Field<'e>)>,
+    /// The facts that it was made of, which resolve nested paths.
+    facts: Option<&'e Facts>,
+    /// Large nested values by their address, parsed once for all conditions.
+    nested: RefCell<BTreeMap<usize, Field<'static>>>,
 }
 
 impl<'e> EventView<'e> {
     /// A view of an event on the line; none if its [`Facts`] are to be made instead.
     pub(crate) fn read(event: &'e StoredEvent) -> Option<Self> {
         let envelope = &event.envelope;
-        if is_block_body(envelope) {
+        if is_hidden(envelope) {
             return Some(Self::of_chain(Fields::new()));
         }
         let Payload::Plain(text) = &envelope.payload else { return None };
@@ -124,11 +130,17 @@ impl<'e> From<&'e Facts> for EventView<'e> {
 // A field is large: the inlined methods make it in its place, where a call would copy it.
 impl<'e> Fields<'e> {
     fn new() -> Self {
-        Self { places: [0; KNOWN_COUNT], values: Vec::with_capacity(FIELDS), others: Vec::new() }
+        Self {
+            places: [0; KNOWN_COUNT],
+            values: Vec::with_capacity(FIELDS),
+            others: Vec::new(),
+            facts: None,
+            nested: RefCell::default(),
+        }
     }
 
     fn of(facts: &'e Facts) -> Self {
-        let mut fields = Self::new();
+        let mut fields = Self { facts: Some(facts), ..Self::new() };
         for (name, value) in &facts.fields {
             fields.put(Cow::Borrowed(name), Field::from(value));
         }
@@ -136,7 +148,39 @@ impl<'e> Fields<'e> {
         fields
     }
 
-    /// The value of a field, as [`Facts::get`] finds it.
+    /// The result of `read` for the value that [`Facts::get`] finds.
+    #[inline(always)]
+    pub(super) fn read<T>(&self, name: &FieldName<'_>, read: impl FnOnce(&Field<'_>) -> T) -> Option<T> {
+        match (self.get(name), name) {
+            (Some(field), _) => Some(read(field)),
+            (None, FieldName::Known(_)) => None,
+            (None, FieldName::Other(path)) => self.read_nested(path, read),
+        }
+    }
+
+    fn read_nested<T>(&self, path: &str, read: impl FnOnce(&Field<'_>) -> T) -> Option<T> {
+        let mut steps = Some(FieldPath::new(path)).filter(|path| !path.is_plain())?.steps();
+        let root = match FieldName::of(&steps.next()?) {
+            FieldName::Known(number) => self.own(number),
+            other @ FieldName::Other(_) => self.get(&other),
+        }?;
+        let Some(second) = steps.next() else { return Some(read(root)) };
+        let value = match self.facts {
+            Some(facts) => facts.get(path),
+            None => steps.try_fold(root.child(&second)?, |value, step| FieldPath::child(value, &step)),
+        };
+        let value = value.filter(|value| !value.is_null())?;
+        let (mut nested, address) = (self.nested.borrow_mut(), ptr::from_ref(value).addr());
+        if let Some(field) = nested.get(&address) {
+            return Some(read(field));
+        }
+        Some(match Field::copy_if_large(value) {
+            Some(field) => read(nested.entry(address).or_insert(field)),
+            None => read(&Field::from(value)),
+        })
+    }
+
+    /// The value of a top-level field.
     #[inline(always)]
     pub(super) fn get(&self, name: &FieldName<'_>) -> Option<&Field<'e>> {
         match name {

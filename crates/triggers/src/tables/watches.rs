@@ -4,8 +4,12 @@
 //! the stream's own clock, in seconds since 1970. What follows an event on a chain is kept for a while, since the chain may take
 //! it back: then the watch is open again.
 
+use bowline_store::{Engine, StoreError, reading};
 use bowline_types::{EventId, TenantId};
 use uuid::Uuid;
+
+use super::postgres::watches as postgres;
+use super::sqlite::watches as sqlite;
 
 /// Open watches of one trigger from which on a step opens no more. An event of such a step sets off nothing, and is counted.
 pub(crate) const OPEN_MAX: i64 = 100_000;
@@ -72,4 +76,13 @@ impl Watching {
         self.begun.retain(|watch| watch.occurrence != occurrence);
         self.follows.retain(|follow| follow.occurrence != occurrence);
     }
+}
+
+/// Those of the organizations that have at least `quota` open watches.
+pub(crate) async fn tenants_at_quota(
+    engine: Engine,
+    tenants: Vec<Uuid>,
+    quota: i64,
+) -> Result<Vec<Uuid>, StoreError> {
+    reading!(&engine, tenants_at_quota(&tenants, quota))
 }

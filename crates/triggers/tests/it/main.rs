@@ -108,6 +108,7 @@ on_both! {
         what_nothing_follows_in_time_fires_once,
         what_the_chain_takes_back_neither_waits_nor_answers,
         a_trigger_at_its_limit_watches_no_further_event,
+        the_watch_quota_covers_all_triggers_of_one_tenant,
         an_organizations_own_events_are_watched_by_the_clock,
         more_streams_than_lanes_are_all_matched_and_watched,
         streams_that_keep_growing_give_way_to_another,

@@ -181,6 +181,24 @@ pub(crate) async fn a_trigger_at_its_limit_watches_no_further_event(place: Arc<T
     service.stop().await;
 }
 
+pub(crate) async fn the_watch_quota_covers_all_triggers_of_one_tenant(place: Arc<TestStore>) {
+    let process = Process::matching(&place, MatchingConfig { tenant_watches_max: 4, ..quick() }).await;
+    let (busy, other) = (TenantId::random(), TenantId::random());
+    for tenant in [busy, busy, other] {
+        process.handle.create(tenant, unanswered()).await.unwrap();
+    }
+    read_to(&process, 0).await;
+    for number in 1..=3_u64 {
+        append(&process.store, vec![score(number.into(), "7", 0, "10")]).await;
+        matched_up_to(&process, chain(), number).await;
+    }
+    let tables = tables::open(&process.store.engine());
+    let open = tables.ended_watches(chain(), i64::MAX, Vec::new(), 20).await.unwrap();
+    let count = |tenant| open.iter().filter(|watch| watch.organization_id == tenant).count();
+    assert_eq!([busy, other].map(count), [4, 3]);
+    process.stop().await;
+}
+
 pub(crate) async fn an_organizations_own_events_are_watched_by_the_clock(place: Arc<TestStore>) {
     let process = Process::matching(&place, quick()).await;
     let tenant = TenantId::random();

@@ -120,7 +120,8 @@ fn matches(builds: &Pair<Build>, options: &Options) -> Result<Table> {
 
 fn deliveries(builds: &Pair<Build>, options: &Options) -> Result<Table> {
     let mut table = Table::new(&["jobs through", "tenants", "events"], &DELIVERIES);
-    for (queue, amount) in indexing::deliveries(options.quick) {
+    // The other build may lack what the flags need.
+    for (queue, amount) in indexing::deliveries(options.quick).filter(|(_, amount)| amount.flags.is_empty()) {
         let pairs = turn_by_turn(builds, options, |side| {
             delivery::measure(&builds.of(side).node, &builds.this.generator, queue, amount)
         })?;

@@ -110,7 +110,8 @@ impl AgentHost {
                 return Err(self.explain(Refusal::Invalid, format!("tool not called: {error}")));
             }
         };
-        if !self.identity.manifest.tools.contains_key(&tool) {
+        let manifest = &self.identity.manifest;
+        if !manifest.tools.contains_key(&tool) && !manifest.actions.contains_key(&tool) {
             let problem = "tool not called: it is not declared in the manifest";
             return Err(self.explain(Refusal::NotAllowed, problem));
         }

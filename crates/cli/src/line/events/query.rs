@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bowline_client::answers::{self, Event, RawPage};
 use bowline_client::{Call, Client};
 use bowline_files::csv::{self, Quoting};
-use bowline_types::{EventId, FieldFilter, StreamId, Timestamp, block_seconds, chain_stream, json_value};
+use bowline_types::{
+    EventId, FieldFilter, FieldPath, StreamId, Timestamp, block_seconds, chain_stream, json_value,
+};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
@@ -276,7 +278,9 @@ fn time_of(event: &Event, payload: &Value) -> Timestamp {
 
 /// The text of a field, whose name may have dots.
 fn text_of(payload: &Value, field: &str) -> Option<String> {
-    let found = payload.pointer(&format!("/{}", field.replace('.', "/")))?;
+    // Queries also accept `a/b`.
+    let with_slashes = || payload.pointer(&format!("/{}", field.replace('.', "/")));
+    let found = FieldPath::new(field).find(payload).or_else(with_slashes)?;
     Some(found.as_str().map_or_else(|| found.to_string(), str::to_owned))
 }
 

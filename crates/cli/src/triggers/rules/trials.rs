@@ -140,6 +140,7 @@ pub(super) async fn dry_run(context: &Context, options: DryRunOptions) -> Outcom
     };
     let answer: Value = answers::parse(&text)?;
     let told = &answer["data"];
+    super::print_warnings(&answer);
     let exit = if told["would_fire"] == true { Exit::Done } else { Exit::No };
     if context.is_json() {
         output::line(&text)?;

@@ -57,6 +57,7 @@ pub(super) async fn create(context: &Context, options: CreateOptions) -> Outcome
     };
     show::print(context, &text)?;
     let made: Value = answers::parse(&text)?;
+    super::print_warnings(&made);
     let id = show::cell(&made["data"]["id"]);
     output::talk(&format!(
         "next: `bowline triggers test {id}` runs its actions once; `bowline deliveries list` shows its deliveries"
@@ -76,6 +77,7 @@ pub(super) async fn update(context: &Context, options: UpdateOptions) -> Outcome
     };
     show::print(context, &text)?;
     let answer: Value = answers::parse(&text)?;
+    super::print_warnings(&answer);
     let waiting = answer["data"]["waiting_deliveries"].as_u64().unwrap_or(0);
     if waiting > 0 && !context.is_json() {
         let waiting = output::counted(waiting, "delivery is waiting", "deliveries are waiting");

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use bowline_conformance::free_port;
 
 use super::{Page, Shift};
+use crate::apply::SETTINGS;
 use crate::site::{TestSite, from_xtask};
-use crate::triggers_api::TO_THIS_MACHINE;
 
 const PAGE: Page = Page {
     text: include_str!("../../../../../docs/tutorial.md"),
     not_run_max: 3,
-    run_min: 8,
+    run_min: 12,
     incidents: &[],
 };
 
@@ -23,7 +23,7 @@ const PAGE: Page = Page {
 const RECEIVER: &str = "clients/python/examples/receiver.py";
 
 pub(crate) async fn every_block_of_the_tutorial_runs(site: Arc<TestSite>) {
-    let mut shift = Shift::begin_with(&site, site.node("data").config(TO_THIS_MACHINE)).await;
+    let mut shift = Shift::begin_with(&site, site.node("data").config(SETTINGS)).await;
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let receiver = site.path(RECEIVER);
     std::fs::create_dir_all(receiver.parent().unwrap()).unwrap();
@@ -33,6 +33,9 @@ pub(crate) async fn every_block_of_the_tutorial_runs(site: Arc<TestSite>) {
     std::fs::set_permissions(python, std::fs::Permissions::from_mode(0o755)).unwrap();
     let package = repository.join("clients/python/src").to_str().unwrap().to_owned();
     shift.environment.extend([("PYTHONPATH", package), ("PYTHONDONTWRITEBYTECODE", "1".to_owned())]);
-    shift.knows("9000", &free_port().to_string());
+    std::os::unix::fs::symlink(repository.join("examples"), site.path("examples")).unwrap();
+    for port in ["9000", "9001"] {
+        shift.knows(port, &free_port().to_string());
+    }
     shift.work_through(&PAGE).await;
 }

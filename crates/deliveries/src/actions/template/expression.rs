@@ -17,14 +17,18 @@ const EXPRESSION_BYTES_MAX: usize = 1_000;
 const FUEL: u64 = 2_000;
 
 /// The filters and functions for expressions.
-static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
+static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| engine(UndefinedBehavior::Chainable));
+static STRICT_ENGINE: LazyLock<Environment<'static>> =
+    LazyLock::new(|| engine(UndefinedBehavior::SemiStrict));
+
+fn engine(missing_fields: UndefinedBehavior) -> Environment<'static> {
     let mut engine = Environment::empty();
     engine.set_fuel(Some(FUEL));
-    engine.set_undefined_behavior(UndefinedBehavior::Chainable);
+    engine.set_undefined_behavior(missing_fields);
     engine.set_recursion_limit(50);
     filters::add(&mut engine);
     engine
-});
+}
 
 /// One expression that compiles. Only its text is kept: the compiled form takes 12 KiB, however short the text is.
 #[derive(Debug)]
@@ -59,6 +63,11 @@ impl TemplateExpression {
             return refuse(explained(&error));
         }
         Ok(expression)
+    }
+
+    /// The form in which operating on a missing field is an error.
+    pub(super) fn compile_strict(&self) -> Result<Expression<'static, 'static>, minijinja::Error> {
+        STRICT_ENGINE.compile_expression_owned(self.0.to_string())
     }
 
     /// The form that the engine runs.

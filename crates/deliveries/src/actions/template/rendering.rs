@@ -24,6 +24,7 @@ pub(crate) struct Rendering<'a> {
     sizes: HashMap<String, usize>,
     output_bytes_left: usize,
     work_bytes_left: usize,
+    requires_fields: bool,
 }
 
 impl<'a> Rendering<'a> {
@@ -33,7 +34,13 @@ impl<'a> Rendering<'a> {
             sizes: HashMap::new(),
             output_bytes_left: OUTPUT_BYTES_MAX,
             work_bytes_left: WORK_BYTES_MAX,
+            requires_fields: false,
         }
+    }
+
+    /// Makes it an error to read a missing field, unless the expression has a `default` or a test for it.
+    pub(crate) fn require_fields(&mut self) {
+        self.requires_fields = true;
     }
 
     /// Counts output.
@@ -66,6 +73,17 @@ impl<'a> Rendering<'a> {
             return Err(TemplateError(problem));
         }
         self.charge_work(made.saturating_mul(cost.steps))?;
+        if self.requires_fields {
+            let strict =
+                expression.compile_strict().and_then(|compiled| compiled.eval(self.fields.0.clone()));
+            let missing = cost.paths.iter().find(|path| self.fields.at(path).is_undefined());
+            return match (strict, missing) {
+                (Ok(value), _) if !value.is_undefined() => Ok(value),
+                (Err(error), None) => Err(TemplateError(explained(&error))),
+                (_, Some(path)) => Err(TemplateError(format!("the event has no field `{path}`"))),
+                (Ok(_), None) => Err(TemplateError("an expression has no value".to_owned())),
+            };
+        }
         if let Some(path) = expression.path() {
             return Ok(self.fields.at(path));
         }

@@ -117,6 +117,19 @@ pub(crate) async fn crowded(pool: &Pool, triggers: Vec<Uuid>) -> sqlx::Result<Ve
     .await
 }
 
+/// Those of the organizations that have at least `quota` open watches.
+pub(crate) async fn tenants_at_quota(pool: &Pool, tenants: &[Uuid], quota: i64) -> sqlx::Result<Vec<Uuid>> {
+    sqlx::query_scalar(
+        "SELECT o.id FROM UNNEST($1::uuid[]) AS o (id)
+         WHERE EXISTS (SELECT 1 FROM triggers t JOIN event_watches w USING (trigger_id)
+             WHERE t.tenant_id = o.id AND t.deleted_at IS NULL AND NOT w.is_followed OFFSET $2)",
+    )
+    .bind(tenants)
+    .bind(quota - 1)
+    .fetch_all(pool)
+    .await
+}
+
 /// Opens watches.
 async fn begin(connection: &mut PgConnection, stream: StreamId, begun: &[Watch]) -> sqlx::Result<()> {
     // An event that comes back in another block takes the place of the one that was there.

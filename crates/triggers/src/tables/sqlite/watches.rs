@@ -134,6 +134,26 @@ pub(crate) fn crowded(connection: &Connection, triggers: Vec<Uuid>) -> Result<Ve
     Ok(crowded)
 }
 
+/// Those of the organizations that have at least `quota` open watches.
+pub(crate) fn tenants_at_quota(
+    connection: &Connection,
+    tenants: &[Uuid],
+    quota: i64,
+) -> rusqlite::Result<Vec<Uuid>> {
+    let mut last = connection.prepare_cached(
+        "SELECT 1 FROM triggers t CROSS JOIN event_watches w INDEXED BY event_watches_counted
+         WHERE t.tenant_id = ?1 AND t.deleted_at IS NULL AND w.trigger_id = t.trigger_id AND NOT w.is_followed
+         LIMIT 1 OFFSET ?2",
+    )?;
+    let mut full = Vec::new();
+    for tenant in tenants {
+        if last.exists(params![tenant.as_bytes(), quota - 1])? {
+            full.push(*tenant);
+        }
+    }
+    Ok(full)
+}
+
 /// Opens a watch.
 fn begin(connection: &Connection, stream: StreamId, watch: &Watch) -> Result<(), Failure> {
     // An event that comes back in another block takes the place of the one that was there.

@@ -1,0 +1,7 @@
+//! How events reach agents: the `send_to_agent` action, and the subscriptions in manifests.
+
+mod send;
+mod subscriptions;
+
+pub(crate) use self::send::{SENDER, SendToAgent};
+pub(crate) use self::subscriptions::Subscriber;

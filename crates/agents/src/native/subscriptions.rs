@@ -1,0 +1,81 @@
+//! Keeps event subscriptions equal to the `events` of the deployed manifests.
+//!
+//! It reconciles before a deployment is acknowledged, and on a timer for rollouts, rollbacks, removals and restarts.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use bowline_causation::Automation;
+use bowline_runtime::Shutdown;
+use bowline_types::{AgentId, TenantId};
+use tokio::sync::Mutex;
+
+use crate::deployments::first_of;
+use crate::host::{Agent, Host};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(crate) struct Subscriber {
+    automation: OnceLock<Automation>,
+    applied: Mutex<HashMap<AgentId, (TenantId, Vec<String>)>>,
+}
+
+impl Subscriber {
+    pub(crate) fn connect(&self, automation: Automation) {
+        self.automation.get_or_init(|| automation);
+    }
+
+    pub(crate) async fn run(host: Host, shutdown: Shutdown) -> Result<(), Infallible> {
+        while !shutdown.has_begun() {
+            let round = async {
+                host.subscriber().reconcile_all(&host).await;
+                tokio::time::sleep(INTERVAL).await;
+            };
+            tokio::select! { () = round => {}, () = shutdown.begun() => {} }
+        }
+        Ok(())
+    }
+
+    /// Applies the agent's current manifest. Of several instances, only the first receives events.
+    pub(crate) async fn reconcile(&self, host: &Host, agent: &Agent) -> Result<(), String> {
+        let mut applied = self.applied.lock().await;
+        let (tenant_id, id, manifest) = (agent.tenant_id(), agent.id(), agent.manifest());
+        if applied.get(&id).map_or(&[][..], |(_, patterns)| patterns) != manifest.events
+            && first_of(host.agents(), agent).is_none()
+        {
+            self.set(tenant_id, (id, agent.name().as_str()), &manifest.events).await?;
+            applied.insert(id, (tenant_id, manifest.events.clone()));
+        }
+        Ok(())
+    }
+
+    async fn reconcile_all(&self, host: &Host) {
+        let report = |agent_id: AgentId, problem: String| {
+            tracing::warn!(component = "agents", %agent_id, problem, "Cannot update an event subscription, retrying");
+        };
+        for agent in host.agents().of_tenant(None) {
+            self.reconcile(host, &agent).await.unwrap_or_else(|problem| report(agent.id(), problem));
+        }
+        let mut applied = self.applied.lock().await;
+        let removed: Vec<_> = applied.extract_if(|id, _| host.agents().get(*id).is_none()).collect();
+        for (id, (tenant_id, patterns)) in removed {
+            if let Err(problem) = self.set(tenant_id, (id, ""), &[]).await {
+                report(id, problem);
+                applied.insert(id, (tenant_id, patterns));
+            }
+        }
+    }
+
+    async fn set(
+        &self,
+        tenant_id: TenantId,
+        agent: (AgentId, &str),
+        patterns: &[String],
+    ) -> Result<(), String> {
+        let provider = self.automation.get().and_then(Automation::subscriptions);
+        provider.ok_or("this build has no triggers")?.set(tenant_id, agent, patterns).await
+    }
+}

@@ -1,0 +1,93 @@
+//! The `start_approval` action.
+//!
+//! It acts with the rights of an API key that is not an administrator. The idempotency key is the request's ID. A workflow's
+//! submit step is taken as well, because no person owns the draft; the action never decides anything.
+
+use async_trait::async_trait;
+use bowline_causation::{ActionError, ActionHandler, ActionRequest, Journal, parse_arguments};
+use bowline_types::TenantId;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use super::{Desk, NewInstance};
+use crate::caller::Caller;
+use crate::entity::stream_of;
+use crate::instance::{Instance, Intent};
+use crate::people::MACHINE;
+use crate::record::{Action, Method, Roles};
+use crate::refusal::Refusal;
+
+#[derive(Debug)]
+pub(crate) struct StartApproval {
+    pub(crate) desk: Desk,
+    pub(crate) journal: Journal,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Arguments {
+    workflow: String,
+    title: String,
+    #[serde(default)]
+    data: Map<String, Value>,
+}
+
+#[async_trait]
+impl ActionHandler for StartApproval {
+    async fn perform(&self, request: &ActionRequest) -> Result<Value, ActionError> {
+        let (tenant_id, id, caused_by) =
+            (request.tenant_id, request.key.uuid(), &request.provenance.caused_by);
+        let name = caused_by.via.as_ref().map_or_else(|| "the node".to_owned(), ToString::to_string);
+        let caller = self.desk.node(tenant_id, Method::ApiKey, name, Roles::from([MACHINE.to_owned()]));
+        let instance = match self.desk.at_head(tenant_id, id).await? {
+            Some(instance) => instance,
+            None => {
+                let Arguments { workflow, title, data } = parse_arguments(&request.arguments)?;
+                let new = NewInstance {
+                    workflow_id: self.workflow_id(tenant_id, &workflow).await?,
+                    title,
+                    data: data.into(),
+                };
+                self.journal.point_from(caused_by, stream_of(tenant_id), request.key).await?;
+                self.desk.start_with_id(&caller, id, new, Some(caused_by)).await?.ok_or_else(super::busy)?
+            }
+        };
+        let instance = self.submit(&caller, instance).await?;
+        Ok(json!({ "approval_id": id, "status": instance.status() }))
+    }
+}
+
+impl StartApproval {
+    async fn workflow_id(&self, tenant_id: TenantId, workflow: &str) -> Result<Uuid, ActionError> {
+        if let Ok(id) = workflow.parse() {
+            return Ok(id);
+        }
+        match self.desk.workflows_named(tenant_id, workflow).await?.as_slice() {
+            [(id, _)] => Ok(*id),
+            // The list is a projection, which may lag.
+            [] => Err(ActionError::Interrupted(format!("no published workflow is named `{workflow}`"))),
+            _ => Err(ActionError::Rejected(format!("several workflows are named `{workflow}`; use an ID"))),
+        }
+    }
+
+    async fn submit(&self, caller: &Caller, instance: Instance) -> Result<Instance, Refusal> {
+        let mut allowed = caller.allowed(&instance);
+        allowed.retain(|transition| transition.intent == Intent::Submit && transition.outcome.is_none());
+        match allowed.as_slice() {
+            [only] if instance.version == 1 => {
+                let action = Action::Transition { to_state: only.to_state, comment: None };
+                self.desk.act_at(caller, instance.id, action, Some(1)).await
+            }
+            _ => Ok(instance),
+        }
+    }
+}
+
+impl From<Refusal> for ActionError {
+    fn from(refusal: Refusal) -> Self {
+        let is_transient = refusal.status() >= 429 || ["BUSY", "VERSION_CONFLICT"].contains(&refusal.code());
+        let problem = refusal.message().to_owned();
+        if is_transient { Self::Interrupted(problem) } else { Self::Rejected(problem) }
+    }
+}

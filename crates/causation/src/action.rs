@@ -1,0 +1,165 @@
+//! The four native actions: their arguments, and the contract of the handlers that perform them.
+//!
+//! Argument names are known in every process, so a trigger can be validated where its action does not run.
+
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_store::StoreError;
+use bowline_types::{EventId, TenantId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::Provenance;
+
+/// An action that the node performs itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ActionKind {
+    /// Appends an event.
+    AppendEvent,
+    /// Starts an approval request.
+    StartApproval,
+    /// Sends a durable message to an agent.
+    SendToAgent,
+    /// Calls a contract from the organization's account.
+    CallContract,
+}
+
+/// One execution of an action.
+#[derive(Debug, Clone)]
+pub struct ActionRequest {
+    /// The organization within which it runs.
+    pub tenant_id: TenantId,
+    /// The idempotency key, and the ID of the event that results.
+    pub key: EventId,
+    /// What led to it.
+    pub provenance: Provenance,
+    /// A JSON object.
+    pub arguments: Value,
+}
+
+/// Why an action has no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ActionError {
+    /// It is in progress. Repeat the request after this time; that is not a failed attempt.
+    #[error("the action is in progress")]
+    Pending(Duration),
+    /// It may or may not have taken effect. Repeat the request with backoff.
+    #[error("{0}")]
+    Interrupted(String),
+    /// Repeating it is pointless until someone removes the cause.
+    #[error("{0}")]
+    Rejected(String),
+    /// It would continue a loop.
+    #[error("{0}")]
+    Loop(String),
+    /// It would exceed the organization's daily spending limit.
+    #[error("{0}")]
+    SpendingLimit(String),
+}
+
+/// Performs one kind of action.
+#[async_trait]
+pub trait ActionHandler: fmt::Debug + Send + Sync {
+    /// Performs the action and returns a JSON object that describes the result.
+    ///
+    /// All requests with one key MUST have at most one effect, even if they run concurrently, in different processes, or are
+    /// cancelled at any point. The effect MUST be durable before `Ok`, and MUST stay within the request's tenant.
+    async fn perform(&self, request: &ActionRequest) -> Result<Value, ActionError>;
+}
+
+impl ActionKind {
+    /// The action with this name.
+    pub fn parse(name: &str) -> Option<Self> {
+        let all = [Self::AppendEvent, Self::StartApproval, Self::SendToAgent, Self::CallContract];
+        all.into_iter().find(|kind| kind.as_str() == name)
+    }
+
+    /// The name in triggers and manifests.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::AppendEvent => "append_event",
+            Self::StartApproval => "start_approval",
+            Self::SendToAgent => "send_to_agent",
+            Self::CallContract => "call_contract",
+        }
+    }
+
+    /// The required arguments, all of which are strings.
+    pub const fn required(self) -> &'static [&'static str] {
+        match self {
+            Self::AppendEvent => &["event_type", "entity_type", "entity_id"],
+            Self::StartApproval => &["workflow", "title"],
+            Self::SendToAgent => &["agent"],
+            Self::CallContract => &["contract", "entry"],
+        }
+    }
+
+    /// The required and the optional arguments.
+    pub fn arguments(self) -> Vec<&'static str> {
+        let optional: &[&str] = match self {
+            Self::AppendEvent => &["payload", "store_id"],
+            Self::StartApproval => &["data"],
+            Self::SendToAgent => &["content"],
+            Self::CallContract => &["args", "value", "gas_limit"],
+        };
+        [self.required(), optional].concat()
+    }
+
+    /// What is wrong with an argument's name or type.
+    pub fn argument_problem(self, name: &str, value: &Value) -> Option<String> {
+        let (is_valid, expected) = match name {
+            _ if !self.arguments().contains(&name) => {
+                return Some(format!("unknown argument; expected one of {}", self.arguments().join(", ")));
+            }
+            "content" => return None,
+            "payload" | "data" | "args" => (value.is_object(), "an object"),
+            "value" | "gas_limit" => (value.is_u64(), "a whole number"),
+            "store_id" => (value.as_str().is_some_and(|id| Uuid::try_parse(id).is_ok()), "a UUID"),
+            _ => (value.is_string(), "a string"),
+        };
+        (!is_valid).then(|| format!("must be {expected}"))
+    }
+
+    /// Explains why a process without a handler cannot perform it.
+    pub fn unsupported(self) -> String {
+        let needs = match self {
+            Self::AppendEvent => "the stories subsystem",
+            Self::StartApproval => "`approvals.enabled` and the gateway role",
+            Self::SendToAgent => "`agents.enabled` and the agents role",
+            Self::CallContract => "`chain.id` and the chain role",
+        };
+        format!("{} runs only in a process that has {needs}", self.as_str())
+    }
+}
+
+impl ActionRequest {
+    /// The ID of a further event of this request, which is the same in every attempt.
+    pub fn derived_id(&self, purpose: &str) -> EventId {
+        EventId::new(Uuid::new_v5(&self.key.uuid(), purpose.as_bytes()))
+    }
+}
+
+impl From<StoreError> for ActionError {
+    fn from(error: StoreError) -> Self {
+        Self::Interrupted(error.to_string())
+    }
+}
+
+/// Reads an action's arguments.
+///
+/// # Errors
+/// [`ActionError::Rejected`], which names the argument.
+pub fn parse_arguments<T: DeserializeOwned>(arguments: &Value) -> Result<T, ActionError> {
+    let invalid = |problem: String| ActionError::Rejected(format!("invalid arguments: {problem}"));
+    // Templates copy objects out of events, which may use the member name that `serde_json` reserves.
+    bowline_types::check_json(arguments.to_string().as_bytes())
+        .map_err(|error| invalid(error.to_string()))?;
+    serde_path_to_error::deserialize(arguments)
+        .map_err(|error| invalid(bowline_types::describe_mismatch(&error.to_string())))
+}

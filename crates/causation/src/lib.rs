@@ -1,0 +1,18 @@
+//! Native actions, and the signed links between events and their causes.
+//!
+//! Subsystems register what they can do with [`Automation`]; triggers and agents request it there. Every event that results
+//! names its cause in its signed payload ([`Link`]), and the [`Journal`] follows those links in both directions.
+//! This crate knows the wire format of the links, and imports no subsystem.
+
+mod action;
+mod automation;
+mod journal;
+mod lineage;
+mod link;
+pub mod names;
+
+pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_arguments};
+pub use automation::{Automation, DeliveryIndex, DeliveryStatus, RegistryGuard, Subscriptions};
+pub use journal::{Journal, NewEvent};
+pub use lineage::Provenance;
+pub use link::{CausedBy, EventRef, Initiator, Link, is_bookkeeping};

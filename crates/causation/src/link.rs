@@ -1,0 +1,189 @@
+//! How a signed event names its cause.
+//!
+//! These rules read nothing but envelopes, so the node and an offline verifier apply the same ones. A `caused_by` member in
+//! a client's payload is ordinary data and never a link.
+
+use std::fmt;
+
+use bowline_store::StoredEvent;
+use bowline_types::{EventId, StoreId, StreamId, TenantId, public_tenant};
+use bowline_ves::{Envelope, Hash, event_signing_hash};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::names;
+
+/// An event's location and signing hash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventRef {
+    /// The event's tenant.
+    pub tenant_id: TenantId,
+    /// The event's store.
+    pub store_id: StoreId,
+    /// The event's ID.
+    pub event_id: EventId,
+    /// The hash that its author signed.
+    pub hash: Hash,
+}
+
+/// The trigger or agent that requested an action.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Initiator {
+    /// `trigger` or `agent`.
+    pub kind: String,
+    /// Its ID.
+    pub id: Uuid,
+    /// Its name at the time.
+    pub name: String,
+}
+
+/// The `caused_by` member of a derived event's payload.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CausedBy {
+    /// Absent if an agent acted on a timer or on a client's message.
+    #[serde(flatten)]
+    pub event: Option<EventRef>,
+    /// Absent if the event follows from its cause without a further action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<Initiator>,
+}
+
+/// What an event says about its cause.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Link {
+    /// That event.
+    Event(EventRef),
+    /// The previous step of the same approval.
+    PreviousStep,
+    /// The organization's call with this transaction hash, if there is one.
+    Transaction(Hash),
+}
+
+#[derive(Deserialize)]
+struct Derived {
+    caused_by: CausedBy,
+}
+
+#[derive(Deserialize)]
+struct ApprovalStep {
+    seen: Seen,
+}
+
+#[derive(Deserialize)]
+struct Seen {
+    version: u64,
+    /// The previous step's payload hash. The oldest approvals have none.
+    head: Option<Hash>,
+}
+
+#[derive(Deserialize)]
+struct OfTransaction {
+    transaction: Hash,
+}
+
+impl EventRef {
+    /// The reference to a stored event.
+    pub fn of(event: &StoredEvent) -> Self {
+        let StreamId { tenant_id, store_id } = event.envelope.stream;
+        Self { tenant_id, store_id, event_id: event.envelope.event_id, hash: event.signing_hash }
+    }
+
+    /// The journal event that started a conversation, if its ID has the form of [`Self::conversation_id`].
+    pub fn of_conversation(tenant_id: TenantId, conversation_id: &str) -> Option<Self> {
+        let (id, hash) = conversation_id.strip_prefix("c.")?.split_once('.')?;
+        let (event_id, hash) = (EventId::new(Uuid::try_parse(id).ok()?), Hash::parse_hex(hash).ok()?);
+        Some(Self { tenant_id, store_id: names::JOURNAL_STORE, event_id, hash })
+    }
+
+    /// The ID of the conversation that this journal event starts. It carries the cause from message to message.
+    pub fn conversation_id(&self) -> String {
+        format!("c.{}.{}", self.event_id.uuid().simple(), self.hash)
+    }
+
+    /// The event's stream.
+    pub const fn stream(&self) -> StreamId {
+        StreamId::new(self.tenant_id, self.store_id)
+    }
+}
+
+impl fmt::Display for Initiator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} `{}`", self.kind, self.name)
+    }
+}
+
+impl CausedBy {
+    /// The direct consequence of an event.
+    pub fn event(cause: &StoredEvent) -> Self {
+        Self { event: Some(EventRef::of(cause)), via: None }
+    }
+
+    /// The member of an event that the node derived.
+    pub fn of(envelope: &Envelope) -> Option<Self> {
+        let is_derived = matches!(
+            (envelope.stream.store_id, envelope.source_agent_id),
+            (names::JOURNAL_STORE, _)
+                | (names::APPROVALS_STORE, names::APPROVALS_SIGNER)
+                | (_, names::DERIVED_SIGNER)
+        );
+        is_derived.then(|| members::<Derived>(envelope))?.map(|derived| derived.caused_by)
+    }
+}
+
+impl Link {
+    /// The link of an event; `None` if it names no cause.
+    pub fn of(envelope: &Envelope) -> Option<Self> {
+        let StreamId { tenant_id, store_id } = envelope.stream;
+        if tenant_id == public_tenant() {
+            let emitted = (envelope.event_type == names::CONTRACT_EVENT).then(|| transaction(envelope));
+            return emitted?.map(Self::Transaction);
+        }
+        if seen(envelope).is_some_and(|seen| seen.version > 0) {
+            return Some(Self::PreviousStep);
+        }
+        if store_id == names::AGENTS_STORE && envelope.entity_type == names::CONVERSATION {
+            return EventRef::of_conversation(tenant_id, &envelope.entity_id).map(Self::Event);
+        }
+        CausedBy::of(envelope)?.event.map(Self::Event)
+    }
+
+    /// Whether `effect` names exactly this event as its cause.
+    pub fn joins(cause: &Envelope, effect: &Envelope) -> bool {
+        match Self::of(effect) {
+            None => false,
+            Some(Self::Event(named)) => {
+                (named.stream(), named.event_id) == (cause.stream, cause.event_id)
+                    && named.hash == event_signing_hash(cause)
+            }
+            Some(Self::PreviousStep) => seen(cause).zip(seen(effect)).is_some_and(|(before, after)| {
+                (cause.stream, &cause.entity_id) == (effect.stream, &effect.entity_id)
+                    && before.version.checked_add(1) == Some(after.version)
+                    && after.head.is_none_or(|head| head == cause.payload_plain_hash)
+            }),
+            Some(Self::Transaction(hash)) => {
+                cause.stream.store_id == names::JOURNAL_STORE && transaction(cause) == Some(hash)
+            }
+        }
+    }
+}
+
+/// Whether an event only serves the journal itself. Triggers ignore these.
+pub fn is_bookkeeping(envelope: &Envelope) -> bool {
+    envelope.stream.store_id == names::JOURNAL_STORE
+        && [names::POINTER, names::CONTRACT_SIGNED].contains(&envelope.event_type.as_str())
+}
+
+fn seen(envelope: &Envelope) -> Option<Seen> {
+    let is_step =
+        envelope.stream.store_id == names::APPROVALS_STORE && envelope.entity_type == names::APPROVAL;
+    is_step.then(|| members::<ApprovalStep>(envelope))?.map(|step| step.seen)
+}
+
+fn transaction(envelope: &Envelope) -> Option<Hash> {
+    members::<OfTransaction>(envelope).map(|of| of.transaction)
+}
+
+fn members<T: DeserializeOwned>(envelope: &Envelope) -> Option<T> {
+    serde_json::from_str(envelope.payload.text()).ok()
+}

@@ -1,0 +1,50 @@
+//! The stores, signers and types of the events that the node derives from other events.
+//!
+//! They are part of the stored format and of proof bundles, and never change.
+
+use bowline_types::{AgentId, StoreId};
+
+/// Each organization's record of contract calls, messages and delivery outcomes. Clients cannot write to it.
+pub const JOURNAL_STORE: StoreId = StoreId::from_bytes(id(*b"action"));
+/// Signs the journal, with the sequencer's key.
+pub const JOURNAL_SIGNER: AgentId = AgentId::from_bytes(id(*b"action"));
+/// Where `append_event` writes if no other store applies.
+pub const DERIVED_STORE: StoreId = StoreId::from_bytes(id(*b"derive"));
+/// Signs the events of `append_event`, whose content users choose, with the sequencer's key.
+pub const DERIVED_SIGNER: AgentId = AgentId::from_bytes(id(*b"derive"));
+/// The store of approvals.
+pub const APPROVALS_STORE: StoreId = StoreId::from_bytes(id(*b"approv"));
+/// Signs the approval events that no person signs.
+pub const APPROVALS_SIGNER: AgentId = AgentId::from_bytes(id(*b"clock\0"));
+/// The store of agents' lifecycle events and audited messages.
+pub const AGENTS_STORE: StoreId = StoreId::from_bytes(id(*b"agents"));
+
+/// A message for an agent. The event's ID is the message's.
+pub const MESSAGE_ISSUED: &str = "agent.message_issued";
+/// A transaction that an organization's account signed.
+pub const CONTRACT_SIGNED: &str = "contract.signed";
+/// A call that succeeded in a final block.
+pub const CONTRACT_CALLED: &str = "contract.called";
+/// A call that failed in a final block.
+pub const CONTRACT_FAILED: &str = "contract.failed";
+/// A delivery that its receiver accepted.
+pub const DELIVERY_SUCCEEDED: &str = "delivery.succeeded";
+/// A delivery whose last attempt failed.
+pub const DELIVERY_FAILED: &str = "delivery.failed";
+/// An index entry that points to another event.
+pub const POINTER: &str = "causation.pointer";
+/// An event that a contract emitted, on the chain's public stream.
+pub const CONTRACT_EVENT: &str = "ContractEvent";
+
+/// The entity type of an approval's steps.
+pub const APPROVAL: &str = "approval";
+/// The entity type of the event that announces an approval's end.
+pub const APPROVAL_OUTCOME: &str = "approval_outcome";
+/// The entity type of audited messages.
+pub const CONVERSATION: &str = "conversation";
+/// The entity type under which the journal lists an event's effects.
+pub(crate) const CAUSE: &str = "cause";
+
+const fn id([a, b, c, d, e, f]: [u8; 6]) -> [u8; 16] {
+    [b'b', b'o', b'w', b'l', b'i', b'n', 0x80, 0, 0x80, 0, a, b, c, d, e, f]
+}

@@ -1,0 +1,178 @@
+//! The `call_contract` action. It never waits for a block: it reports that it is pending, and is asked again.
+//!
+//! A call is signed a second time only after another transaction has used its nonce in a final block, so at most one of its
+//! transactions can ever execute. If the node cannot tell which one used the nonce, it stops and says so.
+
+use async_trait::async_trait;
+use bowline_causation::{
+    ActionError, ActionHandler, ActionRequest, CausedBy, Journal, NewEvent, names, parse_arguments,
+};
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::TenantId;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::evidence::CallResult;
+use super::{Accounts, Order, Signed};
+use crate::answers::FoundReceipt;
+use crate::rpc::Refusal;
+use crate::{Action, Address, SignedTransaction, execution};
+
+const GAS_LIMIT_DEFAULT: u64 = 5_000_000;
+const TRANSFER_GAS: u64 = 50_000;
+/// Transactions of one call. Each further one takes a crash or a race between processes.
+const ROUNDS_MAX: u32 = 100;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Call {
+    pub(super) contract: Address,
+    pub(super) entry: String,
+    pub(super) args: Option<Map<String, Value>>,
+    #[serde(default)]
+    pub(super) value: u64,
+    #[serde(default, skip_serializing)]
+    gas_limit: Option<u64>,
+}
+
+impl Call {
+    pub(super) fn action(&self) -> Action {
+        let Self { contract, entry, args, value, .. } = self.clone();
+        Action::Call { contract, entry, input: execution::input_of(&args.into()), value }
+    }
+}
+
+#[async_trait]
+impl ActionHandler for Accounts {
+    async fn perform(&self, request: &ActionRequest) -> Result<Value, ActionError> {
+        let event = match self.journal.get(request.tenant_id, request.key).await? {
+            Some(event) => event,
+            None => self.execute(request).await?,
+        };
+        let CallResult { transaction, height, returned, error, .. } = Journal::payload(&event)?;
+        match error {
+            None => Ok(json!({ "transaction": transaction, "height": height, "returned": returned })),
+            Some(error) => Err(ActionError::Rejected(format!("transaction {transaction} failed: {error}"))),
+        }
+    }
+}
+
+impl Accounts {
+    /// Returns the event of the result, once there is one.
+    async fn execute(&self, request: &ActionRequest) -> Result<StoredEvent, ActionError> {
+        let (tenant_id, caused_by) = (request.tenant_id, &request.provenance.caused_by);
+        self.chain.prepare_read().await?;
+        for round in 0..ROUNDS_MAX {
+            let event_id = request.derived_id(&format!("transaction/{round}"));
+            let Some(event) = self.journal.get(tenant_id, event_id).await? else {
+                let call: Call = parse_arguments(&request.arguments)?;
+                if self.contract(&call.contract)?.is_none() {
+                    return Err(ActionError::Rejected(format!("there is no contract {}", call.contract)));
+                }
+                let gas_limit =
+                    call.gas_limit.unwrap_or(GAS_LIMIT_DEFAULT.min(self.chain.config.execution.gas_limit));
+                self.send(Order {
+                    tenant_id,
+                    event_id,
+                    caused_by,
+                    action: call.action(),
+                    gas_limit,
+                    call: Some(call),
+                })
+                .await?;
+                return Err(self.pending());
+            };
+            let signed: Signed = Journal::payload(&event)?;
+            let call = signed
+                .call
+                .clone()
+                .ok_or_else(|| StoreError::damaged("a journaled call has no arguments"))?;
+            if let Some(found) = self.settle(tenant_id, &signed, &call).await? {
+                let result = self.result(call, found).await?;
+                let event_type =
+                    if result.error.is_none() { names::CONTRACT_CALLED } else { names::CONTRACT_FAILED };
+                return self
+                    .journal
+                    .append(NewEvent::entry(
+                        (tenant_id, request.key),
+                        event_type,
+                        &CausedBy::event(&event),
+                        json!(result),
+                    ))
+                    .await;
+            }
+        }
+        Err(ActionError::Rejected(format!("other transactions took the call's nonce {ROUNDS_MAX} times")))
+    }
+
+    /// The transaction's final receipt, or `None` if it can never execute.
+    async fn settle(
+        &self,
+        tenant_id: TenantId,
+        signed: &Signed,
+        call: &Call,
+    ) -> Result<Option<FoundReceipt>, ActionError> {
+        let (handle, id) = (&self.chain.handle, signed.transaction);
+        // The view is older than the search, so a nonce that it shows as used was not used by this transaction.
+        let (height, is_nonce_used) = {
+            let view = handle.state().view();
+            (
+                view.height(),
+                execution::account(&view, &signed.account).map_err(Refusal::from)?.nonce > signed.nonce,
+            )
+        };
+        if handle.state().find_transaction(id).is_some() {
+            return self.chain.receipt_of(id).map(Some).ok_or_else(|| self.pending());
+        }
+        if let Some(fault) = handle.state().fault() {
+            return Err(ActionError::Interrupted(fault.to_string()));
+        }
+        if !is_nonce_used {
+            self.resubmit(tenant_id, signed, call).await?;
+        }
+        if !is_nonce_used || handle.ledger().final_height() < height {
+            return Err(self.pending());
+        }
+        // Receipts are pruned oldest first, so the first block with transactions stands for the later ones.
+        let state = handle.state();
+        let first = (signed.height + 1..=height)
+            .find(|height| state.header_at(*height).is_none_or(|block| block.header.transactions > 0));
+        match first.is_none_or(|height| state.receipt(height, 0).is_some()) {
+            true => Ok(None),
+            false => Err(ActionError::Interrupted(format!(
+                "transaction {id} may have executed, but this node no longer has the receipts"
+            ))),
+        }
+    }
+
+    /// Puts a transaction back into the pool if it is missing, and fills a gap in the nonces before it.
+    async fn resubmit(&self, tenant_id: TenantId, signed: &Signed, call: &Call) -> Result<(), ActionError> {
+        let (handle, mut spending) = (&self.chain.handle, self.lock(tenant_id).await?);
+        let transaction = SignedTransaction::sign(signed.with(call.action()), &self.key(tenant_id));
+        if transaction.id() != signed.transaction {
+            let problem = format!(
+                "the call was signed by account {}, whose key this node lacks (chain.accounts.secret)",
+                signed.account
+            );
+            return Err(ActionError::Interrupted(problem));
+        }
+        if let Some(problem) = handle.shared().progress.why_aside(&signed.transaction.to_string()) {
+            return Err(ActionError::Interrupted(format!(
+                "the sequencer set the transaction aside: {problem}"
+            )));
+        }
+        // From here on the transaction may be in a pool, so no error means that it will not execute.
+        let undecided = |error: ActionError| match error {
+            ActionError::Rejected(problem) => ActionError::Interrupted(problem),
+            other => other,
+        };
+        self.require_funds(&transaction, &mut spending).await.map_err(undecided)?;
+        let filler =
+            self.sign_next(tenant_id, Action::Transfer { to: signed.account, amount: 0 }, TRANSFER_GAS)?;
+        let missing = if filler.nonce() < signed.nonce { filler } else { transaction };
+        if handle.pool().get(&missing.id()).is_none() {
+            handle.submit(missing).await.map_err(|refused| undecided(Refusal::from(refused).into()))?;
+        }
+        Ok(())
+    }
+}

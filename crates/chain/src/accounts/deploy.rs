@@ -1,0 +1,115 @@
+//! Makes a module the active version of a contract that an organization's account owns.
+//!
+//! Each step is chosen from the chain's state, so an interrupted deployment is completed by repeating it.
+
+use std::sync::Arc;
+
+use bowline_causation::{ActionError, CausedBy, Journal};
+use bowline_runtime::compute;
+use bowline_types::{EventId, TenantId};
+use bowline_ves::Hash;
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+use utoipa::ToSchema;
+
+use super::{Accounts, Order, Signed};
+use crate::execution::{self, ContractRecord};
+use crate::rpc::Refusal;
+use crate::{Action, Address, ChainCode, TxId};
+
+/// The effect of a deployment on its contract.
+#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = ContractChange)]
+pub(crate) enum Change {
+    Created,
+    Updated,
+    Unchanged,
+}
+
+pub(crate) struct Deployment {
+    pub(crate) tenant_id: TenantId,
+    pub(crate) contract: Address,
+    pub(crate) code: Arc<[u8]>,
+    pub(crate) init: Option<(String, Vec<u8>)>,
+}
+
+impl Deployment {
+    pub(crate) fn code_hash(&self) -> Hash {
+        Hash::new(Sha256::digest(&self.code).into())
+    }
+}
+
+impl Accounts {
+    /// Validates a deployment without changing anything.
+    pub(crate) async fn plan(&self, deployment: &Deployment) -> Result<Change, Refusal> {
+        self.chain.prepare_read().await?;
+        let Some(action) = self.next_step(deployment)? else { return Ok(Change::Unchanged) };
+        let change = if matches!(action, Action::Deploy { .. }) { Change::Created } else { Change::Updated };
+        let transaction =
+            self.sign_next(deployment.tenant_id, action, self.chain.config.execution.gas_limit)?;
+        self.shortfall(&transaction)?;
+        let (shared, code) = (Arc::clone(self.chain.handle.shared()), Arc::clone(&deployment.code));
+        let permit = Arc::clone(&shared.compiler_turn).lock_owned().await;
+        let compile = move || {
+            let _permit = permit;
+            let rules = shared.next_block(&shared.state().view())?.schedule;
+            shared.executor.prepare_under(&code, rules)?;
+            Ok(change)
+        };
+        compute(compile).await?
+    }
+
+    /// Returns the last transaction, if any was needed. The request's time limit bounds the wait.
+    pub(crate) async fn deploy(&self, deployment: &Deployment) -> Result<Option<TxId>, Refusal> {
+        let (tenant_id, gas_limit, mut last) =
+            (deployment.tenant_id, self.chain.config.execution.gas_limit, None);
+        while let Some(action) = self.next_step(deployment)? {
+            let order = Order {
+                tenant_id,
+                event_id: EventId::random(),
+                caused_by: &CausedBy::default(),
+                action,
+                gas_limit,
+                call: None,
+            };
+            match self.send(order).await.and_then(|event| Ok(Journal::payload::<Signed>(&event)?.transaction))
+            {
+                Ok(id) => last = self.chain.wait_for(id).await?.receipt.outcome.map(|_| Some(id))?,
+                Err(ActionError::Pending(wait)) => tokio::time::sleep(wait).await,
+                Err(ActionError::Interrupted(problem)) => {
+                    return Err(Refusal::new(ChainCode::Unavailable, problem));
+                }
+                Err(error) => return Err(Refusal::new(ChainCode::Validation, error.to_string())),
+            }
+        }
+        Ok(last)
+    }
+
+    pub(super) fn contract(&self, address: &Address) -> Result<Option<ContractRecord>, Refusal> {
+        Ok(execution::contract(&self.chain.handle.state().view(), address)?)
+    }
+
+    fn next_step(&self, deployment: &Deployment) -> Result<Option<Action>, Refusal> {
+        let (contract, code) = (deployment.contract.clone(), Arc::clone(&deployment.code));
+        let (account, code_hash) = (self.account(deployment.tenant_id), deployment.code_hash());
+        let Some(record) = self.contract(&contract)? else {
+            return match execution::foreign_namespace(&self.chain.handle.state().view(), &contract, &account)?
+            {
+                Some(failure) => Err(failure.into()),
+                None => Ok(Some(Action::Deploy { contract, code, init: deployment.init.clone() })),
+            };
+        };
+        if record.owner != account {
+            let problem =
+                format!("{contract} belongs to account {}, not to the organization's", record.owner);
+            return Err(Refusal::new(ChainCode::Validation, problem));
+        }
+        Ok(match (1..).zip(&record.versions).find(|(_, version)| version.code == code_hash) {
+            Some((version, _)) => {
+                (version != record.active).then_some(Action::Activate { contract, version })
+            }
+            None => Some(Action::Upgrade { contract, code, migrate: None }),
+        })
+    }
+}

@@ -1,0 +1,282 @@
+//! The chain accounts that the node holds, one for each organization, and their daily spending limit.
+//!
+//! Every transaction is journaled before it is submitted. That event charges the limit and fixes the transaction, so a retry
+//! after a crash submits the same bytes. It omits the signature, so reading the journal does not allow submitting it.
+
+mod call;
+mod deploy;
+mod evidence;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bowline_causation::{ActionError, CausedBy, Journal, NewEvent, names};
+use bowline_runtime::OpaqueArc;
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::{EventId, Secret, TenantId};
+use bowline_ves::SecretKey;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::OwnedMutexGuard;
+
+use self::call::Call;
+pub(crate) use self::deploy::{Change, Deployment};
+pub use self::evidence::verify_call;
+use crate::execution::{self, AccountState, cost_max};
+use crate::rpc::Refusal;
+use crate::service::Chain;
+use crate::{
+    Account, Action, ChainCode, ChainId, Height, SignedTransaction, Transaction, TxId, unique_valid_until,
+};
+
+/// The entity type under which the journal lists one day's transactions.
+const SPENDING: &str = "chain_spending";
+const PAGE_EVENTS: usize = 500;
+const PAGE_BYTES: usize = 1 << 20;
+
+/// The accounts that the node holds for organizations.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AccountsConfig {
+    /// Fee tokens that one organization may spend per UTC day; 0 disables the accounts. A transaction counts with its value and the
+    /// fee of its whole gas limit.
+    pub daily_spend_max: u64,
+    /// The secret from which the accounts' keys are derived. Defaults to the block signing key. Changing it changes the accounts, so
+    /// set it on sequencers with different keys.
+    pub secret: Option<Secret>,
+}
+
+impl Default for AccountsConfig {
+    fn default() -> Self {
+        Self { daily_spend_max: 1_000_000_000_000, secret: None }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Accounts {
+    chain: OpaqueArc<Chain>,
+    journal: Journal,
+    secret: Secret,
+    /// An organization's lock also serializes the choice of its nonces.
+    spending: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Spending>>>>,
+}
+
+/// What this process has read of one day's transactions.
+#[derive(Debug, Default)]
+struct Spending {
+    day: String,
+    spent: u128,
+    count: u64,
+    last_sequence_number: u64,
+    /// The latest request to the faucet.
+    top_up: Option<TxId>,
+}
+
+/// The payload of `contract.signed`.
+#[derive(Debug, Serialize, Deserialize)]
+struct Signed {
+    transaction: TxId,
+    chain: ChainId,
+    account: Account,
+    nonce: u64,
+    gas_limit: u64,
+    gas_price: u64,
+    valid_until: Height,
+    /// The chain's height at the time.
+    height: Height,
+    /// Absent for deployments.
+    call: Option<Call>,
+}
+
+/// A transaction to sign.
+struct Order<'a> {
+    tenant_id: TenantId,
+    event_id: EventId,
+    caused_by: &'a CausedBy,
+    action: Action,
+    gas_limit: u64,
+    call: Option<Call>,
+}
+
+impl Signed {
+    fn with(&self, action: Action) -> Transaction {
+        let Self { account: sender, nonce, gas_limit, gas_price, valid_until, .. } = *self;
+        Transaction { chain: self.chain.clone(), sender, nonce, gas_limit, gas_price, valid_until, action }
+    }
+}
+
+impl Accounts {
+    pub(crate) fn new(chain: Chain, journal: Journal, block_seed: Secret) -> Self {
+        let secret = chain.config.accounts.secret.clone().unwrap_or(block_seed);
+        Self { chain: OpaqueArc::new(chain), journal, secret, spending: Mutex::default() }
+    }
+
+    pub(crate) fn account(&self, tenant_id: TenantId) -> Account {
+        Account(self.key(tenant_id).public().to_bytes())
+    }
+
+    pub(crate) fn state(&self, account: &Account) -> Result<AccountState, Refusal> {
+        Ok(execution::account(&self.chain.handle.state().view(), account)?)
+    }
+
+    pub(crate) async fn spent_today(&self, tenant_id: TenantId) -> Result<u64, StoreError> {
+        Ok(u64::try_from(self.lock(tenant_id).await?.spent).unwrap_or(u64::MAX))
+    }
+
+    /// Signs, journals and submits a transaction, unless the journal has the order's event already. Returns that event.
+    async fn send(&self, order: Order<'_>) -> Result<StoredEvent, ActionError> {
+        let Order { tenant_id, event_id, caused_by, action, gas_limit, call } = order;
+        let (handle, mut spending) = (&self.chain.handle, self.lock(tenant_id).await?);
+        let transaction = self.sign_next(tenant_id, action, gas_limit)?;
+        let (cost, limit) = (cost_max(transaction.transaction()), self.chain.config.accounts.daily_spend_max);
+        if limit == 0 || spending.spent + cost > limit.into() {
+            return Err(ActionError::SpendingLimit(format!(
+                "the transaction may cost {cost}, and the organization has spent {} of its {limit} today (chain.accounts.daily_spend_max)",
+                spending.spent
+            )));
+        }
+        self.require_funds(&transaction, &mut spending).await?;
+        let (sender, height) = handle.judge(&transaction).await.map_err(Refusal::from)?;
+        handle.pool().judge(&transaction, sender, height).map_err(Refusal::from)?;
+
+        let Transaction { sender: account, nonce, gas_price, valid_until, .. } = *transaction.transaction();
+        let chain = handle.chain().clone();
+        let signed = Signed {
+            transaction: transaction.id(),
+            chain,
+            account,
+            nonce,
+            gas_limit,
+            gas_price,
+            valid_until,
+            height,
+            call,
+        };
+        let new = NewEvent {
+            entity: (SPENDING.to_owned(), spending.day.clone()),
+            // Of two processes that charge the limit at once, one reads again.
+            base_version: Some(spending.count),
+            ..NewEvent::entry((tenant_id, event_id), names::CONTRACT_SIGNED, caused_by, json!(signed))
+        };
+        // The pointers come first, so that every journaled transaction has them.
+        tokio::try_join!(
+            self.journal.point_from(caused_by, new.stream, event_id),
+            self.journal.point(signed.transaction.0.to_string(), new.stream, event_id),
+        )?;
+        let event = self.journal.append(new).await?;
+        if Journal::payload::<Signed>(&event)?.transaction == signed.transaction {
+            handle.submit(transaction).await.map_err(Refusal::from)?;
+        }
+        Ok(event)
+    }
+
+    /// Tops the account up from the faucet, if it is needed and the chain has one.
+    async fn require_funds(
+        &self,
+        transaction: &SignedTransaction,
+        spending: &mut Spending,
+    ) -> Result<(), ActionError> {
+        let is_topping_up = spending.top_up.is_some_and(|id| self.chain.handle.pool().get(&id).is_some());
+        if self.shortfall(transaction)? == 0 {
+            return Ok(());
+        }
+        if !is_topping_up {
+            spending.top_up = Some(self.chain.faucet(transaction.sender()).await?);
+        }
+        Err(self.pending())
+    }
+
+    /// What the account lacks for a transaction; an error if the faucet cannot make up for it.
+    fn shortfall(&self, transaction: &SignedTransaction) -> Result<u128, Refusal> {
+        let (account, cost) = (transaction.sender(), cost_max(transaction.transaction()));
+        let balance = u128::from(self.state(&account)?.balance);
+        if cost > balance + u128::from(self.chain.config.faucet) {
+            let problem = format!(
+                "the transaction may cost {cost}, but the organization's account {account} has {balance}; transfer fee tokens to it"
+            );
+            return Err(Refusal::new(ChainCode::Credits, problem));
+        }
+        Ok(cost.saturating_sub(balance))
+    }
+
+    fn sign_next(
+        &self,
+        tenant_id: TenantId,
+        action: Action,
+        gas_limit: u64,
+    ) -> Result<SignedTransaction, Refusal> {
+        let (handle, sender) = (&self.chain.handle, self.account(tenant_id));
+        let transaction = Transaction {
+            chain: handle.chain().clone(),
+            sender,
+            nonce: handle.pool().next_nonce(&sender, self.state(&sender)?.nonce),
+            gas_limit,
+            gas_price: self.chain.config.pool.price_min,
+            valid_until: unique_valid_until(),
+            action,
+        };
+        // Decoding applies the limits of the encoding to what the user chose.
+        Ok(SignedTransaction::decode(SignedTransaction::sign(transaction, &self.key(tenant_id)).encode())?)
+    }
+
+    /// Locks an organization's account, and reads what has been spent since the last time.
+    async fn lock(&self, tenant_id: TenantId) -> Result<OwnedMutexGuard<Spending>, StoreError> {
+        let lock = Arc::clone(
+            self.spending.lock().unwrap_or_else(PoisonError::into_inner).entry(tenant_id).or_default(),
+        );
+        let mut spending = lock.lock_owned().await;
+        let day = format!("{:.10}", self.chain.clock.now().to_string());
+        if spending.day != day {
+            *spending = Spending { day: day.clone(), ..Spending::default() };
+        }
+        let query = Journal::entity_query(Journal::stream(tenant_id), SPENDING, day, PAGE_EVENTS);
+        let mut next = Some(spending.last_sequence_number + 1);
+        while let Some(from) = next {
+            let page = self
+                .journal
+                .line()
+                .store
+                .read(ReadQuery { from, bytes_max: PAGE_BYTES, ..query.clone() })
+                .await?;
+            for event in &page.events {
+                let Signed { gas_limit, gas_price, call, .. } = Journal::payload(event)?;
+                spending.spent += u128::from(gas_limit) * u128::from(gas_price)
+                    + u128::from(call.map_or(0, |call| call.value));
+                (spending.count, spending.last_sequence_number) =
+                    (event.entity_version, event.receipt.sequence_number);
+            }
+            next = page.next;
+        }
+        Ok(spending)
+    }
+
+    fn key(&self, tenant_id: TenantId) -> SecretKey {
+        let seed = format!(
+            "bowline chain account\n{}\n{tenant_id}\n{}",
+            self.chain.handle.chain(),
+            self.secret.reveal().trim()
+        );
+        SecretKey::from_seed(Sha256::digest(seed).into())
+    }
+
+    fn pending(&self) -> ActionError {
+        ActionError::Pending(Duration::from_millis(self.chain.config.block_time_ms))
+    }
+}
+
+impl From<Refusal> for ActionError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal.code {
+            ChainCode::Nonce | ChainCode::MempoolFull => Self::Pending(Duration::from_secs(1)),
+            ChainCode::Unavailable
+            | ChainCode::Internal
+            | ChainCode::State
+            | ChainCode::MethodNotFound
+            | ChainCode::RateLimited => Self::Interrupted(refusal.message),
+            _ => Self::Rejected(refusal.message),
+        }
+    }
+}

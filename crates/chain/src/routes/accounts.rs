@@ -1,0 +1,113 @@
+//! An organization's chain account, and the contracts that it owns.
+
+use axum::Json;
+use axum::extract::State;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_http::{ApiError, Data, JsonBody, Member, data};
+use bowline_store::Permission;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use utoipa::ToSchema;
+
+use super::ChainRoutes;
+use crate::accounts::{Change, Deployment};
+use crate::execution::input_of;
+
+/// The account that the node holds for an organization. Amounts are in the fee token's smallest unit.
+#[derive(Serialize, ToSchema)]
+pub(super) struct OrganizationAccount {
+    /// The public key, 64 hex digits.
+    account: String,
+    /// Its fee tokens.
+    balance: u64,
+    /// What has counted towards the limit since midnight UTC.
+    spent_today: u64,
+    /// The limit.
+    daily_spend_max: u64,
+}
+
+/// The module that a contract should run.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ContractDefinition {
+    /// The address, such as `acc://shop.acme`.
+    contract: String,
+    /// The module in base64.
+    code: String,
+    /// A function to call if the contract is created.
+    init: Option<ContractInit>,
+    /// Only validate the request and report the change.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// The call that initializes a contract.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ContractInit {
+    /// The function.
+    entry: String,
+    /// Its arguments.
+    args: Option<Map<String, Value>>,
+}
+
+/// The result of a deployment.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ContractDeployment {
+    /// What changed, or would change.
+    change: Change,
+    /// The module's SHA-256.
+    code_hash: String,
+    /// The last transaction; null if none was sent.
+    transaction: Option<String>,
+}
+
+/// Retrieve the account that signs the organization's `call_contract` actions.
+#[utoipa::path(get, path = "/api/v1/chain/account", operation_id = "get_chain_account", tag = "chain", responses(
+    (status = 200, description = "The account", body = Data<OrganizationAccount>),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn account(
+    State(state): State<ChainRoutes>,
+    member: Member,
+) -> Result<Json<Data<OrganizationAccount>>, ApiError> {
+    member.any(Permission::Read)?;
+    let (chain, _, accounts) = state.parts()?;
+    let tenant_id = member.one(Permission::Read)?;
+    chain.prepare_read().await?;
+    let account = accounts.account(tenant_id);
+    Ok(data(OrganizationAccount {
+        account: account.to_string(),
+        balance: accounts.state(&account)?.balance,
+        spent_today: accounts.spent_today(tenant_id).await?,
+        daily_spend_max: chain.config.accounts.daily_spend_max,
+    }))
+}
+
+/// Deploy or upgrade a contract from the organization's account, and activate that version. Repeating the request is safe.
+#[utoipa::path(put, path = "/api/v1/chain/contracts", operation_id = "put_contract", tag = "chain", request_body = ContractDefinition, responses(
+    (status = 200, description = "The module is active, or the dry run found no problem", body = Data<ContractDeployment>),
+    (status = 400, description = "The module is invalid, another account owns the contract, or the account cannot pay"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn put_contract(
+    State(state): State<ChainRoutes>,
+    member: Member,
+    body: Result<JsonBody<ContractDefinition>, ApiError>,
+) -> Result<Json<Data<ContractDeployment>>, ApiError> {
+    member.any(Permission::Admin)?;
+    let (.., accounts) = state.parts()?;
+    let JsonBody(ContractDefinition { contract, code, init, dry_run }) = body?;
+    let deployment = Deployment {
+        tenant_id: member.one(Permission::Admin)?,
+        contract: contract.parse().map_err(|error| ApiError::field("contract", error))?,
+        code: STANDARD.decode(code).map_err(|_| ApiError::field("code", "is not valid base64"))?.into(),
+        init: init.map(|init| (init.entry, input_of(&init.args.into()))),
+    };
+    let change = Box::pin(accounts.plan(&deployment)).await?;
+    let transaction = if dry_run { None } else { Box::pin(accounts.deploy(&deployment)).await? };
+    Ok(data(ContractDeployment {
+        change,
+        code_hash: deployment.code_hash().to_string(),
+        transaction: transaction.map(|id| id.to_string()),
+    }))
+}

@@ -1,0 +1,81 @@
+//! Plans and deploys agents.
+//!
+//! The API has no dry run for a deployment, so a new version is compiled in this process with the node's own sandbox.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_agents::{AgentName, Manifest, Workbench};
+use bowline_client::Call;
+use bowline_ves::Hash;
+use serde::Deserialize;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+use super::Plan;
+use super::api::{Api, items, next_poll, text};
+use super::file::{Resource, read_module};
+use crate::terminal::exit::Failure;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Definition {
+    name: AgentName,
+    module: PathBuf,
+    #[serde(default)]
+    manifest: Manifest,
+    signature: Option<String>,
+}
+
+pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+    let Definition { name, module, manifest, signature } = resource.parse()?;
+    let code = read_module(&module)?;
+    let hash = Hash::new(Sha256::digest(&code).into());
+    let desired = json!({ "module": hash.to_string(), "manifest": manifest.masked() });
+    let body = json!({ "name": name, "module": STANDARD.encode(&code), "manifest": manifest, "signature": signature });
+    let mut plan = Plan::new(api.agent(&resource.name).await?, body, &desired, |stored| {
+        let version = items(&stored["versions"]).iter().find(|version| version["is_current"] == true);
+        let mut current =
+            json!({ "module": version.map(|version| &version["code_hash"]), "manifest": stored["manifest"] });
+        // The node chooses these defaults by the kind of module.
+        for limit in ["memory_mib", "gas"] {
+            if resource.definition["manifest"]["resources"][limit].is_null() {
+                current["manifest"]["resources"][limit] = desired["manifest"]["resources"][limit].clone();
+            }
+        }
+        current
+    });
+    plan.has_secrets = manifest.masked() != manifest;
+    let is_new = plan.stored.is_none();
+    if is_new || !plan.differences.is_empty() {
+        let check = move || match Workbench::new(name, &code, manifest) {
+            Err(error) => Some(error.to_string()),
+            // A later version may need the agent's stored keys to start.
+            Ok(mut workbench) => is_new.then(|| workbench.restart().problem).flatten(),
+        };
+        let problem =
+            tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Some(error.to_string()));
+        if let Some(problem) = problem {
+            return Err(Failure::usage(problem));
+        }
+    }
+    Ok(plan)
+}
+
+pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
+    let call = Call::post(&["api", "v1", "agents"], &plan.body)?.header("Prefer", "respond-async");
+    let (mut deployment, started) = (api.send(call).await?, Instant::now());
+    let id = text(&deployment["deployment_id"]);
+    loop {
+        match deployment["state"].as_str() {
+            Some("completed") => return Ok(()),
+            Some("validating" | "running") => next_poll(started, &format!("deployment {id}")).await?,
+            _ => {
+                return Err(Failure::no(format!("deployment {id} failed: {}", text(&deployment["problem"]))));
+            }
+        }
+        deployment = api.send(Call::get(&["api", "v1", "agent-deployments", &id])).await?;
+    }
+}

@@ -1,0 +1,146 @@
+//! The node's main address, as `bowline apply` calls it for one organization.
+//!
+//! The organization is settled first: without one, a key for all organizations would match names in all of them.
+#![cfg_attr(not(feature = "demo"), allow(dead_code, reason = "each feature uses a part of it"))]
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bowline_client::{ApiError, Call, Client};
+use bowline_types::TenantId;
+use serde_json::Value;
+
+use super::file::Kind;
+use crate::terminal::args::StreamArgs;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::local::Remembered;
+
+/// The longest wait for a rate limit, a deployment or a projection.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+const POLL: Duration = Duration::from_millis(50);
+const PAGE_ITEMS: usize = 100;
+const PAGES_MAX: usize = 1_000;
+
+pub(super) struct Api {
+    pub(super) client: Client,
+    /// `None` if the API key belongs to one organization.
+    pub(super) organization: Option<TenantId>,
+    /// The lists that have been read, by kind.
+    lists: RefCell<BTreeMap<&'static str, Vec<Value>>>,
+}
+
+impl Api {
+    pub(super) async fn connect(context: &Context, organization: Option<TenantId>) -> Result<Self, Failure> {
+        context.until_started().await?;
+        let mut api = Self { client: context.client()?, organization, lists: RefCell::default() };
+        if organization.is_none() {
+            match api.send(Call::get(&["api", "v1", "schemas"]).query("limit", Some(1))).await {
+                Ok(_) => {}
+                // The key implies no tenant.
+                Err(error) if error.status() == Some(400) => {
+                    api.organization =
+                        Some(Remembered::load_or_create(context.data(), StreamArgs::default())?.tenant_id);
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(api)
+    }
+
+    /// Retries only after 429, which guarantees that the request had no effect.
+    pub(super) async fn send(&self, mut call: Call) -> Result<Value, ApiError> {
+        if let Some(organization) = self.organization {
+            call = call.header("x-organization-id", organization);
+        }
+        let started = Instant::now();
+        loop {
+            match self.client.json(&call).await {
+                Err(ApiError::Refused { status: 429, retry_after: Some(backoff), .. })
+                    if started.elapsed().saturating_add(backoff) < WAIT_MAX =>
+                {
+                    tokio::time::sleep(backoff.max(POLL)).await;
+                }
+                response => return response,
+            }
+        }
+    }
+
+    /// All items in `member` of a paginated response.
+    pub(super) async fn list(&self, call: &Call, member: &str) -> Result<Vec<Value>, Failure> {
+        let (mut all, mut cursor) = (Vec::new(), None);
+        for _ in 0..PAGES_MAX {
+            let page =
+                self.send(call.clone().query("limit", Some(PAGE_ITEMS)).query("cursor", cursor)).await?;
+            all.extend_from_slice(items(&page[member]));
+            cursor = match &page["next"] {
+                Value::Null => return Ok(all),
+                next => Some(text(next)),
+            };
+        }
+        Err(Failure::no(format!("the list has more than {PAGES_MAX} pages")))
+    }
+
+    /// The workflow, endpoint or trigger with this name or id. The node allows equal names, which are an error here.
+    pub(super) async fn find(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
+        if !self.lists.borrow().contains_key(kind.noun()) {
+            let call = match kind == Kind::Workflow {
+                true => {
+                    Call::get(&["approvals", "api", "v1", "workflows"]).query("status", Some("PUBLISHED"))
+                }
+                false => Call::get(&["api", "v1", &kind.plural()]),
+            };
+            let list = self.list(&call, "data").await?;
+            self.lists.borrow_mut().insert(kind.noun(), list);
+        }
+        let lists = self.lists.borrow();
+        let mut found = lists[kind.noun()]
+            .iter()
+            .filter(|item| item["id"] == name || kind.is_same_name(&text(&item["name"]), name));
+        match (found.next(), found.next()) {
+            (Some(one), Some(other)) => {
+                let cause =
+                    format!("the {} {} and {} are both named {name}", kind.plural(), one["id"], other["id"]);
+                Err(Failure::no(cause).next("rename or delete one of them"))
+            }
+            (only, _) => Ok(only.cloned()),
+        }
+    }
+
+    /// Makes the next [`Self::find`] read this kind's list again.
+    pub(super) fn invalidate(&self, kind: Kind) {
+        self.lists.borrow_mut().remove(kind.noun());
+    }
+
+    pub(super) async fn agent(&self, name: &str) -> Result<Option<Value>, Failure> {
+        match self.send(Call::get(&["api", "v1", "agents", name])).await {
+            Err(ApiError::Refused { code, .. }) if code == "AGENT_NOT_FOUND" => Ok(None),
+            response => Ok(Some(response?)),
+        }
+    }
+}
+
+/// Sleeps before the next poll, or fails once the wait has been too long.
+pub(super) async fn next_poll(started: Instant, awaited: &str) -> Result<(), Failure> {
+    if started.elapsed() > WAIT_MAX {
+        return Err(Failure::new(Exit::Unreachable, format!("timed out waiting for {awaited}")));
+    }
+    tokio::time::sleep(POLL).await;
+    Ok(())
+}
+
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(super) fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// A problem or warning of a workflow (`path`, `message`) or a trigger (`field`, `problem`).
+pub(super) fn finding(value: &Value) -> String {
+    let parts: Vec<_> =
+        ["path", "field", "message", "problem"].iter().filter_map(|member| value[member].as_str()).collect();
+    if parts.is_empty() { text(value) } else { parts.join(": ") }
+}

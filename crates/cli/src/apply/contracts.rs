@@ -1,0 +1,44 @@
+//! Plans and deploys contracts with the organization's account.
+//!
+//! The node validates the module, checks who owns the address, and compares the code.
+
+use std::path::PathBuf;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_client::Call;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Plan;
+use super::api::Api;
+use super::file::{Resource, read_module};
+use crate::terminal::exit::Failure;
+
+const PATH: &[&str] = &["api", "v1", "chain", "contracts"];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Definition {
+    name: String,
+    module: PathBuf,
+    init: Option<Value>,
+}
+
+pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+    let Definition { name, module, init } = resource.parse()?;
+    let code = STANDARD.encode(read_module(&module)?);
+    let mut body = json!({ "contract": name, "code": code, "init": init, "dry_run": true });
+    let response = api.send(Call::put(PATH, &body)?).await?;
+    body["dry_run"] = json!(false);
+    let (change, hash) = (&response["data"]["change"], &response["data"]["code_hash"]);
+    // The response does not include the hash of the code that would be replaced.
+    let current = if change == "unchanged" { hash.clone() } else { json!("previous code") };
+    let stored = (change != "created").then(|| json!({ "module": current }));
+    Ok(Plan::new(stored, body, &json!({ "module": hash }), Value::clone))
+}
+
+pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
+    api.send(Call::put(PATH, &plan.body)?).await?;
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Plans and registers payload schemas.
+//!
+//! The API has no dry run for a schema, so the registry's own checks run here.
+
+use bowline_client::Call;
+use bowline_schemas::NewSchema;
+use bowline_store::SchemaCompatibility;
+use bowline_types::TenantId;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Plan;
+use super::api::Api;
+use super::difference::select;
+use super::file::Resource;
+use crate::terminal::exit::Failure;
+
+const PATH: &[&str] = &["api", "v1", "schemas"];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Definition {
+    event_type: String,
+    schema: Value,
+    compatibility: Option<String>,
+    description: Option<String>,
+}
+
+pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+    let Definition { event_type, schema, compatibility, description } = resource.parse()?;
+    let call = Call::get(PATH).query("tenant_id", api.organization).query("event_type", Some(&event_type));
+    let stored =
+        api.list(&call, "schemas").await?.into_iter().rfind(|version| version["status"] != "archived");
+    let inherited = |member: &str| stored.as_ref()?[member].as_str().map(str::to_owned);
+    let description = description.or_else(|| inherited("description"));
+    let compatibility = match compatibility.or_else(|| inherited("compatibility")) {
+        Some(mode) => SchemaCompatibility::parse(&mode)
+            .ok_or_else(|| Failure::usage("compatibility: expected backward, forward, full or none"))?,
+        None => SchemaCompatibility::default(),
+    };
+    let body = json!({
+        "tenantId": api.organization, "eventType": event_type, "schemaJson": schema,
+        "compatibility": compatibility.as_str(), "description": description,
+    });
+    let desired = json!({
+        "schema": schema, "compatibility": compatibility.as_str(), "description": description, "status": "active",
+    });
+    let plan = Plan::new(stored, body, &desired, |stored| {
+        let mut current = select(stored, &["compatibility", "description", "status"]);
+        current["schema"] = stored["schemaJson"].clone();
+        current
+    });
+    if plan.stored.is_none() || !plan.differences.is_empty() {
+        let new = NewSchema {
+            tenant_id: TenantId::NIL,
+            event_type,
+            schema_json: schema.to_string(),
+            compatibility: Some(compatibility),
+            description,
+            created_by: None,
+        };
+        let previous = plan.stored.as_ref().map(|stored| &stored["schemaJson"]);
+        new.validate(previous).map_err(|error| Failure::usage(error.to_string()))?;
+    }
+    Ok(plan)
+}
+
+pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
+    api.send(Call::post(PATH, &plan.body)?).await?;
+    Ok(())
+}

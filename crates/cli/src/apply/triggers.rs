@@ -1,0 +1,136 @@
+//! Plans and writes triggers and endpoints.
+//!
+//! The node validates both with its trigger dry run. An update names the revision that was compared, and keeps the ids of
+//! unchanged conditions and actions, so their state and pending deliveries survive.
+
+use bowline_client::Call;
+use bowline_deliveries::mask_secrets;
+use bowline_triggers::{EndpointInput, TriggerInput};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use super::Plan;
+use super::api::{Api, finding, items, text};
+use super::difference::select;
+use super::file::{Kind, Resource};
+use crate::terminal::exit::Failure;
+
+const ENDPOINT_MEMBERS: &[&str] = &["name", "description", "event_types", "enabled", "config"];
+const TRIGGER_MEMBERS: &[&str] =
+    &["name", "description", "chain_id", "registry", "enabled", "conditions", "actions", "breaker"];
+
+pub(super) async fn plan_endpoint(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+    let mut input: EndpointInput = resource.parse()?;
+    if !input.config.contains_key("signing_secrets") {
+        return Err(Failure::usage("config.signing_secrets is required, because apply never prints a generated secret")
+            .next("add `signing_secrets: [\"${NAME}\"]`, and set NAME to whsec_ followed by 24 to 64 bytes in base64"));
+    }
+    if input.config.contains_key("enabled") {
+        return Err(Failure::usage("config.enabled: set `enabled` outside `config`"));
+    }
+    // The node stores an endpoint as this trigger.
+    let condition = (!input.event_types.is_empty())
+        .then(|| json!({ "condition_type": "event_type_matches", "value": input.event_types }));
+    let trigger = json!({
+        "name": input.name, "description": input.description, "registry": "line", "conditions": condition.as_slice(),
+        "actions": [{ "action_type": "rest", "config": input.config }],
+    });
+    validate(api, &trigger).await.map_err(|failure| Failure {
+        cause: failure.cause.replace("actions[0].", "").replace("conditions[0].value", "event_types"),
+        ..failure
+    })?;
+    let body = select(&json!(input), ENDPOINT_MEMBERS);
+    let has_secrets = mask_secrets(&mut input.config);
+    let desired = select(&json!(input), ENDPOINT_MEMBERS);
+    let stored = api.find(Kind::Endpoint, &resource.name).await?;
+    Ok(Plan { has_secrets, ..Plan::new(stored, body, &desired, |stored| select(stored, ENDPOINT_MEMBERS)) })
+}
+
+pub(super) async fn plan_trigger(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+    let input: TriggerInput = resource.parse()?;
+    let mut body = without_ids(&json!(input));
+    let mut desired = body.clone();
+    resolve_endpoints(api, &mut desired).await?;
+    let warnings = validate(api, &desired).await?;
+    let mut has_secrets = false;
+    for config in
+        objects(&mut desired, "actions").filter_map(|action| action.get_mut("config")?.as_object_mut())
+    {
+        has_secrets |= mask_secrets(config);
+    }
+    let stored = api.find(Kind::Trigger, &resource.name).await?;
+    if let Some(stored) = &stored {
+        // Omitted breaker settings keep their values.
+        let breaker =
+            [stored, &body].into_iter().filter_map(|trigger| trigger["breaker"].as_object().cloned());
+        desired["breaker"] = breaker.flatten().collect();
+        // The node would pair actions that have secrets by position, and so redirect the deliveries of reordered ones.
+        let mut unpaired = items(&stored["actions"]).to_vec();
+        for (action, masked) in objects(&mut body, "actions").zip(items(&desired["actions"])) {
+            let is_same = |known: &Value| {
+                ["action_type", "config"].iter().all(|member| known[member] == masked[member])
+            };
+            if let Some(index) = unpaired.iter().position(is_same) {
+                action.insert("id".to_owned(), unpaired.remove(index)["id"].take());
+            }
+        }
+    }
+    Ok(Plan { has_secrets, warnings, ..Plan::new(stored, body, &desired, without_ids) })
+}
+
+pub(super) async fn write(api: &Api, kind: Kind, plan: &mut Plan) -> Result<(), Failure> {
+    resolve_endpoints(api, &mut plan.body).await?;
+    let call = match &plan.stored {
+        Some(stored) => Call::put(&["api", "v1", &kind.plural(), &text(&stored["id"])], &plan.body)?
+            .header("If-Match", format!("\"{}\"", stored["revision"])),
+        None => Call::post(&["api", "v1", &kind.plural()], &plan.body)?,
+    };
+    plan.warnings = warnings(&api.send(call).await?);
+    api.invalidate(kind);
+    Ok(())
+}
+
+/// Returns the warnings of a valid trigger.
+async fn validate(api: &Api, trigger: &Value) -> Result<Vec<String>, Failure> {
+    let body = json!({ "trigger": trigger, "event": { "registry": "line" } });
+    Ok(warnings(&api.send(Call::post(&["api", "v1", "triggers", "dry-run"], &body)?).await?))
+}
+
+fn warnings(response: &Value) -> Vec<String> {
+    items(&response["data"]["warnings"]).iter().map(finding).collect()
+}
+
+/// Replaces `endpoint: NAME` with `endpoint_id`. An endpoint that has yet to be created gets the nil id.
+async fn resolve_endpoints(api: &Api, trigger: &mut Value) -> Result<(), Failure> {
+    let actions = objects(trigger, "actions").filter(|action| action["action_type"] == "endpoint");
+    for config in actions.filter_map(|action| action.get_mut("config")?.as_object_mut()) {
+        match config.remove("endpoint") {
+            None => {}
+            Some(Value::String(name)) if !config.contains_key("endpoint_id") => {
+                let found = api.find(Kind::Endpoint, &name).await?;
+                config.insert(
+                    "endpoint_id".to_owned(),
+                    found.map_or_else(|| json!(Uuid::nil()), |mut found| found["id"].take()),
+                );
+            }
+            Some(_) => {
+                return Err(Failure::usage(
+                    "config.endpoint must be a name, and excludes config.endpoint_id",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn without_ids(trigger: &Value) -> Value {
+    let mut trigger = select(trigger, TRIGGER_MEMBERS);
+    for list in ["conditions", "actions"] {
+        objects(&mut trigger, list).for_each(|part| drop(part.remove("id")));
+    }
+    trigger
+}
+
+fn objects<'a>(trigger: &'a mut Value, list: &str) -> impl Iterator<Item = &'a mut Map<String, Value>> {
+    trigger.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut)
+}

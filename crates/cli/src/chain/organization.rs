@@ -1,0 +1,57 @@
+//! `bowline chain organization-account`: the account that the node holds for an organization.
+
+use bowline_client::{Call, answers};
+use bowline_types::TenantId;
+use clap::Args;
+use serde::Deserialize;
+
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// `bowline chain organization-account`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The organization [default: the key's own, or this machine's]
+    #[arg(long, value_name = "UUID", env = "BOWLINE_ORGANIZATION")]
+    organization: Option<TenantId>,
+}
+
+#[derive(Deserialize)]
+struct Response {
+    data: Account,
+}
+
+#[derive(Deserialize)]
+struct Account {
+    account: String,
+    balance: u64,
+    spent_today: u64,
+    daily_spend_max: u64,
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Outcome {
+    let call =
+        |tenant: Option<TenantId>| Call::get(&["api", "v1", "chain", "account"]).query("tenant_id", tenant);
+    let response = match context.call(&call(options.organization)).await {
+        Err(failure)
+            if failure.code.as_deref() == Some(bowline_types::Code::MissingRequiredField.as_str()) =>
+        {
+            context.call(&call(Some(context.tenant(None)?))).await
+        }
+        response => response,
+    };
+    let Some(text) = response? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+    } else {
+        let Account { account, balance, spent_today, daily_spend_max } =
+            answers::parse::<Response>(&text)?.data;
+        output::fields([
+            ("account", account),
+            ("balance", balance.to_string()),
+            ("spent today", format!("{spent_today} of {daily_spend_max}")),
+        ])?;
+    }
+    Ok(Exit::Done)
+}

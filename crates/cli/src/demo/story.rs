@@ -1,0 +1,179 @@
+//! `bowline demo --story`: the purchase example, from an order to a contract call and its proof.
+//!
+//! Every step runs this binary with the command that a user would type. The demo only adds a webhook receiver and its secret.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use bowline_client::{Call, answers};
+use bowline_files::Document;
+use bowline_node::Config;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::own_node::OwnNode;
+use super::receiver::Receiver;
+use super::{Options, SERVE_PORT, called, data_folder, unless_stopped};
+use crate::operate::serve::stop_signal;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::local::Remembered;
+use crate::terminal::output;
+
+const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
+const PURCHASE: &str = include_str!("../../../../examples/purchase/purchase.yaml");
+const AGENT: &[u8] = include_bytes!("../../../agents/modules/tool-caller.wasm");
+const CONTRACT: &[u8] = include_bytes!("../../../chain/contracts/counter.wasm");
+const BUNDLE: &str = "purchase.proof.json";
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+
+/// Runs commands against the demo's node, in its data folder.
+struct Shell<'a> {
+    context: &'a Context,
+    node: &'a OwnNode,
+    receiver: Receiver,
+}
+
+pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
+    let mut stop = Box::pin(stop_signal()?);
+    let receiver = Receiver::start().await?;
+    let mut config: Config = Document::new(Path::new("node.yaml"), SETTINGS.to_owned()).parse()?;
+    config.data = data_folder(context, Some("demo-story"));
+    config.api.port = options.port.unwrap_or(if options.serve { SERVE_PORT } else { 0 });
+    config.triggers.delivery.allow = vec![receiver.place()];
+    let node = OwnNode::start(config).await?;
+    let shown = unless_stopped(&mut stop, Box::pin(show(Shell { context, node: &node, receiver }))).await;
+    node.leave(shown, options.serve, stop).await
+}
+
+async fn show(shell: Shell<'_>) -> Result<(), Failure> {
+    shell.write("tool-caller.wasm", AGENT)?;
+    shell.write("counter.wasm", CONTRACT)?;
+    let file =
+        PURCHASE.replace("../../crates/agents/modules/", "").replace("../../crates/chain/contracts/", "");
+    shell.write("purchase.yaml", file)?;
+    shell.show("apply -f purchase.yaml").await?;
+    let (_, rejected) = shell.order("A-1", "reject", "approval.rejected").await?;
+    let (id, approved) = shell.order("A-2", "approve", "delivery.succeeded").await?;
+    let counter = shell.show("chain call acc://counter.acme get --query").await?;
+    let counter = counter.split_whitespace().last().and_then(|count| count.parse::<u64>().ok());
+
+    let keys: Value = shell.node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
+    let key = keys["keys"][0]["public_key"].as_str().unwrap_or_default();
+    shell.show(&format!("prove {id} --out {BUNDLE}")).await?;
+    shell.show(&format!("verify bundle {BUNDLE} --sequencer-key {key}")).await?;
+    let bundle = shell.node.data().join(BUNDLE);
+    let genuine = fs::read_to_string(&bundle)
+        .map_err(|error| Failure::usage(format!("cannot read {BUNDLE}: {error}")))?;
+    let tampered = shell.write("tampered.proof.json", genuine.replace("Berlin", "Munich"))?;
+    let verdict = shell.output(&format!("verify bundle tampered.proof.json --sequencer-key {key}")).await?;
+    if verdict.status.code() != Some(Exit::No as i32) {
+        return Err(Failure::no("a tampered bundle was not rejected, which is a bug"));
+    }
+    let caught = String::from_utf8_lossy(&[verdict.stdout, verdict.stderr].concat()).trim().to_owned();
+    let webhooks = shell.receiver.received().len();
+    if shell.context.is_json() {
+        let result = json!({
+            "approved": approved, "rejected": rejected, "counter": counter, "webhooks": webhooks, "sequencer_key": key,
+            "bundle": bundle.display().to_string(), "tampered": tampered.display().to_string(), "tampering_caught": caught,
+        });
+        return output::line(&result.to_string());
+    }
+    output::line(&format!(
+        "\nWebhooks received: {webhooks}\nA copy with another city in the order fails:\n{caught}"
+    ))?;
+    output::talk(&format!(
+        "\nNext:\n  {} verify bundle {} --sequencer-key {key}",
+        called(),
+        bundle.display()
+    ));
+    Ok(())
+}
+
+impl Shell<'_> {
+    /// Appends an order, decides it, and waits for its last event. Returns the order's event id and its story.
+    async fn order(&self, name: &str, decision: &str, last_event: &str) -> Result<(String, Value), Failure> {
+        let order = json!({ "id": name, "amount": 700, "customer": { "country": "DE", "city": "Berlin" } });
+        self.write("order.json", format!("{order}\n"))?;
+        let append = "append order.json --event-type order.created --entity-type order --entity-id-field id";
+        self.print(&format!("\n$ echo '{order}' > order.json\n$ bowline {append}"))?;
+        let appended: Value = answers::parse(&self.run(&format!("{append} --output json")).await?)?;
+        let id = appended["events"][0]["event_id"].as_str().unwrap_or_default();
+        let (started, _) = self.until_step(id, "approval.started").await?;
+        self.show(&format!("approvals {decision} {}", started["entity_id"].as_str().unwrap_or_default()))
+            .await?;
+        let (_, story) = self.until_step(id, last_event).await?;
+        self.show(&format!("explain {id}")).await?;
+        Ok((id.to_owned(), story))
+    }
+
+    /// The first step with this event type, and the story that has it.
+    async fn until_step(&self, id: &str, event_type: &str) -> Result<(Value, Value), Failure> {
+        let (client, mut call) = (self.node.client()?, Call::get(&["api", "v1", "stories", id]));
+        if let Some(saved) = Remembered::load(self.node.data())? {
+            call = call.header("x-organization-id", saved.tenant_id);
+        }
+        let poll = async {
+            loop {
+                let story: Value = client.json(&call).await?;
+                let mut steps = story["steps"].as_array().into_iter().flatten();
+                if let Some(step) = steps.find(|step| step["event_type"] == event_type) {
+                    return Ok((step.clone(), story));
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        let late =
+            |_| Failure::new(Exit::Unreachable, format!("the story of {id} did not reach {event_type}"));
+        tokio::time::timeout(WAIT_MAX, poll).await.map_err(late)?
+    }
+
+    async fn show(&self, command: &str) -> Result<String, Failure> {
+        self.print(&format!("\n$ bowline {command}"))?;
+        let stdout = self.run(command).await?;
+        self.print(stdout.trim_end())?;
+        Ok(stdout)
+    }
+
+    async fn run(&self, command: &str) -> Result<String, Failure> {
+        let Output { status, stdout, stderr } = self.output(command).await?;
+        match status.success() {
+            true => Ok(String::from_utf8_lossy(&stdout).into_owned()),
+            false => Err(Failure::no(format!(
+                "`bowline {command}` failed: {}",
+                String::from_utf8_lossy(&stderr).trim()
+            ))),
+        }
+    }
+
+    async fn output(&self, command: &str) -> Result<Output, Failure> {
+        let failed =
+            |error: std::io::Error| Failure::usage(format!("cannot run `bowline {command}`: {error}"));
+        let mut process = Command::new(std::env::current_exe().map_err(failed)?);
+        process.args(command.split(' ')).current_dir(self.node.data()).env_clear().envs([
+            ("BOWLINE_URL", self.node.url().as_str()),
+            ("BOWLINE_DATA", "."),
+            ("WEBHOOK_URL", self.receiver.url().as_str()),
+            ("WEBHOOK_SECRET", self.receiver.secret()),
+        ]);
+        process.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(failed)
+    }
+
+    fn print(&self, text: &str) -> Result<(), Failure> {
+        if self.context.is_json() || text.is_empty() {
+            return Ok(());
+        }
+        output::line(text)?;
+        output::flush()
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) -> Result<PathBuf, Failure> {
+        let path = self.node.data().join(name);
+        fs::write(&path, content)
+            .map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
+        Ok(path)
+    }
+}

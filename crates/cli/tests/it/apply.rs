@@ -1,0 +1,89 @@
+//! `bowline apply` with the purchase example: validation before any write, idempotence, updates and secrets.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::node::{ADMIN_KEY, Ended, bowline_in};
+use crate::site::{TestSite, closed_url};
+
+pub(crate) const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
+const PURCHASE: &str = include_str!("../../../../examples/purchase/purchase.yaml");
+pub(crate) const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+/// Continues the example's list of triggers.
+const MORE: &str = r#"
+  - name: bursts
+    registry: line
+    conditions: [{condition_type: rate_limit, operator: gt, value: 5, config: {time_window: 5m}}]
+    actions: [{action_type: endpoint, priority: 1, config: {endpoint: shop}}]
+endpoints:
+  - {name: shop, config: {url: "${WEBHOOK_URL}", signing_secrets: ["${SECRET}"]}}
+"#;
+
+/// The kinds of the resources that had this change.
+fn kinds(ended: &Ended, change: &str) -> Vec<Value> {
+    let report = ended.json(0);
+    let changed = report["resources"].as_array().unwrap().iter().filter(|one| one["change"] == change);
+    changed.map(|one| one["kind"].clone()).collect()
+}
+
+pub(crate) async fn a_file_is_validated_first_and_applied_once(site: Arc<TestSite>) {
+    let node = site.node("data").config(SETTINGS).start().await;
+    let url = format!("{}/private", closed_url());
+    let environment = [
+        ("BOWLINE_URL", node.address()),
+        ("BOWLINE_API_KEY", ADMIN_KEY),
+        ("WEBHOOK_URL", url.as_str()),
+        ("SECRET", SECRET),
+        ("WEBHOOK_SECRET", SECRET),
+    ];
+    let apply = async |text: &str, flags: &[&str]| {
+        site.write("file.yaml", text);
+        let words = [&["apply", "-f", "file.yaml", "--output", "json"], flags].concat();
+        let ended = bowline_in(&site.path(""), &environment, &words, "").await;
+        let printed = format!("{ended:?}");
+        assert!(!printed.contains(SECRET) && !printed.contains("/private"), "{printed}");
+        ended
+    };
+    let triggers = async || node.api().get("/api/v1/triggers").await.json()["data"].take();
+    let file = PURCHASE.replace("../../crates", concat!(env!("CARGO_MANIFEST_DIR"), "/..")) + MORE;
+
+    // The mistake is in the last resource, and all nine are still missing afterwards.
+    apply(&file.replace("endpoint: shop", "endpoint: shops"), &[]).await.must(2);
+    assert_eq!(kinds(&apply(&file, &[]).await, "created").len(), 9);
+    let before = triggers().await;
+    for (valid, invalid, named) in [
+        ("workflow: Purchase", "workflow: Sale", "workflow Sale"),
+        ("agent: buyer", "agent: seller", "agent seller"),
+        ("name: acc://counter.acme", "name: acc://counter.acme\n    modul: x", "modul"),
+        ("{contract: \"acc://counter", "{contract: \"acc://other", "contract acc://other"),
+        ("{type: number}", "{type: string}", "not backward compatible"),
+        ("toState: 11", "toState: 12", "workflow Purchase"),
+        ("rate_limit", "\"${SECRET}\"", "trigger bursts"),
+        ("${SECRET}", "${UNSET}", "UNSET"),
+        ("name: bursts", "name: review orders", "declared twice"),
+    ] {
+        let ended = apply(&file.replace("value: DE", "value: FR").replace(valid, invalid), &[]).await;
+        assert!(ended.must(2).stderr.contains(named), "{ended:?}");
+    }
+    let edited = file
+        .replace("required: [amount, customer]", "required: [amount]")
+        .replace("name: Review", "name: Open")
+        .replace("counter.wasm", "counter-assemblyscript.wasm")
+        .replace("entry: increment", "entry: decrement")
+        .replace("shop, config: {url: \"${WEBHOOK_URL}", "shop, config: {url: \"${WEBHOOK_URL}/v2")
+        .replace("priority: 1", "priority: 2");
+    let planned = apply(&edited, &["--dry-run"]).await.json(0);
+    assert_eq!(planned["resources"][8]["differences"], json!(["actions[0].priority: 1 -> 2"]));
+    assert_eq!(kinds(&apply(&file, &[]).await, "unchanged").len(), 9);
+    assert_eq!(triggers().await, before);
+
+    let updated = kinds(&apply(&edited, &[]).await, "updated");
+    assert_eq!(updated, ["schema", "workflow", "contract", "agent", "endpoint", "trigger"]);
+    let after = triggers().await;
+    assert_eq!(after[3]["actions"][0]["priority"], 2);
+    for kept in ["/0/revision", "/3/id", "/3/conditions/0/id", "/3/actions/0/id"] {
+        assert_eq!(after.pointer(kept).unwrap(), before.pointer(kept).unwrap(), "{kept}");
+    }
+    assert_eq!(kinds(&apply(&edited, &["--update-secrets"]).await, "updated"), ["endpoint", "trigger"]);
+}

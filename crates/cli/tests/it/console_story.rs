@@ -1,0 +1,56 @@
+//! The demo's story in a real browser: its linked timeline, and the check of its bundle and of altered copies.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::apply::SETTINGS;
+use crate::browser::{Browser, WIDTH};
+use crate::demo_story::demo;
+use crate::site::TestSite;
+
+pub(crate) async fn a_story_is_drawn_and_its_bundle_is_checked(site: Arc<TestSite>) {
+    let shown = demo(&site).await;
+    let file = shown["bundle"].as_str().unwrap();
+    let (folder, _) = file.rsplit_once('/').unwrap();
+    let node = site.node(folder).without("BOOTSTRAP_ADMIN_API_KEY").config(SETTINGS).start().await;
+    let key = std::fs::read_to_string(node.data().join("admin.key")).unwrap();
+    let mut browser = Browser::start(&site);
+    browser.screen(WIDTH).await;
+    browser.sign_in(&node, key.trim()).await;
+    browser.open(&format!("#/event?id={}", shown["approved"]["subject"].as_str().unwrap()), "Event 2").await;
+    browser.until_told("Caused by 1. order.created").await;
+    browser.until_told("Download bundle").await;
+
+    browser.open("#/check", "Verify files").await;
+    browser.write("keys", shown["sequencer_key"].as_str().unwrap()).await;
+    browser.choose(&site.path(file)).await;
+    browser.until("document.querySelector('.verdict').innerText === 'Verified'").await;
+    // The browser and the node tell the same story.
+    let page = browser.run("document.querySelector('.steps').textContent.replace(/[“”]/g, '`')").await;
+    for step in shown["approved"]["steps"].as_array().unwrap() {
+        assert!(page.as_str().unwrap().contains(step["summary"].as_str().unwrap()), "{step}: {page}");
+    }
+
+    let genuine: Value = serde_json::from_slice(&std::fs::read(site.path(file)).unwrap()).unwrap();
+    let last = format!("Step {} (", genuine["events"].as_array().unwrap().len());
+    let [mut changed, mut reordered, mut shortened] = [genuine.clone(), genuine.clone(), genuine];
+    changed["events"][0]["event"]["payload"]["amount"] = json!(7);
+    reordered["events"].as_array_mut().unwrap().swap(1, 2);
+    shortened["events"].as_array_mut().unwrap().pop();
+    let mut unlisted = shortened.clone();
+    unlisted["manifest"]["steps"].as_array_mut().unwrap().pop();
+    let copies = [
+        (changed, "Step 1 (order.created"),
+        (reordered, "Step 2 (approval.started"),
+        (shortened, last.as_str()),
+        (unlisted, "list of steps"),
+    ];
+    for (index, (copy, named)) in copies.iter().enumerate() {
+        browser.choose(&site.write(&format!("{index}.json"), copy.to_string())).await;
+        browser
+            .until(&format!("document.querySelector('.steps .wrong')?.innerText.includes('{named}')"))
+            .await;
+    }
+    assert_eq!(browser.call("faults", json!({})).await, json!([]));
+}

@@ -1,0 +1,69 @@
+// Posts messages that the senders' own libraries have signed, and checks the events. Each source is named after its format.
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+
+const [modules, secret] = process.argv.slice(2);
+const require = createRequire(`${modules}/`);
+const { CloudEvent, HTTP } = require("cloudevents");
+const { Webhook } = require("standardwebhooks");
+const Stripe = require("stripe");
+const github = await import(`${modules}/@octokit/webhooks-methods/dist-node/index.js`);
+
+const { BOWLINE_URL: url, BOWLINE_API_KEY: apiKey, BOWLINE_ORGANIZATION: organization } = process.env;
+const admin = { "x-api-key": apiKey, "x-organization-id": organization };
+const get = async (path) => (await fetch(`${url}/api/v1/${path}`, { headers: admin })).json();
+async function post(name, message, status) {
+  const response = await fetch(`${url}/api/v1/inbound/${organization}/${name}`, { method: "POST", ...message });
+  const text = await response.text();
+  assert.equal(response.status, status, `${name}: ${text}`);
+  return JSON.parse(text).data;
+}
+
+const data = { object: { id: "o-1", country: "DE", city: "Köln" } };
+const body = JSON.stringify({ id: "evt_1", type: "order.paid", action: "paid", data }, null, 2);
+const cloudEvent = (mode, source) => (key) => {
+  const message = mode(new CloudEvent({ id: "1", source, type: "order.paid", data }));
+  return { ...message, headers: { ...message.headers, authorization: `Bearer ${key}` } };
+};
+const standard = (key, time) => {
+  const signature = new Webhook(key).sign("msg_1", new Date(time * 1000), body);
+  return { body, headers: { "webhook-id": "msg_1", "webhook-timestamp": time, "webhook-signature": `v1,AAAA ${signature}` } };
+};
+const hub = async (key, time) => ({
+  body,
+  headers: { "x-github-event": "order", "x-github-delivery": time, "x-hub-signature-256": await github.sign(key, body) },
+});
+const stripe = (key, timestamp) => ({
+  body,
+  headers: { "stripe-signature": Stripe.webhooks.generateTestHeaderString({ payload: body, secret: key, timestamp }) },
+});
+
+const now = Math.floor(Date.now() / 1000);
+const sources = (await get("inbound-sources")).data;
+for (const [name, sign] of [
+  ["cloudevents", cloudEvent(HTTP.structured, "/a")],
+  ["cloudevents", cloudEvent(HTTP.binary, "/b")],
+  ["standard_webhooks", standard],
+  ["github", hub],
+  ["stripe", stripe],
+]) {
+  await post(name, { body, headers: admin }, 401);
+  await post(name, await sign(`whsec_${"A".repeat(32)}`, now), 401);
+  if (name !== "cloudevents") await post(name, { ...(await sign(secret, now)), body: `${body} ` }, 401);
+  if (sign === standard || sign === stripe) for (const skew of [-900, 900]) await post(name, sign(secret, now + skew), 401);
+
+  const receipts = await Promise.all([0, 1, 2].map(async (retry) => post(name, await sign(secret, now + retry), 200)));
+  assert.deepEqual(receipts.map((receipt) => receipt.is_duplicate).sort(), [false, true, true], name);
+  const source = sources.find((one) => one.name === name);
+  const event = (await get(`ves/events?tenant_id=${organization}&store_id=${source.store_id}`)).events.at(-1);
+  assert.deepEqual(
+    [event.event_id, event.event_type, event.source_agent_id, event.payload.inbound.signed_by, event.payload.body.data],
+    [receipts[0].event_id, `${name}.order.paid`, source.agent_id, "node", data],
+  );
+}
+
+const binary = cloudEvent(HTTP.binary, "/a")(secret);
+assert.ok((await post("cloudevents", binary, 200)).is_duplicate, "the mode does not identify an event");
+await post("unknown", binary, 401);
+await post("cloudevents", { ...binary, headers: { ...binary.headers, "ce-specversion": "0.3" } }, 400);
+await post("cloudevents", { ...binary, body: " ".repeat(2 ** 20 + 1) }, 413);

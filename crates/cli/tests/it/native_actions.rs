@@ -1,0 +1,106 @@
+//! Native actions in triggers and as agents' tools: their results, and the limits that stop them.
+
+use std::sync::Arc;
+
+use bowline_causation::names::JOURNAL_STORE;
+use serde_json::{Value, json};
+
+use crate::agents_node::Team;
+use crate::shop::{COUNTER, Shop};
+use crate::site::{TestSite, until};
+
+impl Shop {
+    async fn on(&self, event_type: &str, action_type: &str, config: Value) {
+        let trigger = json!({
+            "name": event_type, "registry": "line", "conditions": [{ "condition_type": "event_type_equals", "value": event_type }],
+            "actions": [{ "action_type": action_type, "config": config }],
+        });
+        let response = self.api().post("/api/v1/triggers", trigger.to_string()).await;
+        assert_eq!(response.status, 201, "{}", response.text);
+    }
+
+    /// Appends an event, checks the dead letter in which its story ends, and returns the number of steps.
+    async fn dead_end(&self, event_type: &str, payload: Value, expected: &str) -> usize {
+        let (id, mut error) = (self.append(event_type, payload).await, None);
+        until(async || {
+            let steps = self.steps(&id).await;
+            error = steps
+                .iter()
+                .map(|step| &step["deliveries"][0])
+                .find(|job| job["state"] == "dead")
+                .map(|job| job["error"].to_string());
+            error.is_some()
+        })
+        .await;
+        assert!(error.as_ref().unwrap().contains(expected), "{error:?}");
+        self.steps(&id).await.len()
+    }
+}
+
+fn event(event_type: &str) -> Value {
+    json!({ "event_type": event_type, "entity_type": "ball", "entity_id": "{{ number }}", "payload": { "number": "{{ number + 1 }}" } })
+}
+
+pub(crate) async fn loops_invalid_events_and_overspending_become_dead_letters(site: Arc<TestSite>) {
+    // The deployment counts 50 million, and a call 5 million.
+    let mut shop = Shop::open(&site, "accounts: {daily_spend_max: 61000000}").await;
+    shop.on("ping", "append_event", event("pong")).await;
+    shop.on("pong", "append_event", event("ping")).await;
+    let cycle =
+        "LOOP_DETECTED: stopped a loop after 4 rounds: trigger `ping` -> trigger `pong` -> trigger `ping`";
+    assert_eq!(shop.dead_end("ping", json!({ "number": 1 }), cycle).await, 9);
+    assert_eq!(shop.dead_end("ping", json!({}), "no field `number`").await, 1);
+    let mut forged = event("contract.called");
+    (forged["store_id"], forged["record_outcome"]) = (json!(JOURNAL_STORE), json!(true));
+    shop.on("forge", "append_event", forged).await;
+    assert_eq!(shop.dead_end("forge", json!({ "number": 1 }), "only the node itself").await, 2);
+
+    shop.on(
+        "call",
+        "call_contract",
+        json!({ "contract": COUNTER, "entry": "{{ entry }}", "args": { "amount": 2 } }),
+    )
+    .await;
+    assert_eq!(shop.dead_end("call", json!({ "entry": "absent" }), "ACTION_REJECTED: transaction").await, 3);
+    shop.until_step(&shop.append("call", json!({ "entry": "increment" })).await, "contract.called").await;
+    shop.node.kill();
+    site.leases_run_out().await;
+    shop.node = shop.node.again().await;
+    assert_eq!(shop.dead_end("call", json!({ "entry": "increment" }), "SPENDING_LIMIT").await, 1);
+    let account = shop.run(&["chain", "organization-account", "--output", "json"]).await.json(0);
+    assert_eq!((shop.counter().await, &account["data"]["spent_today"]), (2, &json!(60_000_000)));
+}
+
+pub(crate) async fn agents_receive_events_and_act_within_their_grants(site: Arc<TestSite>) {
+    let shop = Shop::open(&site, "").await;
+    let team = Team { api: shop.api() };
+    let actions = json!({
+        "note": { "action": "append_event", "arguments": { "event_type": "noted", "entity_type": "note", "entity_id": "1" } },
+        "ask": { "action": "start_approval", "arguments": { "workflow": "purchase" } },
+        "pass": { "action": "send_to_agent" },
+    });
+    let triggers = async || shop.api().get("/api/v1/triggers").await.json()["data"].as_array().unwrap().len();
+    for (events, expected) in [(json!(["other"]), 4), (json!([]), 3), (json!(["task.*"]), 4)] {
+        let manifest = json!({ "actions": actions, "events": events, "scaling": { "instances": 2 } });
+        team.deploy("tool-caller", "clerk", json!({ "manifest": manifest })).await;
+        assert_eq!(triggers().await, expected);
+    }
+    for (tool, arguments, effect) in [
+        ("note", json!({ "payload": { "text": "x" } }), "noted"),
+        ("ask", json!({ "title": "More paper" }), "approval.started"),
+        ("pass", json!({ "agent": "buyer", "content": { "tool": "purchase" } }), "contract.called"),
+    ] {
+        let id = shop.append("task.created", json!({ "tool": tool, "arguments": arguments })).await;
+        let effect = shop.until_step(&id, effect).await;
+        assert_eq!(shop.steps(&effect).await[0]["event_id"], id);
+        shop.run(&["prove", &effect]).await.must(0);
+    }
+    let rejected = team.ask("clerk", &json!({ "tool": "note", "arguments": { "event_type": "paid" } })).await;
+    assert_eq!(rejected["content"]["problem"], "the manifest fixes the argument `event_type`", "{rejected}");
+    let uncaused = team.ask("clerk", &json!({ "tool": "note" })).await;
+    let steps = shop.steps(uncaused["content"]["event_id"].as_str().unwrap()).await;
+    assert_eq!(steps[0]["summary"], "The agent `clerk` appended `noted` for note 1");
+
+    assert!(shop.api().ask("DELETE", "/api/v1/agents/clerk", "").await.status < 300);
+    until(async || triggers().await == 3).await;
+}

@@ -1,0 +1,169 @@
+//! The purchase story: exactly once across crashes, found by any of its IDs, and proven by one file.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::agents_node::Team;
+use crate::shop::Shop;
+use crate::site::{TestSite, soak_secs, until};
+
+const REJECTED: [&str; 4] = ["order.created", "approval.started", "approval.transition", "approval.rejected"];
+const APPROVED: [&str; 9] = [
+    "order.created",
+    "approval.started",
+    "approval.transition",
+    "approval.approved",
+    "agent.message_issued",
+    "contract.signed",
+    "contract.called",
+    "delivery.succeeded",
+    "ContractEvent",
+];
+
+/// A soak runs 1,000 stories.
+pub(crate) async fn stories_happen_exactly_once_across_kills(site: Arc<TestSite>) {
+    let (rounds, orders_per_round) = if soak_secs().is_some() { (40, 25) } else { (4, 6) };
+    let mut shop = Shop::open(&site, "").await;
+    let (mut orders, mut decided) = (Vec::<String>::new(), 0);
+    for round in 0..=rounds {
+        let started = orders.len();
+        for _ in 0..if round < rounds { orders_per_round } else { 0 } {
+            orders.push(shop.order().await);
+        }
+        while decided < started {
+            shop.decide(&shop.until_step(&orders[decided], "approval.started").await, decided % 3 != 2).await;
+            decided += 1;
+        }
+        // The delay spreads the kills over the stages that follow a decision.
+        tokio::time::sleep(Duration::from_millis(round * 137 % 700)).await;
+        shop.node.kill();
+        site.leases_run_out().await;
+        shop.node = shop.node.again().await;
+    }
+    for (number, order) in orders.iter().enumerate() {
+        let (last, expected) =
+            if number % 3 == 2 { (REJECTED[3], &REJECTED[..]) } else { (APPROVED[7], &APPROVED[..]) };
+        shop.until_step(order, last).await;
+        let steps = bowline_stories::verify(&shop.bundle(order).await, None).unwrap().steps;
+        let mut types: Vec<_> = steps.iter().map(|step| step.envelope.event_type.as_str()).collect();
+        // A transaction whose nonce was taken during a crash is signed again.
+        types.dedup_by(|a, b| a == b && *a == "contract.signed");
+        assert_eq!(types, expected);
+        for call in steps.iter().filter(|step| step.envelope.event_type == "contract.called") {
+            bowline_chain::verify_call(call.envelope.payload.text()).unwrap();
+        }
+    }
+    let approved = orders.len() - orders.len() / 3;
+    let webhooks: BTreeSet<_> =
+        shop.receiver.received().iter().map(|hook| hook.json()["transaction"].to_string()).collect();
+    assert_eq!((shop.counter().await, webhooks.len()), (approved, approved));
+}
+
+/// The JSON pointers of all scalars.
+fn leaves(value: &Value, pointer: String) -> Vec<String> {
+    match value {
+        Value::Object(members) => {
+            members.iter().flat_map(|(name, member)| leaves(member, format!("{pointer}/{name}"))).collect()
+        }
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .flat_map(|(index, item)| leaves(item, format!("{pointer}/{index}")))
+            .collect(),
+        _ => vec![pointer],
+    }
+}
+
+fn assert_every_alteration_is_named(genuine: &Value) {
+    let error = |bundle: &Value| {
+        bowline_stories::verify(&bundle.to_string(), None)
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default()
+    };
+    assert_eq!(error(genuine), "");
+    for (position, event_type) in APPROVED.iter().enumerate() {
+        let named = format!("step {} ({event_type} ", position + 1);
+        let [mut removed, mut moved] = [genuine.clone(), genuine.clone()];
+        removed["events"].as_array_mut().unwrap().remove(position);
+        assert!(error(&removed).contains(&named), "{}", error(&removed));
+        removed["manifest"]["steps"].as_array_mut().unwrap().remove(position);
+        assert!(error(&removed).contains("manifest"), "{}", error(&removed));
+        moved["events"].as_array_mut().unwrap()[position..].rotate_left(1);
+        assert!(moved == *genuine || error(&moved).contains(&named), "{}", error(&moved));
+    }
+    for pointer in leaves(genuine, String::new()) {
+        let mut changed = genuine.clone();
+        let leaf = changed.pointer_mut(&pointer).unwrap();
+        *leaf = match &*leaf {
+            Value::String(text) => {
+                json!(format!("{}{}", &text[..text.len().saturating_sub(1)], u8::from(text.ends_with('0'))))
+            }
+            other => json!(other.as_u64().map_or(7, |number| number + 1)),
+        };
+        assert_ne!(error(&changed), "", "{pointer}");
+    }
+}
+
+pub(crate) async fn a_story_is_found_by_any_id_and_proven(site: Arc<TestSite>) {
+    let shop = Shop::open(&site, "").await;
+    let order = shop.order().await;
+    shop.decide(&shop.until_step(&order, "approval.started").await, true).await;
+    shop.until_step(&order, "delivery.succeeded").await;
+    let (steps, called) = (shop.steps(&order).await, shop.receiver.received()[0].json());
+    let stranger = Team::on(&shop.node).administrator().await;
+    for id in steps.iter().map(|step| &step["event_id"]).chain([&called["transaction"]]) {
+        let id = id.as_str().unwrap();
+        let explained = shop.run(&["explain", id, "--output", "json"]).await.json(0);
+        assert_eq!(explained["story"]["steps"][0]["event_id"], order, "{id}: {explained}");
+        // The contract's event is public, but its causes are not.
+        let seen = stranger.post(&format!("/api/v1/stories/{id}/bundle"), "{}").await;
+        assert_eq!(seen.status, if steps[8]["event_id"] == id { 200 } else { 404 });
+        assert!(!seen.text.contains(&shop.author.stream.tenant_id.to_string()));
+    }
+
+    // Redelivering every job by hand repeats only the webhook.
+    let deliveries = async || -> Vec<Value> {
+        shop.steps(&order)
+            .await
+            .iter()
+            .flat_map(|step| step["deliveries"].as_array().unwrap().clone())
+            .collect()
+    };
+    let settled =
+        async || until(async || deliveries().await.iter().all(|job| job["state"] == "succeeded")).await;
+    settled().await;
+    for job in deliveries().await {
+        shop.run(&["deliveries", "retry", job["id"].as_str().unwrap()]).await.must(0);
+    }
+    settled().await;
+    assert_eq!((shop.steps(&order).await.len(), shop.counter().await, shop.receiver.count()), (9, 1, 2));
+
+    shop.run(&["prove", &order, "--out", "story.json"]).await.must(0);
+    let genuine: Value = serde_json::from_slice(&std::fs::read(site.path("story.json")).unwrap()).unwrap();
+    site.write("saved.json", format!("\u{feff}{genuine:#}\n").replace('\n', "\r\n"));
+    let report = shop.run(&["verify", "bundle", "saved.json"]).await;
+    assert!(report.must(0).stdout.contains("A decision for `Approved` was signed by API key"), "{report:?}");
+    shop.run(&["verify", "bundle", "saved.json", "--sequencer-key", &shop.author.key.public().to_string()])
+        .await
+        .must(1);
+    assert_every_alteration_is_named(&genuine);
+    for (member, value) in
+        [("height", json!(0)), ("error", json!("failed")), ("transaction", json!("00".repeat(32)))]
+    {
+        let mut payload = genuine["events"][6]["event"]["payload"].clone();
+        payload[member] = value;
+        assert!(bowline_chain::verify_call(&payload.to_string()).is_err(), "{member}");
+    }
+
+    // A client can neither claim a cause in a payload nor borrow one through its conversation.
+    let caused_by = &genuine["events"][5]["event"]["payload"]["caused_by"];
+    assert_eq!(shop.steps(&shop.append("claim", json!({ "caused_by": caused_by })).await).await.len(), 1);
+    let cause: bowline_causation::EventRef = serde_json::from_value(caused_by.clone()).unwrap();
+    let message =
+        json!({ "to": "buyer", "performative": "request", "conversation_id": cause.conversation_id() });
+    assert!(shop.api().post("/api/v1/messages", message.to_string()).await.text.contains("cannot join"));
+}

@@ -1,0 +1,82 @@
+//! Actions that the node performs itself. This file renders their arguments; the registered handlers do the rest.
+//!
+//! A template that names a missing field fails the delivery, because nobody reads the result before it takes effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_causation::ActionKind;
+use serde_json::{Map, Value};
+
+use crate::actions::{AttemptInput, JsonTemplate, Renderer, SettingsReader};
+use crate::outcome::{Failure, FailureCode};
+use crate::{FieldProblem, TemplateNames};
+
+const TEXT_BYTES_MAX: usize = 2_048;
+
+#[derive(Debug)]
+pub(crate) struct NativeAction {
+    pub(crate) kind: ActionKind,
+    /// The action with its first argument, such as `call_contract acc://shop.acme`.
+    pub(crate) destination: String,
+    arguments: Arc<JsonTemplate>,
+}
+
+impl NativeAction {
+    pub(crate) const TIME_MAX: Duration = Duration::from_secs(30);
+
+    pub(crate) fn parse(
+        kind: ActionKind,
+        config: &Map<String, Value>,
+        names: TemplateNames<'_>,
+    ) -> Result<Self, Vec<FieldProblem>> {
+        let mut reader = SettingsReader::new(config, &[kind.arguments(), vec!["max_attempts"]].concat());
+        reader.number("max_attempts", (1, 20), 1);
+        let required: Vec<_> =
+            kind.required().iter().filter_map(|name| reader.required(name, TEXT_BYTES_MAX)).collect();
+        let mut members = Vec::new();
+        for name in kind.arguments() {
+            let Some(source) = reader.get(name) else { continue };
+            let template = reader.json_template(name, source, names);
+            if !matches!(template, Some(JsonTemplate::Text(_)))
+                && let Some(problem) = kind.argument_problem(name, source)
+            {
+                reader.refuse(name, problem);
+            }
+            members.extend(template.map(|template| (name.to_owned(), template)));
+        }
+        let destination = format!("{} {:.200}", kind.as_str(), required.first().unwrap_or(&""));
+        reader.finish(Some(Self { kind, destination, arguments: Arc::new(JsonTemplate::Object(members)) }))
+    }
+
+    pub(crate) async fn arguments(
+        &self,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<Value, Failure> {
+        let (kind, template, source) = (self.kind, Arc::clone(&self.arguments), Arc::clone(&input.source));
+        if source.tree_bytes > bowline_types::JSON_TREE_BYTES_MAX {
+            return Err(Failure::of_event(
+                FailureCode::TemplateFailed,
+                "the event is too large for a native action",
+            ));
+        }
+        let rendered = renderer.render(input, move |rendering| {
+            rendering.require_fields();
+            let arguments = template.render(rendering);
+            let mut arguments = arguments
+                .map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+            for name in kind.required() {
+                // As in `entity_id: "{{ order_number }}"`.
+                if arguments[name].is_number() {
+                    arguments[name] = arguments[name].to_string().into();
+                }
+            }
+            if kind == ActionKind::SendToAgent && arguments.get("content").is_none() {
+                arguments["content"] = source.members()?.into_iter().collect();
+            }
+            Ok(arguments)
+        });
+        rendered.await
+    }
+}

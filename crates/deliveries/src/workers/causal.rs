@@ -1,0 +1,125 @@
+//! Attempts that derive events: native actions, and deliveries whose outcome is recorded.
+//!
+//! The cause is traced first, so a loop stops before anything is sent. The outcome is appended before the job's end is
+//! written: a crash in between repeats the attempt, and the event's ID makes the second append a no-op.
+
+use bowline_causation::{ActionError, ActionRequest, Automation, Initiator, NewEvent, names};
+use bowline_types::EventId;
+use serde_json::{Value, json};
+
+use crate::actions::{Action, AttemptInput};
+use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer};
+use crate::service::DeliveryContext;
+use crate::tables::JobRecord;
+
+pub(super) struct CausalAttempt<'a> {
+    pub(super) context: &'a DeliveryContext,
+    pub(super) action: &'a Action,
+    pub(super) record: &'a JobRecord,
+    pub(super) owner_name: &'a str,
+}
+
+/// Why this process must leave an action's jobs to other workers.
+pub(super) fn unavailable(context: &DeliveryContext, action: &Action) -> Option<Failure> {
+    let kind = action.kind.native()?.kind;
+    let is_supported = context.automation.get().is_some_and(|automation| automation.supports(kind));
+    (!is_supported).then(|| {
+        Failure::of_action(
+            FailureCode::ActionUnavailable,
+            format!("{}, and also the worker role", kind.unsupported()),
+        )
+    })
+}
+
+impl CausalAttempt<'_> {
+    /// Makes the attempt. One that derives no event is an ordinary delivery.
+    pub(super) async fn run(self, input: &AttemptInput) -> Outcome {
+        if self.action.kind.native().is_none() && !self.action.records_outcome {
+            return self.context.actions.deliver(self.action, input).await;
+        }
+        Box::pin(self.derive(input)).await.unwrap_or_else(Outcome::from)
+    }
+
+    async fn derive(&self, input: &AttemptInput) -> Result<Outcome, ActionError> {
+        let (actions, job) = (&self.context.actions, &self.record.job);
+        let automation = self.context.automation.get();
+        let automation = automation
+            .ok_or_else(|| ActionError::Rejected("these workers cannot append events".to_owned()))?;
+        let via = Initiator {
+            kind: job.owner.kind.to_string(),
+            id: job.owner.id,
+            name: self.owner_name.to_owned(),
+        };
+        let provenance =
+            automation.journal().trace(job.tenant_id, Some((job.stream, job.event_id)), via).await?;
+        let mut request = ActionRequest {
+            tenant_id: job.tenant_id,
+            key: EventId::new(job.job_id),
+            provenance,
+            arguments: Value::Null,
+        };
+        let outcome = match self.action.kind.native() {
+            None => actions.deliver(self.action, input).await,
+            Some(native) => match native.arguments(&actions.renderer, input).await {
+                Err(failure) => Outcome::Failed(failure),
+                Ok(arguments) => {
+                    request.arguments = arguments;
+                    let result = automation.perform(native.kind, &request).await;
+                    result.map_or_else(Outcome::from, |result| {
+                        Outcome::Delivered(ReceiverAnswer::text(&result.to_string()))
+                    })
+                }
+            },
+        };
+        if self.action.records_outcome {
+            let recorded = self.record_outcome(automation, &request, &outcome).await;
+            recorded.map_err(|error| {
+                ActionError::Interrupted(format!(
+                    "the attempt was made, but its outcome cannot be recorded: {error}"
+                ))
+            })?;
+        }
+        Ok(outcome)
+    }
+
+    /// The event has no URL path, response or error text, since those may contain secrets and events are permanent.
+    async fn record_outcome(
+        &self,
+        automation: &Automation,
+        request: &ActionRequest,
+        outcome: &Outcome,
+    ) -> Result<(), ActionError> {
+        let JobRecord { job, attempts, attempts_before, .. } = self.record;
+        let attempts_max = self.action.attempts_max.unwrap_or(self.context.config.attempts());
+        let is_last = attempts.saturating_sub(*attempts_before) >= attempts_max;
+        let (event_type, response, code) = match outcome {
+            Outcome::Delivered(response) => (names::DELIVERY_SUCCEEDED, response, None),
+            Outcome::Failed(failure) if is_last || !matches!(failure.fault, Fault::Passing { .. }) => {
+                (names::DELIVERY_FAILED, &failure.answered, Some(failure.code.as_str()))
+            }
+            Outcome::Failed(_) | Outcome::RateLimited(_) => return Ok(()),
+        };
+        let payload = json!({
+            "delivery_id": job.job_id, "action_type": job.action_type, "destination": self.action.destination,
+            "attempt": attempts, "http_status": response.http_status, "code": code,
+        });
+        // A native action's result has the job's own ID.
+        let has_job_id = code.is_none() && self.action.kind.native().is_none();
+        let event_id = if has_job_id { request.key } else { request.derived_id(event_type) };
+        let event =
+            NewEvent::entry((job.tenant_id, event_id), event_type, &request.provenance.caused_by, payload);
+        automation.journal().append(event).await.map(drop)
+    }
+}
+
+impl From<ActionError> for Outcome {
+    fn from(error: ActionError) -> Self {
+        Self::Failed(match error {
+            ActionError::Pending(wait) => return Self::RateLimited(wait),
+            ActionError::Interrupted(problem) => Failure::passing(FailureCode::ActionInterrupted, problem),
+            ActionError::Rejected(problem) => Failure::of_event(FailureCode::ActionRejected, problem),
+            ActionError::Loop(problem) => Failure::of_event(FailureCode::LoopDetected, problem),
+            ActionError::SpendingLimit(problem) => Failure::of_event(FailureCode::SpendingLimit, problem),
+        })
+    }
+}

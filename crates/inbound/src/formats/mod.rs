@@ -1,0 +1,125 @@
+//! The wire formats of senders: how a request is authenticated, and which message it carries.
+//!
+//! Pure functions without dependencies on the node, so that the fuzz target can compile this folder alone. A JSON body is kept as it was
+//! written and never becomes a tree of values.
+
+mod cloudevents;
+mod signatures;
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
+
+pub(crate) use self::signatures::hmac;
+
+/// A sender's convention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    CloudEvents,
+    StandardWebhooks,
+    GitHub,
+    Stripe,
+}
+
+/// An HTTP request.
+pub(crate) struct Request<'r> {
+    /// By lowercase name.
+    pub(crate) headers: BTreeMap<&'r str, &'r str>,
+    pub(crate) body: &'r [u8],
+}
+
+/// What a request says.
+#[derive(Debug)]
+pub(crate) struct Message {
+    /// The sender's ID for it.
+    pub(crate) id: String,
+    /// Equal for all deliveries of one message, and made only of authenticated data.
+    pub(crate) deduplication_key: String,
+    pub(crate) event_type: String,
+    /// What it is about, if the format says so.
+    pub(crate) subject: Option<String>,
+    /// A JSON object.
+    pub(crate) body: String,
+}
+
+impl Format {
+    pub(crate) const ALL: [Self; 4] = [Self::CloudEvents, Self::StandardWebhooks, Self::GitHub, Self::Stripe];
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|format| format.as_str() == name)
+    }
+
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::CloudEvents => "cloudevents",
+            Self::StandardWebhooks => "standard_webhooks",
+            Self::GitHub => "github",
+            Self::Stripe => "stripe",
+        }
+    }
+
+    /// The message of an authenticated request, or what is wrong with it.
+    pub(crate) fn message(self, request: &Request<'_>) -> Result<Message, String> {
+        let body = match self {
+            Self::CloudEvents if !cloudevents::is_structured(request)? => {
+                cloudevents::to_structured(request)?
+            }
+            _ => str::from_utf8(request.body).map_err(|_| "the body is not UTF-8")?.to_owned(),
+        };
+        let object = Object::parse(&body)?;
+        let member =
+            |name: &str| object.text(name).ok_or_else(|| format!("`{name}` must be a non-empty string"));
+        let header = |name: &str| {
+            request.header(name).map(str::to_owned).ok_or_else(|| format!("the header {name} is missing"))
+        };
+        let (id, deduplication_key, event_type, subject) = match self {
+            Self::CloudEvents => {
+                if member("specversion")? != "1.0" {
+                    return Err("`specversion` must be 1.0".to_owned());
+                }
+                let (source, id) = (member("source")?, member("id")?);
+                let key = format!("{}:{source}{id}", source.len());
+                (id, key, member("type")?, object.text("subject"))
+            }
+            Self::StandardWebhooks => {
+                let id = header("webhook-id")?;
+                (id.clone(), id, object.text("type").unwrap_or_else(|| "received".to_owned()), None)
+            }
+            Self::GitHub => {
+                let action = object.text("action").map(|action| format!(".{action}")).unwrap_or_default();
+                // GitHub signs only the body, so a replay could carry any delivery ID.
+                let key = hex::encode(Sha256::digest(request.body));
+                (header("x-github-delivery")?, key, header("x-github-event")? + &action, None)
+            }
+            Self::Stripe => {
+                let subject = object.child("data").and_then(|data| data.child("object")?.text("id"));
+                (member("id")?, member("id")?, member("type")?, subject)
+            }
+        };
+        Ok(Message { id, deduplication_key, event_type, subject, body })
+    }
+}
+
+impl Request<'_> {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).copied().filter(|value| !value.is_empty())
+    }
+}
+
+/// One level of a JSON object.
+struct Object<'t>(BTreeMap<String, &'t RawValue>);
+
+impl<'t> Object<'t> {
+    fn parse(text: &'t str) -> Result<Self, String> {
+        serde_json::from_str(text).map(Self).map_err(|_| "the body must be a JSON object".to_owned())
+    }
+
+    fn child(&self, name: &str) -> Option<Self> {
+        Self::parse(self.0.get(name).copied()?.get()).ok()
+    }
+
+    fn text(&self, name: &str) -> Option<String> {
+        serde_json::from_str::<String>(self.0.get(name)?.get()).ok().filter(|text| !text.is_empty())
+    }
+}

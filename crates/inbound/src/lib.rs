@@ -1,0 +1,17 @@
+//! Inbound events: CloudEvents and signed webhooks from systems that cannot sign envelopes.
+//!
+//! An organization names a source and shares a secret with its sender. The node authenticates each request, signs it with the source's
+//! key and appends it through the line's intake. The event's ID derives from the message's ID, so the line itself deduplicates.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
+mod formats;
+mod part;
+mod routes;
+mod source;
+mod tables;
+
+pub use part::InboundPart;

@@ -1,0 +1,80 @@
+//! Inbound events as a part of the node: one table and its routes.
+//!
+//! It has no settings or key file of its own, and uses the key that seals the secrets of trigger actions.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bowline_http::openapi::Fragment;
+use bowline_part::{Built, Dependencies, Part, PartError};
+use bowline_store::Migration;
+use bowline_types::Secret;
+
+use crate::routes::{InboundRoutes, routes};
+use crate::source::NodeKey;
+use crate::tables;
+
+const NAME: &str = "inbound";
+
+/// Deliveries declare this file, so backups include it.
+const KEY_FILE: &str = "secrets.key";
+
+/// Inbound sources and their endpoint.
+#[derive(Debug)]
+pub struct InboundPart {
+    secrets_key: Option<Secret>,
+}
+
+impl InboundPart {
+    /// Takes the setting `triggers.secrets_key`.
+    pub fn new(secrets_key: Option<Secret>) -> Self {
+        Self { secrets_key }
+    }
+}
+
+#[async_trait]
+impl Part for InboundPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn migrations(&self) -> &'static [Migration] {
+        tables::MIGRATIONS
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        Some(
+            Fragment::embedded(NAME, include_str!("../openapi.json"))
+                .tagged(NAME, "CloudEvents and signed webhooks from other systems."),
+        )
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        if !dependencies.runs_here {
+            return Ok(Built::default());
+        }
+        let key = self.secrets_key.clone().map_or_else(|| dependencies.keys.key(KEY_FILE), Ok)?;
+        let key = parse_key(key.reveal().trim()).ok_or_else(|| {
+            PartError::Setting("triggers.secrets_key must be 32 bytes in hex or base64".to_owned())
+        })?;
+        let state = InboundRoutes { line: dependencies.line.clone(), key: Arc::new(key) };
+        Ok(Built { routes: Some(Router::from(routes()).with_state(state)), ..Built::default() })
+    }
+}
+
+fn parse_key(text: &str) -> Option<NodeKey> {
+    let base64 =
+        || STANDARD_NO_PAD.decode(text.trim_end_matches('=').replace('-', "+").replace('_', "/")).ok();
+    hex::decode(text.trim_start_matches("0x")).ok().or_else(base64)?.try_into().ok().map(NodeKey)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+    }
+}

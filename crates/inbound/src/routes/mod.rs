@@ -1,0 +1,26 @@
+//! Inbound events over HTTP.
+//!
+//! Sources are managed with the node's credentials. Senders have only their source's secret.
+
+mod events;
+mod sources;
+
+use std::sync::Arc;
+
+use bowline_http::{Routes, routes};
+
+use crate::source::NodeKey;
+
+/// The state of these routes.
+#[derive(Clone)]
+pub(crate) struct InboundRoutes {
+    pub(crate) line: bowline_line::Handle,
+    pub(crate) key: Arc<NodeKey>,
+}
+
+pub(crate) fn routes() -> Routes<InboundRoutes> {
+    Routes::default()
+        .with(routes!(sources::list))
+        .with(routes!(sources::put, sources::delete))
+        .with(routes!(events::receive))
+}

@@ -1,0 +1,146 @@
+//! Creates, lists and deletes an organization's sources.
+//!
+//! A source lets a third party append events, so changes require the `admin` permission. No response contains a secret.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use bowline_http::{Action, ApiError, Data, JsonBody, List, Member, PathParams, data};
+use bowline_store::Permission;
+use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::InboundRoutes;
+use crate::formats::Format;
+use crate::source::{Source, agent_id};
+use crate::tables::{self, SOURCES_MAX};
+
+const NAME_BYTES_MAX: usize = 64;
+
+/// A source's definition.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct InboundSourceRequest {
+    /// `cloudevents`, `standard_webhooks`, `github` or `stripe`.
+    format: String,
+    /// The sender's signing secret, or the bearer token for `cloudevents`: 16 to 512 bytes.
+    #[schema(value_type = String)]
+    secret: Secret,
+    /// The store that receives the events. Defaults to the source's current store; a new source gets its own.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    store_id: Option<StoreId>,
+}
+
+/// A source of inbound events.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct InboundSource {
+    /// The name, which is also the prefix of its event types.
+    name: String,
+    /// The sender's format.
+    format: String,
+    /// The path on this node that the sender posts to.
+    path: String,
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// The store that receives the events.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The `source_agent_id` of its events.
+    #[schema(value_type = String, format = "uuid")]
+    agent_id: AgentId,
+}
+
+impl From<Source> for InboundSource {
+    fn from(source: Source) -> Self {
+        Self {
+            path: format!("/api/v1/inbound/{}/{}", source.stream.tenant_id, source.name),
+            organization_id: source.stream.tenant_id,
+            store_id: source.stream.store_id,
+            agent_id: source.agent_id(),
+            name: source.name,
+            format: source.format,
+        }
+    }
+}
+
+/// List an organization's inbound sources, ordered by name.
+#[utoipa::path(get, path = "/api/v1/inbound-sources", operation_id = "list_inbound_sources", tag = "inbound",
+    params(("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    responses((status = 200, description = "All sources", body = List<InboundSource>)))]
+pub(super) async fn list(
+    State(state): State<InboundRoutes>,
+    member: Member,
+) -> Result<Json<List<InboundSource>>, ApiError> {
+    let mut sources = tables::list(&state.line.store.engine(), member.one(Permission::Read)?, None).await?;
+    sources.retain(|source| member.principal.scope.includes_store(source.stream.store_id));
+    Ok(Json(List { data: sources.into_iter().map(InboundSource::from).collect() }))
+}
+
+/// Create or update an inbound source. An organization can have 100.
+#[utoipa::path(put, path = "/api/v1/inbound-sources/{name}", operation_id = "put_inbound_source", tag = "inbound",
+    params(("name" = String, Path, description = "1 to 64 letters, digits, `_` or `-`"),
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    request_body = InboundSourceRequest,
+    responses((status = 200, description = "The source", body = Data<InboundSource>)))]
+pub(super) async fn put(
+    State(state): State<InboundRoutes>,
+    member: Member,
+    PathParams(name): PathParams<String>,
+    JsonBody(request): JsonBody<InboundSourceRequest>,
+) -> Result<Json<Data<InboundSource>>, ApiError> {
+    let tenant_id = member.one(Permission::Admin)?;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        return Err(ApiError::field(
+            "name",
+            format!("must have 1 to {NAME_BYTES_MAX} letters, digits, `_` or `-`"),
+        ));
+    }
+    let format = Format::parse(&request.format).ok_or_else(|| {
+        ApiError::field("format", format!("must be one of {}", Format::ALL.map(Format::as_str).join(", ")))
+    })?;
+    let shared_key =
+        format.key(request.secret.reveal()).map_err(|problem| ApiError::field("secret", problem))?;
+    let (engine, agent_id) = (state.line.store.engine(), agent_id(tenant_id, &name));
+    let sealed_key = state
+        .key
+        .seal(agent_id, &shared_key)
+        .map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
+    let current = tables::list(&engine, tenant_id, Some(name.clone())).await?.pop();
+    let store_id = request.store_id.or(current.map(|source| source.stream.store_id));
+    let stream = StreamId::new(tenant_id, store_id.unwrap_or(StoreId::new(agent_id.uuid())));
+    let source = Source { stream, name, format: request.format, sealed_key };
+    if !tables::put(&engine, source.clone()).await? {
+        return Err(ApiError::field(
+            "name",
+            format!("the organization already has {SOURCES_MAX} sources; delete one first"),
+        ));
+    }
+    let action = Action { tenant_id, name: "inbound_source.set", subject: source.name.clone() };
+    member.principal.record(state.line.store.as_ref(), state.line.clock.now(), action).await;
+    Ok(data(source.into()))
+}
+
+/// Delete an inbound source. Its events remain.
+#[utoipa::path(delete, path = "/api/v1/inbound-sources/{name}", operation_id = "delete_inbound_source", tag = "inbound",
+    params(("name" = String, Path, description = "The source"),
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    responses((status = 204, description = "The source was deleted"), (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
+pub(super) async fn delete(
+    State(state): State<InboundRoutes>,
+    member: Member,
+    PathParams(name): PathParams<String>,
+) -> Result<StatusCode, ApiError> {
+    let tenant_id = member.one(Permission::Admin)?;
+    if !tables::delete(&state.line.store.engine(), tenant_id, name.clone()).await? {
+        return Err(ApiError::new(
+            Code::ResourceNotFound,
+            "the organization has no inbound source with that name",
+        ));
+    }
+    let action = Action { tenant_id, name: "inbound_source.deleted", subject: name };
+    member.principal.record(state.line.store.as_ref(), state.line.clock.now(), action).await;
+    Ok(StatusCode::NO_CONTENT)
+}

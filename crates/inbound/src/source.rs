@@ -1,0 +1,77 @@
+//! A source, its keys, and the event that a message becomes.
+//!
+//! The sender controls only the payload's `body` and the end of the event type. It cannot name a cause, an agent or another source.
+
+use bowline_runtime::{SealError, Sealer};
+use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp};
+use bowline_ves::{Draft, SecretKey};
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::formats::{Message, hmac};
+
+/// A stored source.
+#[derive(Debug, Clone)]
+pub(crate) struct Source {
+    pub(crate) stream: StreamId,
+    pub(crate) name: String,
+    pub(crate) format: String,
+    /// The key that is shared with the sender.
+    pub(crate) sealed_key: Vec<u8>,
+}
+
+/// The node's secrets key, which seals shared keys and derives signing keys.
+pub(crate) struct NodeKey(pub(crate) [u8; 32]);
+
+/// The agent that signs a source's events.
+pub(crate) fn agent_id(tenant_id: TenantId, name: &str) -> AgentId {
+    AgentId::new(Uuid::new_v5(&tenant_id.uuid(), format!("inbound/{name}").as_bytes()))
+}
+
+impl Source {
+    pub(crate) fn agent_id(&self) -> AgentId {
+        agent_id(self.stream.tenant_id, &self.name)
+    }
+
+    pub(crate) fn event_id(&self, message: &Message) -> EventId {
+        let name = format!("{}/{}", self.stream.store_id, message.deduplication_key);
+        EventId::new(Uuid::new_v5(&self.agent_id().uuid(), name.as_bytes()))
+    }
+
+    pub(crate) fn draft(&self, message: Message, agent_key_id: u32, now: Timestamp) -> Draft {
+        let event_id = self.event_id(&message);
+        let Message { id, event_type, subject, body, .. } = message;
+        let origin = json!({ "source": self.name, "format": self.format, "id": id, "signed_by": "node" });
+        Draft {
+            stream: self.stream,
+            event_id,
+            source_agent_id: self.agent_id(),
+            agent_key_id,
+            entity_type: "inbound".to_owned(),
+            entity_id: subject.unwrap_or(id),
+            event_type: format!("{}.{event_type}", self.name),
+            created_at: now.to_string(),
+            payload: format!(r#"{{"body":{body},"inbound":{origin}}}"#).into(),
+            command_id: None,
+            base_version: None,
+        }
+    }
+}
+
+impl NodeKey {
+    pub(crate) fn seal(&self, agent_id: AgentId, shared_key: &[u8]) -> Result<Vec<u8>, SealError> {
+        Sealer::new(&self.0).seal(shared_key, &context(agent_id))
+    }
+
+    /// The shared key and the signing key. The second depends on the first, so a new secret replaces a revoked signing key.
+    pub(crate) fn open(&self, source: &Source) -> Option<(impl AsRef<[u8]> + use<>, SecretKey)> {
+        let context = context(source.agent_id());
+        let shared_key = Sealer::new(&self.0).open(&source.sealed_key, &context).ok()?;
+        let seed = hmac(&self.0, &context, &shared_key)?;
+        Some((shared_key, SecretKey::from_seed(seed)))
+    }
+}
+
+fn context(agent_id: AgentId) -> Vec<u8> {
+    format!("inbound|{agent_id}|").into_bytes()
+}

@@ -1,0 +1,35 @@
+//! The table of sources, in native SQL on each engine.
+//!
+//! Nothing is cached, so a changed or deleted source takes effect at once in every process.
+
+mod postgres;
+mod sqlite;
+
+use bowline_store::{Engine, Migration, StoreError, migrations, reading, writing};
+use bowline_types::TenantId;
+
+use crate::source::Source;
+
+pub(crate) const MIGRATIONS: &[Migration] = migrations![77 "0077_inbound_sources_min_75"];
+
+/// The maximum number of sources per organization.
+pub(crate) const SOURCES_MAX: i64 = 100;
+
+/// A tenant's sources in order of name, or only the named one.
+pub(crate) async fn list(
+    engine: &Engine,
+    tenant_id: TenantId,
+    name: Option<String>,
+) -> Result<Vec<Source>, StoreError> {
+    reading!(engine, list(tenant_id, name.as_deref()))
+}
+
+/// Creates or replaces a source; `false` if the tenant has [`SOURCES_MAX`] others.
+pub(crate) async fn put(engine: &Engine, source: Source) -> Result<bool, StoreError> {
+    writing!(engine, put(&source))
+}
+
+/// Deletes a source; `false` if there was none.
+pub(crate) async fn delete(engine: &Engine, tenant_id: TenantId, name: String) -> Result<bool, StoreError> {
+    writing!(engine, delete(tenant_id, &name))
+}

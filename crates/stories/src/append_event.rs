@@ -1,0 +1,68 @@
+//! The `append_event` action.
+//!
+//! The event passes the same checks as a client's, including schemas and reserved stores. It has a signer of its own, so it
+//! cannot pass for a journal event.
+
+use async_trait::async_trait;
+use bowline_causation::{
+    ActionError, ActionHandler, ActionRequest, Journal, NewEvent, names, parse_arguments,
+};
+use bowline_types::{StoreId, StreamId};
+use futures_util::future::try_join;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+const NODE_STORES: [StoreId; 3] = [names::JOURNAL_STORE, names::APPROVALS_STORE, names::AGENTS_STORE];
+
+#[derive(Debug)]
+pub(crate) struct AppendEvent {
+    pub(crate) journal: Journal,
+    pub(crate) payload_bytes_max: usize,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Arguments {
+    event_type: String,
+    entity_type: String,
+    entity_id: String,
+    #[serde(default)]
+    payload: Map<String, Value>,
+    store_id: Option<StoreId>,
+}
+
+#[async_trait]
+impl ActionHandler for AppendEvent {
+    async fn perform(&self, request: &ActionRequest) -> Result<Value, ActionError> {
+        let Arguments { event_type, entity_type, entity_id, mut payload, store_id } =
+            parse_arguments(&request.arguments)?;
+        let ActionRequest { tenant_id, key, provenance, .. } = request;
+        if payload.insert("caused_by".to_owned(), json!(provenance.caused_by)).is_some() {
+            return Err(ActionError::Rejected(
+                "the payload must not have `caused_by`; the node adds it".to_owned(),
+            ));
+        }
+        let (payload, bytes_max) = (Value::Object(payload), self.payload_bytes_max);
+        if payload.to_string().len() > bytes_max {
+            return Err(ActionError::Rejected(format!("the payload exceeds {bytes_max} bytes")));
+        }
+        let origin = provenance
+            .origin
+            .filter(|origin| origin.tenant_id == *tenant_id && !NODE_STORES.contains(&origin.store_id));
+        let store_id = store_id.or(origin.map(|origin| origin.store_id)).unwrap_or(names::DERIVED_STORE);
+        let stream = StreamId::new(*tenant_id, store_id);
+        let new = NewEvent {
+            stream,
+            signer: names::DERIVED_SIGNER,
+            event_id: *key,
+            event_type,
+            entity: (entity_type, entity_id),
+            base_version: None,
+            payload,
+        };
+        // Concurrently, so that both can share a commit.
+        let pointer = self.journal.point_from(&provenance.caused_by, stream, *key);
+        let ((), event) = try_join(pointer, self.journal.append(new)).await?;
+        Ok(json!({ "event_id": key, "store_id": store_id, "sequence_number": event.receipt.sequence_number }))
+    }
+}

@@ -1,0 +1,22 @@
+//! Stories: an event with its causes and effects across subsystems, and the bundle that proves them offline.
+//!
+//! A story is read from the line on request; this crate stores nothing. It also performs `append_event`, the one native
+//! action that needs no other subsystem.
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
+mod append_event;
+mod bundle;
+mod part;
+mod prove;
+mod routes;
+mod story;
+mod summary;
+mod verify;
+
+pub use bundle::{Anchor, Bundle, Manifest, ManifestStep, ProvenEvent};
+pub use part::StoriesPart;
+pub use routes::{StoryDelivery, StoryStep, StoryView};
+pub use verify::{BundleError, UNPROVEN, VerifiedBundle, VerifiedStep, verify};

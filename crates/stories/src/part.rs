@@ -1,0 +1,63 @@
+//! Stories as a part of the node. It has routes and an action, but no tables or tasks.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_causation::{ActionKind, Automation, names};
+use bowline_http::openapi::Fragment;
+use bowline_part::{Built, Dependencies, Part, PartError, build_alone};
+use bowline_types::{Limits, StoreId};
+
+use crate::append_event::AppendEvent;
+use crate::routes::routes;
+
+const NAME: &str = "stories";
+
+/// The stories subsystem.
+#[derive(Debug)]
+pub struct StoriesPart {
+    payload_bytes_max: usize,
+}
+
+impl StoriesPart {
+    /// Appended events obey these limits.
+    pub fn new(limits: &Limits) -> Self {
+        Self { payload_bytes_max: limits.event_payload_bytes_max }
+    }
+}
+
+#[async_trait]
+impl Part for StoriesPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn reserved_stores(&self) -> &'static [StoreId] {
+        &[names::JOURNAL_STORE]
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        let about = "The causes and effects of an event, and proofs of them.";
+        Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged(NAME, about))
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        build_alone(self, dependencies).await
+    }
+
+    async fn build_with(&self, _: &Dependencies<'_>, automation: &Automation) -> Result<Built, PartError> {
+        let handler =
+            AppendEvent { journal: automation.journal().clone(), payload_bytes_max: self.payload_bytes_max };
+        automation.register(ActionKind::AppendEvent, Arc::new(handler));
+        Ok(Built { routes: Some(Router::from(routes()).with_state(automation.clone())), ..Built::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+    }
+}

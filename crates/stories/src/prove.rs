@@ -1,0 +1,123 @@
+//! Makes the bundle of a story.
+//!
+//! Events that no commitment covers are committed first if the caller may write. A bundle is verified before it is returned.
+
+use std::collections::BTreeSet;
+
+use bowline_http::ApiError;
+use bowline_line::{CommitError, CommitRange, Handle, ProofAnswer, ProveError, event_json};
+use bowline_store::{CommitmentOrigin, StoredEvent};
+use bowline_types::Code;
+use bowline_ves::{AgentPublicKey, Envelope};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::bundle::{Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
+use crate::story::{PAYLOAD_BYTES_MAX, STEPS_MAX, Story};
+
+/// Commitments that one request makes for an event, which may be far behind the last one.
+const COMMITS_MAX: usize = 16;
+
+/// Returns the bundle as JSON.
+pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Result<String, ApiError> {
+    if !story.is_complete {
+        let mib = PAYLOAD_BYTES_MAX >> 20;
+        return Err(ApiError::field(
+            "id",
+            format!("has a story of more than {STEPS_MAX} steps or {mib} MiB; prove a later step"),
+        ));
+    }
+    let keys = line.store.sequencer_keys().await?.into_iter();
+    let keys =
+        keys.map(|key| AgentPublicKey::from_bytes(&key.public_key).map(|public| (key.key_version, public)));
+    let mut manifest = Manifest {
+        tenant_id: story.tenant_id,
+        subject: story.subject,
+        created_at: line.clock.now(),
+        key_version: line.signer.key_version,
+        sequencer_keys: keys.collect::<Result<_, _>>().map_err(internal)?,
+        steps: Vec::new(),
+        commitments: Vec::new(),
+        anchors: Vec::new(),
+    };
+    let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
+    let (mut events, mut batches) = (Vec::new(), BTreeSet::new());
+    for (mut event, cause) in line.with_receipts(stored).await?.into_iter().zip(causes) {
+        let ProofAnswer { commitment, proof, .. } = inclusion_proof(line, &event, may_commit).await?;
+        let batch_id = commitment.batch_id;
+        if batches.insert(batch_id) {
+            manifest.commitments.push(to_raw_value(&commitment.to_json()).map_err(internal)?);
+            let record = line.store.commitment_covering(commitment.stream, commitment.sequence_start).await?;
+            let mark = record
+                .filter(|record| record.commitment.batch_id == batch_id)
+                .and_then(|record| record.anchor);
+            manifest.anchors.extend(mark.map(|mark| Anchor {
+                batch_id,
+                chain_id: mark.chain_id,
+                tx_hash: mark.tx_hash,
+                block_number: mark.block_number,
+            }));
+        }
+        manifest.steps.push(ManifestStep {
+            event_id: event.envelope.event_id,
+            event_type: event.envelope.event_type.clone(),
+            hash: event.signing_hash,
+            public_key: signer_key(line, &event.envelope).await?,
+            cause,
+        });
+        // No signature covers these.
+        (event.envelope.command_id, event.envelope.base_version) = (None, None);
+        let event = RawValue::from_string(event_json(&event, true)).map_err(internal)?;
+        events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
+    }
+    let manifest = to_raw_value(&manifest).map_err(internal)?;
+    let signature = line.signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
+    let text = serde_json::to_string(&Bundle { format: FORMAT.to_owned(), manifest, signature, events })
+        .map_err(internal)?;
+    bowline_runtime::compute(move || crate::verify(&text, None).map(|_| text))
+        .await
+        .map_err(internal)?
+        .map_err(internal)
+}
+
+async fn signer_key(line: &Handle, envelope: &Envelope) -> Result<AgentPublicKey, ApiError> {
+    let key = line
+        .store
+        .agent_key(envelope.stream.tenant_id, envelope.source_agent_id, envelope.agent_key_id)
+        .await?;
+    let key = key.ok_or_else(|| {
+        internal(format!("the key that signed event {} is not registered", envelope.event_id))
+    })?;
+    AgentPublicKey::from_bytes(&key.public_key).map_err(internal)
+}
+
+async fn inclusion_proof(
+    line: &Handle,
+    event: &StoredEvent,
+    may_commit: bool,
+) -> Result<ProofAnswer, ApiError> {
+    let Envelope { stream, event_id, .. } = event.envelope;
+    for _ in 0..COMMITS_MAX {
+        match line.commitments.prove(stream, event.receipt.sequence_number, None).await {
+            Ok(proof) => return Ok(proof),
+            Err(ProveError::NotCommitted(_)) if may_commit => {}
+            Err(ProveError::NotCommitted(_)) => {
+                let message = format!(
+                    "no commitment covers event {event_id}; making one requires the `write` permission"
+                );
+                return Err(ApiError::new(Code::NotCommitted, message));
+            }
+            Err(ProveError::Store(error)) => return Err(error.into()),
+            Err(error) => return Err(internal(error)),
+        }
+        match line.commitments.commit(stream, CommitRange::default(), CommitmentOrigin::Automatic).await {
+            Ok(_) | Err(CommitError::NothingToCommit { .. } | CommitError::Raced) => {}
+            Err(CommitError::Store(error)) => return Err(error.into()),
+            Err(error) => return Err(internal(error)),
+        }
+    }
+    Err(ApiError::new(Code::ServiceUnavailable, "the stream is being committed; try again"))
+}
+
+fn internal(problem: impl std::fmt::Display) -> ApiError {
+    ApiError::new(Code::InternalError, format!("cannot prove the story: {problem}"))
+}

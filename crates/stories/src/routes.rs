@@ -1,0 +1,149 @@
+//! Stories and bundles over HTTP.
+//!
+//! A story spans stores, so it needs a credential for the whole organization.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use bowline_causation::{Automation, DeliveryStatus};
+use bowline_http::{AnswerRoom, ApiError, Member, NoMembers, PathParams, Routes, routes};
+use bowline_store::Permission;
+use bowline_types::{EventId, StoreId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::story::{PAYLOAD_BYTES_MAX, Story};
+use crate::summary::Narrator;
+
+/// An event with its causes and effects.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Story)]
+#[non_exhaustive]
+pub struct StoryView {
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    pub tenant_id: TenantId,
+    /// The event that the requested ID refers to.
+    #[schema(value_type = String, format = "uuid")]
+    pub subject: EventId,
+    /// False if the effects were cut off at 500 steps or 16 MiB.
+    pub is_complete: bool,
+    /// The events, depth first, starting with the first cause.
+    pub steps: Vec<StoryStep>,
+}
+
+/// One event of a story.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct StoryStep {
+    /// The event's ID.
+    #[schema(value_type = String, format = "uuid")]
+    pub event_id: EventId,
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    pub tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    pub store_id: StoreId,
+    /// The event's number in its stream.
+    pub sequence_number: u64,
+    /// The event's type.
+    pub event_type: String,
+    /// The entity's type.
+    pub entity_type: String,
+    /// The entity's ID.
+    pub entity_id: String,
+    /// When the event was sequenced.
+    #[schema(value_type = String, format = "date-time")]
+    pub at: Timestamp,
+    /// The event that caused it; null for the first step.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub cause: Option<EventId>,
+    /// What happened, in one sentence.
+    pub summary: String,
+    /// Up to 100 of the event's delivery jobs. They are not signed.
+    pub deliveries: Vec<StoryDelivery>,
+}
+
+/// A delivery job of a story's event.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct StoryDelivery {
+    /// The delivery's ID.
+    #[schema(value_type = String, format = "uuid")]
+    pub id: uuid::Uuid,
+    /// The action's type.
+    pub action_type: String,
+    /// The delivery's state.
+    pub state: String,
+    /// The last error, unless it has succeeded.
+    pub error: Option<String>,
+}
+
+pub(crate) fn routes() -> Routes<Automation> {
+    Routes::default().with(routes!(get)).with(routes!(bundle))
+}
+
+/// Retrieve the causes and effects of an event, delivery, approval, message or transaction.
+#[utoipa::path(get, path = "/api/v1/stories/{id}", operation_id = "get_story", tag = "stories",
+    params(("id" = String, Path, description = "The ID of any step, or a transaction hash")), responses(
+    (status = 200, description = "The story", body = StoryView),
+    (status = 404, description = "`EVENT_NOT_FOUND`")))]
+async fn get(
+    State(automation): State<Automation>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<StoryView>, ApiError> {
+    let viewer = member.any(Permission::Read)?;
+    room.reserve(PAYLOAD_BYTES_MAX).await?;
+    let Story { tenant_id, subject, steps: events, is_complete } =
+        Box::pin(Story::find(&automation, viewer, &id)).await?;
+    let (mut steps, mut narrator) = (Vec::<StoryStep>::new(), Narrator::default());
+    for (event, cause) in events {
+        let envelope = event.envelope;
+        let jobs = match automation.deliveries() {
+            Some(index) => index.of_event(tenant_id, envelope.event_id).await?,
+            None => Vec::new(),
+        };
+        let deliveries = jobs.into_iter().map(|DeliveryStatus { id, action_type, state, error }| {
+            StoryDelivery { id, action_type, state: state.to_owned(), error }
+        });
+        steps.push(StoryStep {
+            summary: narrator.summarize(&envelope),
+            event_id: envelope.event_id,
+            tenant_id: envelope.stream.tenant_id,
+            store_id: envelope.stream.store_id,
+            sequence_number: event.receipt.sequence_number,
+            event_type: envelope.event_type,
+            entity_type: envelope.entity_type,
+            entity_id: envelope.entity_id,
+            at: event.receipt.sequenced_at,
+            cause: cause.map(|position| steps[position].event_id),
+            deliveries: deliveries.collect(),
+        });
+    }
+    Ok(Json(StoryView { tenant_id, subject, is_complete, steps }))
+}
+
+/// Create a story's proof bundle. With write permission, uncommitted events are committed first.
+#[utoipa::path(post, path = "/api/v1/stories/{id}/bundle", operation_id = "prove_story", tag = "stories",
+    params(("id" = String, Path, description = "The ID of any step, or a transaction hash")),
+    request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The bundle", body = crate::Bundle),
+    (status = 404, description = "`EVENT_NOT_FOUND`, or `NOT_COMMITTED` for a read-only credential")))]
+async fn bundle(
+    State(automation): State<Automation>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+    _: NoMembers,
+) -> Result<Response, ApiError> {
+    let viewer = member.any(Permission::Read)?;
+    room.reserve(PAYLOAD_BYTES_MAX).await?;
+    let story = Box::pin(Story::find(&automation, viewer, &id)).await?;
+    let may_commit = member.any(Permission::Write).is_ok();
+    let text = Box::pin(crate::prove::prove(automation.journal().line(), story, may_commit)).await?;
+    Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
+}

@@ -1,0 +1,90 @@
+//! Resolves an ID to an event, and collects that event's causes and effects.
+//!
+//! A story belongs to one organization and contains only its events and public ones. Other effects of the subject's causes
+//! are not part of it.
+
+use bowline_causation::{Automation, EventRef, Journal};
+use bowline_http::ApiError;
+use bowline_store::StoredEvent;
+use bowline_types::{Code, EventId, StreamId, TenantId, public_tenant};
+use bowline_ves::Hash;
+
+/// The limits at which a story's effects are cut off.
+pub(crate) const STEPS_MAX: usize = 500;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) struct Story {
+    pub(crate) tenant_id: TenantId,
+    pub(crate) subject: EventId,
+    /// Each event with the position of its cause, depth first.
+    pub(crate) steps: Vec<(StoredEvent, Option<usize>)>,
+    pub(crate) is_complete: bool,
+}
+
+impl Story {
+    /// The story of an ID within an organization, or within the one that it belongs to.
+    pub(crate) async fn find(
+        automation: &Automation,
+        viewer: Option<TenantId>,
+        id: &str,
+    ) -> Result<Self, ApiError> {
+        let journal = automation.journal();
+        if let Some((tenant_id, stream, event_id)) = resolve(automation, viewer, id).await?
+            && let Some(subject) = journal.line().store.event(stream, event_id).await?
+        {
+            return Self::around(journal, tenant_id, subject).await;
+        }
+        let message = "no event, delivery, approval, message or transaction of this organization has that ID";
+        Err(ApiError::new(Code::EventNotFound, message))
+    }
+
+    async fn around(journal: &Journal, tenant_id: TenantId, event: StoredEvent) -> Result<Self, ApiError> {
+        let subject = event.envelope.event_id;
+        let path = journal.path_to(tenant_id, event).await?.into_iter().enumerate();
+        let mut steps: Vec<_> = path.map(|(position, event)| (event, position.checked_sub(1))).collect();
+        let (mut unvisited, mut bytes, mut is_complete) = (Vec::from_iter(steps.pop()), 0, true);
+        while let Some((event, cause)) = unvisited.pop() {
+            if is_complete {
+                for effect in journal.effects(tenant_id, &event, STEPS_MAX).await?.into_iter().rev() {
+                    bytes += effect.envelope.payload.text().len();
+                    is_complete &=
+                        bytes <= PAYLOAD_BYTES_MAX && steps.len() + unvisited.len() + 1 < STEPS_MAX;
+                    unvisited.extend(is_complete.then_some((effect, Some(steps.len()))));
+                }
+            }
+            steps.push((event, cause));
+        }
+        Ok(Self { tenant_id, subject, steps, is_complete })
+    }
+}
+
+async fn resolve(
+    automation: &Automation,
+    viewer: Option<TenantId>,
+    id: &str,
+) -> Result<Option<(TenantId, StreamId, EventId)>, ApiError> {
+    let journal = automation.journal();
+    let event_id = match (Hash::parse_hex(id), EventRef::of_conversation(TenantId::NIL, id)) {
+        (Ok(transaction), _) => Journal::pointer_id(&transaction.to_string()),
+        (_, Some(first)) => first.event_id,
+        _ => id.parse().map_err(|_| ApiError::field("id", "must be a UUID or a transaction hash"))?,
+    };
+    let is_visible = |tenant_id: TenantId| viewer.is_none_or(|viewer| viewer == tenant_id);
+    let mut streams = journal.line().store.streams_of_event(event_id).await?;
+    streams.retain(|stream| is_visible(stream.tenant_id) || stream.tenant_id == public_tenant());
+    match (streams.as_slice(), Hash::parse_hex(id), automation.deliveries()) {
+        ([stream], Ok(transaction), _) => {
+            let event = journal.of_transaction(stream.tenant_id, transaction).await?;
+            Ok(event.map(|event| (stream.tenant_id, event.envelope.stream, event.envelope.event_id)))
+        }
+        ([stream], ..) => Ok(Some((viewer.unwrap_or(stream.tenant_id), *stream, event_id))),
+        ([], _, Some(deliveries)) => {
+            Ok(deliveries.event_of(event_id.uuid()).await?.filter(|(owner, ..)| is_visible(*owner)))
+        }
+        ([], ..) => Ok(None),
+        _ => Err(ApiError::field(
+            "id",
+            "is used in several streams; name the organization, or another step of the story",
+        )),
+    }
+}

@@ -1,0 +1,97 @@
+//! One sentence about an event, made only from its signed content.
+//!
+//! An event type has a special meaning only in the store that the node reserves for it, so a client's event never reads
+//! like an approval or a contract call.
+
+use bowline_causation::{CausedBy, names};
+use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value, public_tenant};
+use bowline_ves::Envelope;
+use serde_json::Value;
+
+/// Summarizes the events of a story in order, remembering the state names of the approvals that start in it.
+#[derive(Default)]
+pub(crate) struct Narrator {
+    states: std::collections::HashMap<String, Value>,
+}
+
+impl Narrator {
+    pub(crate) fn summarize(&mut self, envelope: &Envelope) -> String {
+        let Envelope { event_type, entity_type, entity_id, source_agent_id, stream, .. } = envelope;
+        let source = Some(envelope.payload.text())
+            .filter(|text| json_tree_bytes(text.as_bytes()) <= JSON_TREE_BYTES_MAX);
+        let payload = source.and_then(|text| json_value(text).ok()).unwrap_or_default();
+        let field = |pointer: &str| text(payload.pointer(pointer));
+        let via = CausedBy::of(envelope).and_then(|caused_by| caused_by.via);
+        let via = via.map_or_else(|| "node".to_owned(), |via| via.to_string());
+        let sentence = match (stream.store_id, event_type.as_str()) {
+            (names::JOURNAL_STORE, names::MESSAGE_ISSUED) => {
+                format!("The {via} issued a message to the agent `{}`", field("/agent"))
+            }
+            (names::JOURNAL_STORE, names::CONTRACT_SIGNED) => {
+                format!("The {via} requested transaction {}", field("/transaction"))
+            }
+            (names::JOURNAL_STORE, names::CONTRACT_CALLED | names::CONTRACT_FAILED) => {
+                let result = if event_type == names::CONTRACT_CALLED { "succeeded" } else { "failed" };
+                format!(
+                    "The call of `{}` on {} {result} in block {}",
+                    field("/entry"),
+                    field("/contract"),
+                    field("/height")
+                )
+            }
+            (names::JOURNAL_STORE, names::DELIVERY_SUCCEEDED) => {
+                format!("The {via} delivered it to {}", field("/destination"))
+            }
+            (names::JOURNAL_STORE, names::DELIVERY_FAILED) => {
+                format!("The {via} could not deliver it to {}: {}", field("/destination"), field("/code"))
+            }
+            (names::APPROVALS_STORE, _) if entity_type == names::APPROVAL_OUTCOME => {
+                format!(
+                    "The request `{}` ended: {}",
+                    field("/title"),
+                    event_type.trim_start_matches("approval.")
+                )
+            }
+            (names::APPROVALS_STORE, _) if entity_type == names::APPROVAL => {
+                self.approval_step(envelope, &payload)
+            }
+            (names::AGENTS_STORE, _) if entity_type == names::CONVERSATION => {
+                format!(
+                    "The conversation recorded message {} ({})",
+                    field("/message_id"),
+                    field("/performative")
+                )
+            }
+            (_, names::CONTRACT_EVENT) if stream.tenant_id == public_tenant() => {
+                format!("{entity_id} emitted `{}`", field("/event_type"))
+            }
+            _ if *source_agent_id == names::DERIVED_SIGNER => {
+                format!("The {via} appended `{event_type}` for {entity_type} {entity_id}")
+            }
+            _ => format!("Signer {source_agent_id} signed `{event_type}` for {entity_type} {entity_id}"),
+        };
+        // A line break in a title must not look like a further step.
+        sentence.replace(char::is_control, " ")
+    }
+
+    fn approval_step(&mut self, envelope: &Envelope, record: &Value) -> String {
+        let (actor, action) = (text(record.pointer("/actor/name")), &record["action"]);
+        if let Some(states) = action.pointer("/definition/states") {
+            self.states.insert(envelope.entity_id.clone(), states.clone());
+            let (title, workflow) = (text(action.get("title")), text(action.pointer("/definition/name")));
+            return format!("The request `{title}` was started in the workflow `{workflow}` by {actor}");
+        }
+        let mut states = self.states.get(&envelope.entity_id).and_then(Value::as_array).into_iter().flatten();
+        match states.find(|state| action["type"] == "transition" && state["id"] == action["toState"]) {
+            Some(state) => format!("A decision for `{}` was signed by {actor}", text(state.get("name"))),
+            None => format!("The step `{}` was signed by {actor}", envelope.event_type),
+        }
+    }
+}
+
+fn text(value: Option<&Value>) -> String {
+    value.map_or_else(
+        || "?".to_owned(),
+        |value| value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+    )
+}

@@ -1,0 +1,226 @@
+//! Verifies a proof bundle without a node or a network.
+//!
+//! It checks the manifest, and for each step the signature, receipt, inclusion proof and link to its cause. The rules of an
+//! approval's workflow and the receipts of transactions belong to their subsystems; callers check those on the result.
+
+use bowline_causation::{Link, names};
+use bowline_types::{Timestamp, public_tenant};
+use bowline_ves::{
+    AgentPublicKey, Commitment, Envelope, InclusionProof, NewerFormat, Payload, Receipt, check_hashes,
+    check_signature, event_signing_hash, leaf_hash,
+};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::bundle::{Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
+use crate::summary::Narrator;
+
+/// What a valid bundle does not prove.
+pub const UNPROVEN: &str = "who owns the keys, that nothing else happened, that a trigger or agent decided correctly, \
+    what a receiver did, and that anchors are on their chains";
+
+/// A bundle that passed [`verify`].
+#[derive(Debug, Clone)]
+pub struct VerifiedBundle {
+    /// The manifest.
+    pub manifest: Manifest,
+    /// The key that signed it.
+    pub sequencer_key: AgentPublicKey,
+    /// The steps, in the order of the manifest.
+    pub steps: Vec<VerifiedStep>,
+}
+
+/// A verified event.
+#[derive(Debug, Clone)]
+pub struct VerifiedStep {
+    /// The event.
+    pub envelope: Envelope,
+    /// When it was sequenced.
+    pub at: Timestamp,
+    /// What happened, in one sentence.
+    pub summary: String,
+    /// Its evidence.
+    pub proven: ProvenEvent,
+}
+
+/// Why a bundle is not accepted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BundleError {
+    /// The file is not a bundle.
+    #[error("not a proof bundle: {0}")]
+    Unreadable(String),
+    /// The file needs a newer verifier.
+    #[error(transparent)]
+    NewerFormat(NewerFormat),
+    /// The manifest is invalid.
+    #[error("the manifest is invalid: {0}")]
+    Manifest(String),
+    /// A step is invalid.
+    #[error("step {number} ({name}) is invalid: {problem}")]
+    Step {
+        /// Its position, from 1.
+        number: usize,
+        /// Its event's type and ID.
+        name: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+}
+
+#[derive(Deserialize)]
+struct Marker {
+    format: String,
+}
+
+#[derive(Deserialize)]
+struct Sequenced {
+    receipt: Box<RawValue>,
+    sequence_number: u64,
+    sequenced_at: Timestamp,
+}
+
+impl Manifest {
+    /// The error about the step at this position, from 0.
+    pub fn step_error(&self, position: usize, problem: String) -> BundleError {
+        let step = self.steps.get(position);
+        let name = step
+            .map_or_else(|| "unlisted".to_owned(), |step| format!("{} {}", step.event_type, step.event_id));
+        BundleError::Step { number: position + 1, name, problem }
+    }
+}
+
+/// Verifies a bundle. With a trusted key, the manifest must be signed by it; without one, the file vouches for itself.
+///
+/// # Errors
+/// The first problem found.
+pub fn verify(text: &str, trusted: Option<&AgentPublicKey>) -> Result<VerifiedBundle, BundleError> {
+    let bundle = parse(text)?;
+    let (manifest, sequencer_key) = verify_manifest(&bundle, trusted).map_err(BundleError::Manifest)?;
+    let commitments: Result<Vec<_>, _> =
+        manifest.commitments.iter().map(|text| parse_commitment(text)).collect();
+    let commitments = commitments.map_err(BundleError::Manifest)?;
+    let (mut events, mut steps, mut narrator) = (bundle.events.into_iter(), Vec::new(), Narrator::default());
+    for (position, listed) in manifest.steps.iter().enumerate() {
+        let invalid = |problem: String| manifest.step_error(position, problem);
+        let proven = events.next().ok_or_else(|| invalid("it was removed".to_owned()))?;
+        let (envelope, receipt) = verify_event(&proven, listed, &manifest).map_err(invalid)?;
+        verify_inclusion(&proven, &envelope, receipt.sequence_number, &commitments).map_err(invalid)?;
+        verify_link(&envelope, listed.cause, &steps).map_err(invalid)?;
+        steps.push(VerifiedStep {
+            summary: narrator.summarize(&envelope),
+            envelope,
+            at: receipt.sequenced_at,
+            proven,
+        });
+    }
+    if events.next().is_some() {
+        return Err(manifest.step_error(steps.len(), "it was added".to_owned()));
+    }
+    Ok(VerifiedBundle { manifest, sequencer_key, steps })
+}
+
+fn parse(text: &str) -> Result<Bundle, BundleError> {
+    let unreadable = |error: serde_json::Error| BundleError::Unreadable(error.to_string());
+    let Marker { format } = serde_json::from_str(text).map_err(unreadable)?;
+    let version = format.strip_prefix("bowline-proof-bundle/").and_then(|version| version.parse().ok());
+    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 1));
+    if let Some(newer) = newer.or_else(|| NewerFormat::find(text)) {
+        return Err(BundleError::NewerFormat(newer));
+    }
+    require(format == FORMAT, &format!("its format is not {FORMAT}")).map_err(BundleError::Unreadable)?;
+    serde_json::from_str(text).map_err(unreadable)
+}
+
+fn verify_manifest(
+    bundle: &Bundle,
+    trusted: Option<&AgentPublicKey>,
+) -> Result<(Manifest, AgentPublicKey), String> {
+    let manifest: Manifest =
+        serde_json::from_str(bundle.manifest.get()).map_err(|error| error.to_string())?;
+    let key = *manifest.sequencer_keys.get(&manifest.key_version).ok_or("it lacks the key that signed it")?;
+    require(
+        trusted.is_none_or(|trusted| *trusted == key),
+        "it was not signed with the trusted sequencer key",
+    )?;
+    let hash = manifest_hash(&bundle.manifest).map_err(|error| error.to_string())?;
+    require(key.verify(&hash, &bundle.signature), "it was changed after the node signed it")?;
+    require(
+        manifest.steps.iter().any(|step| step.event_id == manifest.subject),
+        "it does not list its subject",
+    )?;
+    Ok((manifest, key))
+}
+
+fn parse_commitment(text: &RawValue) -> Result<Commitment, String> {
+    let commitment = Commitment::from_json(text.get()).map_err(|error| error.to_string())?;
+    commitment.check().map_err(|error| error.to_string())?;
+    Ok(commitment)
+}
+
+fn verify_event(
+    proven: &ProvenEvent,
+    listed: &ManifestStep,
+    manifest: &Manifest,
+) -> Result<(Envelope, Receipt), String> {
+    let text = proven.event.get();
+    let envelope = Envelope::parse_stored(text).map_err(|error| error.to_string())?;
+    require(envelope.event_id == listed.event_id, "it was removed or moved; another event is in its place")?;
+    require(event_signing_hash(&envelope) == listed.hash, "it was changed")?;
+    let is_public = envelope.stream.tenant_id == public_tenant();
+    require(
+        is_public || envelope.stream.tenant_id == manifest.tenant_id,
+        "it belongs to another organization",
+    )?;
+    require(is_public || envelope.payload != Payload::Removed, "its payload was removed")?;
+    if let Some(name) = Envelope::unproven_members(text).into_iter().find(|name| {
+        name != "receipt" && !(name == "payload_removed" && envelope.payload == Payload::Removed)
+    }) {
+        return Err(format!("it has a member `{name}`, which no signature covers"));
+    }
+    check_signature(&envelope, &listed.hash, &listed.public_key).map_err(|rejection| rejection.message())?;
+    if envelope.stream.store_id == names::JOURNAL_STORE || envelope.source_agent_id == names::DERIVED_SIGNER {
+        let is_of_node = manifest.sequencer_keys.values().any(|key| *key == listed.public_key);
+        require(is_of_node, "it claims to be derived by the node, but another key signed it")?;
+    }
+    let sequenced: Sequenced = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let receipt = Receipt::parse(sequenced.receipt.get()).map_err(|error| error.to_string())?;
+    let key = manifest.sequencer_keys.get(&receipt.key_version).ok_or("its receipt names an unknown key")?;
+    receipt.verify(Some(&listed.hash), key).map_err(|error| format!("its receipt is invalid: {error}"))?;
+    let stated = (envelope.stream, envelope.event_id, sequenced.sequence_number, sequenced.sequenced_at);
+    let signed = (receipt.stream, receipt.event_id, receipt.sequence_number, receipt.sequenced_at);
+    require(stated == signed, "its position or time differs from its receipt")?;
+    check_hashes(&envelope)
+        .map_err(|rejection| format!("its payload is not the signed one: {}", rejection.message()))?;
+    Ok((envelope, receipt))
+}
+
+fn verify_inclusion(
+    proven: &ProvenEvent,
+    envelope: &Envelope,
+    number: u64,
+    commitments: &[Commitment],
+) -> Result<(), String> {
+    let commitment = commitments.iter().find(|commitment| commitment.batch_id == proven.batch_id);
+    let commitment = commitment.ok_or("its commitment is missing")?;
+    let is_covered = commitment.stream == envelope.stream
+        && number <= commitment.sequence_end
+        && number.checked_sub(commitment.sequence_start) == Some(proven.leaf_index);
+    require(is_covered, "its commitment does not cover it")?;
+    let leaf_hash =
+        leaf_hash(envelope.stream, number, &event_signing_hash(envelope), &envelope.agent_signature);
+    let proof = InclusionProof { leaf_hash, leaf_index: proven.leaf_index, path: proven.path.clone() };
+    proof.verify(&commitment.merkle_root).map_err(|error| format!("its inclusion proof is invalid: {error}"))
+}
+
+fn verify_link(envelope: &Envelope, cause: Option<usize>, earlier: &[VerifiedStep]) -> Result<(), String> {
+    let is_linked = match cause {
+        Some(cause) => earlier.get(cause).is_some_and(|cause| Link::joins(&cause.envelope, envelope)),
+        None => earlier.is_empty() && matches!(Link::of(envelope), None | Some(Link::Transaction(_))),
+    };
+    require(is_linked, "the cause that it names does not precede it")
+}
+
+fn require(holds: bool, problem: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(problem.to_owned()) }
+}
