@@ -25,7 +25,6 @@ mod problem;
 mod redis;
 mod redis_settings;
 mod retry;
-mod secrets_key;
 mod service;
 pub mod tables;
 mod test_send;

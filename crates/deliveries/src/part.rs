@@ -13,7 +13,7 @@ use bowline_part::{
     Built, CheckName, Dependencies, Fault, Look, Neighbour, Offer, Part, PartError, PartTasks, Role,
     TraceKeeper,
 };
-use bowline_runtime::{Checked, Clock, Fact, TraceContext};
+use bowline_runtime::{Checked, Clock, Fact, TraceContext, parse_secrets_key};
 use bowline_store::{
     Diagnostics, EncodedColumn, Engine, LineStore, Migration, Snapshot, StoreError, is_json,
 };
@@ -22,7 +22,6 @@ use futures_util::future::BoxFuture;
 
 use crate::audit::QueueBreak;
 use crate::checks::{CHECKS, DeliveryFacts, RedisFacts};
-use crate::secrets_key::{SETTING, parse_secrets_key};
 use crate::tables::{JobState, MIGRATIONS, QueueFacts, traces};
 use crate::{
     Config, Deliveries, DeliveryChapters, JobOwners, RedisConfig, RedisQueue, RedisSettings, Transport, audit,
@@ -161,7 +160,7 @@ impl Part for DeliveryPart {
         if let Some(key) = &self.settings.secrets_key
             && let Err(problem) = parse_secrets_key(key.reveal())
         {
-            problems.push(format!("{SETTING} {problem}"));
+            problems.push(format!("triggers.secrets_key (BOWLINE_SECRETS_KEY) {problem}"));
         }
         problems
     }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bowline_http::openapi::Fragment;
 use bowline_part::{Built, Dependencies, Part, PartError};
+use bowline_runtime::parse_secrets_key;
 use bowline_store::Migration;
 use bowline_types::Secret;
 
@@ -57,18 +56,11 @@ impl Part for InboundPart {
             return Ok(Built::default());
         }
         let key = self.secrets_key.clone().map_or_else(|| dependencies.keys.key(KEY_FILE), Ok)?;
-        let key = parse_key(key.reveal().trim()).ok_or_else(|| {
-            PartError::Setting("triggers.secrets_key must be 32 bytes in hex or base64".to_owned())
-        })?;
-        let state = InboundRoutes { line: dependencies.line.clone(), key: Arc::new(key) };
+        let key = parse_secrets_key(key.reveal())
+            .map_err(|problem| PartError::Setting(format!("triggers.secrets_key {problem}")))?;
+        let state = InboundRoutes { line: dependencies.line.clone(), key: Arc::new(NodeKey(key)) };
         Ok(Built { routes: Some(Router::from(routes()).with_state(state)), ..Built::default() })
     }
-}
-
-fn parse_key(text: &str) -> Option<NodeKey> {
-    let base64 =
-        || STANDARD_NO_PAD.decode(text.trim_end_matches('=').replace('-', "+").replace('_', "/")).ok();
-    hex::decode(text.trim_start_matches("0x")).ok().or_else(base64)?.try_into().ok().map(NodeKey)
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ mod recent;
 mod recorder;
 #[cfg(feature = "sealing")]
 mod sealer;
+#[cfg(feature = "sealing")]
+mod secrets_key;
 mod tasks;
 mod telemetry;
 mod throttle;
@@ -38,6 +40,8 @@ pub use readings::{Distribution, Reading, Readings};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]
 pub use sealer::{SealError, Sealer};
+#[cfg(feature = "sealing")]
+pub use secrets_key::parse_secrets_key;
 pub use tasks::{Shutdown, TaskError, Tasks};
 pub use telemetry::{LogFormat, MetricsHandle, TelemetryError, install_logs, install_metrics};
 pub use throttle::Throttle;

@@ -1,15 +1,15 @@
 //! The key under which secrets are kept, as an operator writes it.
 //!
-//! No message shows the key: it names the setting and the problem.
+//! No error message contains the key.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
-/// The setting's name in messages.
-pub(crate) const SETTING: &str = "triggers.secrets_key (BOWLINE_SECRETS_KEY)";
-
-/// 32 bytes, in hex or in base64 of any kind.
-pub(crate) fn parse_secrets_key(text: &str) -> Result<[u8; 32], String> {
+/// Parses 32 bytes in hex or in any variant of base64.
+///
+/// # Errors
+/// The problem, phrased to follow the name of the setting.
+pub fn parse_secrets_key(text: &str) -> Result<[u8; 32], String> {
     let text = text.trim();
     let bytes = hex::decode(text.trim_start_matches("0x"))
         .ok()
