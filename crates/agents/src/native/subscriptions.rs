@@ -1,6 +1,6 @@
 //! Keeps event subscriptions equal to the `events` of the deployed manifests.
 //!
-//! It reconciles before a deployment is acknowledged, and on a timer for rollouts, rollbacks, removals and restarts.
+//! It reconciles before a deployment or removal is acknowledged, and on a timer for rollouts, rollbacks and restarts.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -53,17 +53,19 @@ impl Subscriber {
     }
 
     async fn reconcile_all(&self, host: &Host) {
-        let report = |agent_id: AgentId, problem: String| {
-            tracing::warn!(component = "agents", %agent_id, problem, "Cannot update an event subscription, retrying");
-        };
         for agent in host.agents().of_tenant(None) {
-            self.reconcile(host, &agent).await.unwrap_or_else(|problem| report(agent.id(), problem));
+            self.reconcile(host, &agent).await.unwrap_or_else(|problem| report(agent.id(), &problem));
         }
+        self.unsubscribe_removed(host).await;
+    }
+
+    /// Ends the subscriptions of agents that no longer exist. The timer retries a failure.
+    pub(crate) async fn unsubscribe_removed(&self, host: &Host) {
         let mut applied = self.applied.lock().await;
         let removed: Vec<_> = applied.extract_if(|id, _| host.agents().get(*id).is_none()).collect();
         for (id, (tenant_id, patterns)) in removed {
             if let Err(problem) = self.set(tenant_id, (id, ""), &[]).await {
-                report(id, problem);
+                report(id, &problem);
                 applied.insert(id, (tenant_id, patterns));
             }
         }
@@ -78,4 +80,8 @@ impl Subscriber {
         let provider = self.automation.get().and_then(Automation::subscriptions);
         provider.ok_or("this build has no triggers")?.set(tenant_id, agent, patterns).await
     }
+}
+
+fn report(agent_id: AgentId, problem: &str) {
+    tracing::warn!(component = "agents", %agent_id, problem, "Cannot update an event subscription, retrying");
 }

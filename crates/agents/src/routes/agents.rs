@@ -152,5 +152,6 @@ pub(super) async fn remove(
     let (tenant_id, name) = (agent.tenant_id(), agent.name().clone());
     open.at_owner(agent.id(), OwnerRequest::Remove { force, by }).await?;
     open.record(&member, tenant_id, "agent.removed", name).await;
+    open.host.subscriber().unsubscribe_removed(&open.host).await;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -101,6 +101,6 @@ pub(crate) async fn agents_receive_events_and_act_within_their_grants(site: Arc<
     let steps = shop.steps(uncaused["content"]["event_id"].as_str().unwrap()).await;
     assert_eq!(steps[0]["summary"], "The agent `clerk` appended `noted` for note 1");
 
-    assert!(shop.api().ask("DELETE", "/api/v1/agents/clerk", "").await.status < 300);
-    until(async || triggers().await == 3).await;
+    let removed = shop.api().ask("DELETE", "/api/v1/agents/clerk?force=true", "").await;
+    assert_eq!((removed.status, triggers().await), (204, 3), "{}", removed.text);
 }
