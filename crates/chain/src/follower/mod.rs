@@ -174,6 +174,12 @@ impl<'s> Following<'s> {
                 {
                     return Err(End::Switched);
                 }
+                // The peer was behind, and has since made a block that differs from this node's.
+                Arrival::Header(theirs)
+                    if shared.state().header_at(theirs.header.height).is_some_and(|ours| ours != *theirs) =>
+                {
+                    return Err(End::Switched);
+                }
                 Arrival::Header(theirs) => {
                     shared.progress.set_target(theirs.header.height);
                     if *theirs == place.last {

@@ -1,4 +1,6 @@
 //! An organization's chain account, and the contracts that it owns.
+//!
+//! No route reveals the account's key or signs a call that the client chooses, except a new contract's `init`.
 
 use axum::Json;
 use axum::extract::State;
