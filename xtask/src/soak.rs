@@ -75,17 +75,20 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 12] = [
+const TARGETS: [&str; 15] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
+    "apply_variables",
     "canonical",
     "cluster_frame",
     "envelope",
     "evidence",
+    "field_path",
     "header",
     "inbound",
     "metering",
+    "proof_bundle",
     "transaction",
     "user_file",
 ];

@@ -83,7 +83,8 @@ impl Plan {
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     let mut content = Document::read(&options.file)?.value()?;
-    let variables = Variables::expand(&mut content, &|name| std::env::var(name).ok())?;
+    let variables =
+        Variables::expand(&mut content, &|name| std::env::var(name).ok()).map_err(Failure::usage)?;
     Box::pin(apply(context, &options, content, &variables)).await.map_err(|failure| Failure {
         cause: variables.redact(&failure.cause),
         next: failure.next.as_deref().map(|next| variables.redact(next)),

@@ -7,8 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::terminal::exit::Failure;
-
 type Lookup = dyn Fn(&str) -> Option<String>;
 
 #[derive(Default)]
@@ -21,16 +19,13 @@ pub(super) struct Variables {
 
 impl Variables {
     /// Replaces `${NAME}` with the variable, and `$${NAME}` with the text `${NAME}`.
-    pub(super) fn expand(content: &mut Value, lookup: &Lookup) -> Result<Self, Failure> {
+    pub(super) fn expand(content: &mut Value, lookup: &Lookup) -> Result<Self, String> {
         let mut variables = Self::default();
         variables.visit(content, lookup);
         let missing = variables.values.iter().filter(|(_, value)| value.is_empty());
         let missing: Vec<_> = missing.map(|(name, _)| name.as_str()).collect();
         if !missing.is_empty() {
-            return Err(Failure::usage(format!(
-                "environment variables are unset or empty: {}",
-                missing.join(", ")
-            )));
+            return Err(format!("environment variables are unset or empty: {}", missing.join(", ")));
         }
         Ok(variables)
     }
@@ -102,6 +97,6 @@ mod tests {
         assert_eq!(content, json!({ "list": ["a\"${B}/${A}/${{ amount }}/${", 1] }));
         assert_eq!(variables.redact(&format!("{secret} {secret:?}")), "${A} \"${A}\"");
         let failure = Variables::expand(&mut json!("${A}${B}"), &|_| None).err().unwrap();
-        assert!(failure.cause.ends_with("A, B"), "{failure:?}");
+        assert!(failure.ends_with("A, B"), "{failure:?}");
     }
 }
