@@ -109,5 +109,17 @@ fn path(name: &str) -> [&str; 4] {
 fn read_secret(path: &Path) -> io::Result<String> {
     let reader: Box<dyn Read> =
         if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
-    io::read_to_string(reader.take(SECRET_FILE_BYTES_MAX))
+    io::read_to_string(bowline_files::decoding_reader(reader.take(SECRET_FILE_BYTES_MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_the_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [&b"ab"[..], b"\xef\xbb\xbfab", b"\xff\xfea\0b\0"] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(super::read_secret(file.path()).unwrap(), "ab");
+        }
+    }
 }

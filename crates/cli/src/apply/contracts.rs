@@ -38,6 +38,24 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
     Ok(Plan::new(stored, body, &json!({ "module": hash }), Value::clone))
 }
 
+/// Rejects a function that the module lacks, since a call that fails on the chain cannot be retried.
+#[cfg(feature = "triggers")]
+pub(super) fn check_entry(contract: &Resource, entry: &str) -> Result<(), Failure> {
+    /// Receives the calls of all functions that a module does not export.
+    const DISPATCHER: &str = "main";
+
+    let Definition { name, module, .. } = contract.parse()?;
+    let code = read_module(&module)?;
+    // The node has already validated the module.
+    let is_exported = wasmparser::Parser::new(0).parse_all(&code).any(|section| match section {
+        Ok(wasmparser::Payload::ExportSection(exports)) => {
+            exports.into_iter().flatten().any(|export| [entry, DISPATCHER].contains(&export.name))
+        }
+        _ => false,
+    });
+    if is_exported { Ok(()) } else { Err(Failure::usage(format!("{name} has no function `{entry}`"))) }
+}
+
 pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
     api.send(Call::put(PATH, &plan.body)?).await?;
     Ok(())

@@ -100,6 +100,11 @@ pub(super) fn resources(content: Value, file: &Path) -> Result<Vec<Resource>, Fa
             let name = definition[key].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
             let name =
                 name.ok_or_else(|| invalid(format!("{section}[{index}].{key} must be a non-empty string")))?;
+            // A name that only looks like a stored one would create a second trigger, and both would fire.
+            if name.trim() != name || name.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{feff}']) {
+                let problem = "has a leading, trailing, non-breaking or zero-width space";
+                return Err(invalid(format!("{section}[{index}].{key} {problem}")));
+            }
             if resources.iter().any(|earlier| earlier.is(kind, &name)) {
                 return Err(invalid(format!("{section}[{index}]: {name} is declared twice")));
             }

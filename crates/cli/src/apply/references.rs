@@ -14,8 +14,16 @@ pub(super) async fn check(api: &Api, resource: &Resource, file: &[Resource]) -> 
         .map(|action| (&action["action_type"], &action["config"]));
     let grants = resource.definition["manifest"]["actions"].as_object().into_iter().flatten();
     let grants = grants.map(|(_, grant)| (&grant["action"], &grant["arguments"]));
-    for (kind, name) in actions.chain(grants).filter_map(|(action, config)| target(action, config)) {
-        if !file.iter().any(|declared| declared.is(kind, name)) && !exists(api, kind, name).await? {
+    for (action, config) in actions.chain(grants) {
+        let Some((kind, name)) = target(action, config) else { continue };
+        let declared = file.iter().find(|declared| declared.is(kind, name));
+        #[cfg(feature = "chain")]
+        if let (Kind::Contract, Some(contract), Some(entry)) = (kind, declared, config["entry"].as_str())
+            && !entry.contains("{{")
+        {
+            super::contracts::check_entry(contract, entry)?;
+        }
+        if declared.is_none() && !exists(api, kind, name).await? {
             return Err(Failure::usage(format!(
                 "the {} {name} is neither in the file nor on the node",
                 kind.noun()

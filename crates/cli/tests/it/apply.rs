@@ -57,9 +57,11 @@ pub(crate) async fn a_file_is_validated_first_and_applied_once(site: Arc<TestSit
         ("agent: buyer", "agent: seller", "agent seller"),
         ("name: acc://counter.acme", "name: acc://counter.acme\n    modul: x", "modul"),
         ("{contract: \"acc://counter", "{contract: \"acc://other", "contract acc://other"),
+        ("entry: increment", "entry: incremnt", "no function `incremnt`"),
         ("{type: number}", "{type: string}", "not backward compatible"),
         ("toState: 11", "toState: 12", "workflow Purchase"),
         ("rate_limit", "\"${SECRET}\"", "trigger bursts"),
+        ("review orders", "review\u{a0}orders", "non-breaking"),
         ("${SECRET}", "${UNSET}", "UNSET"),
         ("name: bursts", "name: review orders", "declared twice"),
     ] {
