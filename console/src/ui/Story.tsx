@@ -4,28 +4,14 @@ import { type Options, send } from "../api/client";
 import { base } from "../api/connection";
 import { unless } from "../api/error";
 import { PUBLIC_TENANT, streamOf } from "../api/streams";
+import type { Schema } from "../api/types";
 import { save } from "./browser";
 import { Action } from "./forms";
 import { Loaded } from "./Loaded";
-import { Link, State, Time } from "./values";
+import { Link, Sentence, State, Time } from "./values";
 
-interface StoryStep {
-  event_id: string;
-  tenant_id: string;
-  store_id: string;
-  event_type: string;
-  at: string;
-  cause: string | null;
-  summary: string;
-  deliveries: { id: string; action_type: string; state: string; error: string | null }[];
-}
-
-interface StoryResponse {
-  subject: string;
-  is_complete: boolean;
-  /** Causes precede their effects, depth first. */
-  steps: StoryStep[];
-}
+type StoryStep = Schema["StoryStep"];
+type StoryResponse = Schema["Story"];
 
 /** An event without causes, effects or deliveries shows nothing. */
 export function Story({ id, tenant }: { id: string; tenant: string }) {
@@ -69,14 +55,16 @@ function StoryItem({ step, story: { steps, subject } }: { step: StoryStep; story
   return (
     <li class={step.deliveries.some(({ state }) => state === "dead") ? "wrong" : "done"} aria-current={isSubject && "step"}>
       <strong>{link(step)}</strong> <Time at={step.at} /> {isSubject && "(this event)"}
-      <p>{step.summary}</p>
+      <p>
+        <Sentence text={step.summary} />
+      </p>
       {cause && <p class="detail">Caused by {link(cause)}</p>}
       {step.deliveries.map(({ id, action_type, state, error }) => (
         <p key={id} class="detail">
           <Link to="delivery" with={{ id }}>
             Action {action_type}
           </Link>{" "}
-          <State is={state === "dead" ? "failed" : state} /> {error}
+          <State is={state === "dead" ? "failed" : state} /> <Sentence text={error} />
         </p>
       ))}
     </li>

@@ -52,7 +52,7 @@ export function summarize(event: SignedEvent, earlier: SignedEvent[]): string {
     case "contract.called":
       return call("succeeded");
     case "contract.failed":
-      return call("failed");
+      return `${call("failed")}: ${field("error")}`;
     case "delivery.succeeded":
       return `The ${via} delivered it to ${field("destination")}`;
     case "delivery.failed":

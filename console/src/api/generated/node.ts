@@ -572,6 +572,16 @@ export interface paths {
     post: operations["accept_chain_clock"];
     delete?: never;
   };
+  "/api/v1/chain/account": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_chain_account"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/chain/blocks": {
     parameters: {
       query?: never;
@@ -600,6 +610,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["retry_outside_letter"];
+    delete?: never;
+  };
+  "/api/v1/chain/contracts": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put: operations["put_contract"];
+    post?: never;
     delete?: never;
   };
   "/api/v1/chain/events": {
@@ -1162,6 +1182,36 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/inbound-sources": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_inbound_sources"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/inbound-sources/{name}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put: operations["put_inbound_source"];
+    post?: never;
+    delete: operations["delete_inbound_source"];
+  };
+  "/api/v1/inbound/{organization_id}/{name}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["receive_inbound_event"];
+    delete?: never;
+  };
   "/api/v1/indexer/rescans": {
     parameters: {
       query?: never;
@@ -1290,6 +1340,26 @@ export interface paths {
     get: operations["sequencer_keys"];
     put?: never;
     post?: never;
+    delete?: never;
+  };
+  "/api/v1/stories/{id}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_story"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/stories/{id}/bundle": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["prove_story"];
     delete?: never;
   };
   "/api/v1/triggers": {
@@ -1857,6 +1927,12 @@ export interface components {
       uptime_secs?: number | null;
       version: number;
     };
+    AgentAction: {
+      action: string;
+      arguments?: {
+        [key: string]: unknown;
+      };
+    };
     AgentBreaker: {
       admitted_percent: number;
       since?: string | null;
@@ -2077,11 +2153,15 @@ export interface components {
       messages: number;
     };
     AgentManifest: {
+      actions?: {
+        [key: string]: components["schemas"]["AgentAction"];
+      };
       audit?: boolean;
       capabilities?: string[];
       environment?: {
         [key: string]: string;
       };
+      events?: string[];
       mcp?: components["schemas"]["AgentMcpTool"] | null;
       priority?: components["schemas"]["AgentPriority"];
       resources?: components["schemas"]["AgentResources"];
@@ -3187,6 +3267,24 @@ export interface components {
       target: number;
       totals: components["schemas"]["Totals"];
     };
+    ContractChange: "created" | "updated" | "unchanged";
+    ContractDefinition: {
+      code: string;
+      contract: string;
+      dry_run?: boolean;
+      init?: components["schemas"]["ContractInit"] | null;
+    };
+    ContractDeployment: {
+      change: components["schemas"]["ContractChange"];
+      code_hash: string;
+      transaction?: string | null;
+    };
+    ContractInit: {
+      args?: {
+        [key: string]: unknown;
+      } | null;
+      entry: string;
+    };
     ContractReport: {
       contract: string;
       data: string;
@@ -3236,6 +3334,9 @@ export interface components {
     Data_ConsumerBatch: {
       data: components["schemas"]["ConsumerBatch"];
     };
+    Data_ContractDeployment: {
+      data: components["schemas"]["ContractDeployment"];
+    };
     Data_DeletedConsumer: {
       data: components["schemas"]["DeletedConsumer"];
     };
@@ -3245,8 +3346,17 @@ export interface components {
     Data_DryRunResult: {
       data: components["schemas"]["DryRunResult"];
     };
+    Data_InboundReceipt: {
+      data: components["schemas"]["InboundReceipt"];
+    };
+    Data_InboundSource: {
+      data: components["schemas"]["InboundSource"];
+    };
     Data_IndexerState: {
       data: components["schemas"]["IndexerState"];
+    };
+    Data_OrganizationAccount: {
+      data: components["schemas"]["OrganizationAccount"];
     };
     Data_PurgedJobs: {
       data: components["schemas"]["PurgedJobs"];
@@ -3568,6 +3678,24 @@ export interface components {
       received_per_sec: number;
       rejected_per_sec: number;
     };
+    InboundReceipt: {
+      event_id: string;
+      is_duplicate: boolean;
+      sequence_number: number;
+    };
+    InboundSource: {
+      agent_id: string;
+      format: string;
+      name: string;
+      organization_id: string;
+      path: string;
+      store_id: string;
+    };
+    InboundSourceRequest: {
+      format: string;
+      secret: string;
+      store_id?: string | null;
+    };
     IndexedChain: components["schemas"]["ChainStatus"] | components["schemas"]["ChainElsewhere"];
     IndexerState: {
       chains: components["schemas"]["IndexedChain"][];
@@ -3617,6 +3745,9 @@ export interface components {
     };
     List_Consumer: {
       data: components["schemas"]["Consumer"][];
+    };
+    List_InboundSource: {
+      data: components["schemas"]["InboundSource"][];
     };
     List_Rescan: {
       data: components["schemas"]["Rescan"][];
@@ -3713,6 +3844,12 @@ export interface components {
       node: string;
       problem?: string | null;
       state: components["schemas"]["NodeState"];
+    };
+    OrganizationAccount: {
+      account: string;
+      balance: number;
+      daily_spend_max: number;
+      spent_today: number;
     };
     OrganizationQueue: {
       organization_id: string;
@@ -3849,6 +3986,12 @@ export interface components {
       sequence_start: number;
       store_id: string;
       tenant_id: string;
+    };
+    ProofBundle: {
+      events: Record<string, unknown>[];
+      format: string;
+      manifest: Record<string, unknown>;
+      signature: string;
     };
     PruneRequest: {
       after?: number;
@@ -4217,6 +4360,31 @@ export interface components {
       schema_version: number;
       writable: boolean;
     };
+    Story: {
+      is_complete: boolean;
+      steps: components["schemas"]["StoryStep"][];
+      subject: string;
+      tenant_id: string;
+    };
+    StoryDelivery: {
+      action_type: string;
+      error?: string | null;
+      id: string;
+      state: string;
+    };
+    StoryStep: {
+      at: string;
+      cause?: string | null;
+      deliveries: components["schemas"]["StoryDelivery"][];
+      entity_id: string;
+      entity_type: string;
+      event_id: string;
+      event_type: string;
+      sequence_number: number;
+      store_id: string;
+      summary: string;
+      tenant_id: string;
+    };
     Stream: {
       store_id: string;
       tenant_id: string;
@@ -4278,6 +4446,7 @@ export interface components {
       organization_id: string;
       parked_deliveries?: number | null;
       waiting_deliveries?: number | null;
+      warnings?: string[];
     };
     TriggerBreaker: {
       config: components["schemas"]["BreakerSettings"];
@@ -5602,6 +5771,20 @@ export interface operations {
       };
     };
   };
+  get_chain_account: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_OrganizationAccount"];
+        };
+      };
+    };
+  };
   chain_blocks: {
     parameters: {
       query?: {
@@ -5650,6 +5833,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["OutsideRetry"];
+        };
+      };
+    };
+  };
+  put_contract: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ContractDefinition"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_ContractDeployment"];
         };
       };
     };
@@ -6822,6 +7023,84 @@ export interface operations {
       };
     };
   };
+  list_inbound_sources: {
+    parameters: {
+      query?: never;
+      header?: {
+        "X-Organization-ID"?: string | null;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["List_InboundSource"];
+        };
+      };
+    };
+  };
+  put_inbound_source: {
+    parameters: {
+      query?: never;
+      header?: {
+        "X-Organization-ID"?: string | null;
+      };
+      path: {
+        name: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["InboundSourceRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_InboundSource"];
+        };
+      };
+    };
+  };
+  delete_inbound_source: {
+    parameters: {
+      query?: never;
+      header?: {
+        "X-Organization-ID"?: string | null;
+      };
+      path: {
+        name: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      204: {
+        content?: never;
+      };
+    };
+  };
+  receive_inbound_event: {
+    parameters: {
+      query?: never;
+      path: {
+        organization_id: string;
+        name: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": unknown;
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_InboundReceipt"];
+        };
+      };
+    };
+  };
   rescans: {
     parameters: {
       query?: never;
@@ -7118,6 +7397,42 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["SequencerKeys"];
+        };
+      };
+    };
+  };
+  get_story: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Story"];
+        };
+      };
+    };
+  };
+  prove_story: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ProofBundle"];
         };
       };
     };
