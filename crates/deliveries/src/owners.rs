@@ -133,6 +133,11 @@ pub trait JobOwners: fmt::Debug + Send + Sync + 'static {
     /// One owner; none if it was deleted.
     async fn owner(&self, id: Uuid) -> Result<Option<OwnerRecord>, StoreError>;
 
+    /// What users call this owner, where one kind has several sorts. Derived events record it.
+    async fn noun(&self, _id: Uuid) -> Result<String, StoreError> {
+        Ok(self.kind().to_string())
+    }
+
     /// The revision up to which this process knows that owners changed. It costs no round trip.
     fn revision(&self) -> u64;
 

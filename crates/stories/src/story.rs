@@ -3,7 +3,7 @@
 //! A story belongs to one organization and contains only its events and public ones. Other effects of the subject's causes
 //! are not part of it.
 
-use bowline_causation::{Automation, EventRef, Journal};
+use bowline_causation::{Automation, EventRef, Journal, Link, names};
 use bowline_http::ApiError;
 use bowline_store::StoredEvent;
 use bowline_types::{Code, EventId, StreamId, TenantId, public_tenant};
@@ -32,6 +32,10 @@ impl Story {
         if let Some((tenant_id, stream, event_id)) = resolve(automation, viewer, id).await?
             && let Some(subject) = journal.line().store.event(stream, event_id).await?
         {
+            let tenant_id = match (viewer, Link::of(&subject.envelope)) {
+                (None, Some(Link::Transaction(hash))) => sender_of(journal, hash).await?.unwrap_or(tenant_id),
+                _ => tenant_id,
+            };
             return Self::around(journal, tenant_id, subject).await;
         }
         let message = "no event, delivery, approval, message or transaction of this organization has that ID";
@@ -58,30 +62,37 @@ impl Story {
     }
 }
 
+/// The organization whose account signed a transaction.
+async fn sender_of(journal: &Journal, transaction: Hash) -> Result<Option<TenantId>, ApiError> {
+    let pointer_id = Journal::pointer_id(&transaction.to_string());
+    let streams = journal.line().store.streams_of_event(pointer_id).await?;
+    Ok(streams.iter().find(|stream| stream.store_id == names::JOURNAL_STORE).map(|stream| stream.tenant_id))
+}
+
 async fn resolve(
     automation: &Automation,
     viewer: Option<TenantId>,
     id: &str,
 ) -> Result<Option<(TenantId, StreamId, EventId)>, ApiError> {
     let journal = automation.journal();
-    let event_id = match (Hash::parse_hex(id), EventRef::of_conversation(TenantId::NIL, id)) {
-        (Ok(transaction), _) => Journal::pointer_id(&transaction.to_string()),
-        (_, Some(first)) => first.event_id,
-        _ => id.parse().map_err(|_| ApiError::field("id", "must be a UUID or a transaction hash"))?,
+    if let Ok(transaction) = Hash::parse_hex(id) {
+        let Some(tenant_id) = viewer.or(sender_of(journal, transaction).await?) else { return Ok(None) };
+        let event = journal.of_transaction(tenant_id, transaction).await?;
+        return Ok(event.map(|event| (tenant_id, event.envelope.stream, event.envelope.event_id)));
+    }
+    let event_id = match EventRef::of_conversation(TenantId::NIL, id) {
+        Some(first) => first.event_id,
+        None => id.parse().map_err(|_| ApiError::field("id", "must be a UUID or a transaction hash"))?,
     };
     let is_visible = |tenant_id: TenantId| viewer.is_none_or(|viewer| viewer == tenant_id);
     let mut streams = journal.line().store.streams_of_event(event_id).await?;
     streams.retain(|stream| is_visible(stream.tenant_id) || stream.tenant_id == public_tenant());
-    match (streams.as_slice(), Hash::parse_hex(id), automation.deliveries()) {
-        ([stream], Ok(transaction), _) => {
-            let event = journal.of_transaction(stream.tenant_id, transaction).await?;
-            Ok(event.map(|event| (stream.tenant_id, event.envelope.stream, event.envelope.event_id)))
-        }
-        ([stream], ..) => Ok(Some((viewer.unwrap_or(stream.tenant_id), *stream, event_id))),
-        ([], _, Some(deliveries)) => {
+    match (streams.as_slice(), automation.deliveries()) {
+        ([stream], _) => Ok(Some((viewer.unwrap_or(stream.tenant_id), *stream, event_id))),
+        ([], Some(deliveries)) => {
             Ok(deliveries.event_of(event_id.uuid()).await?.filter(|(owner, ..)| is_visible(*owner)))
         }
-        ([], ..) => Ok(None),
+        ([], None) => Ok(None),
         _ => Err(ApiError::field(
             "id",
             "is used in several streams; name the organization, or another step of the story",

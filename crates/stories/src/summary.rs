@@ -31,9 +31,12 @@ impl Narrator {
                 format!("The {via} requested transaction {}", field("/transaction"))
             }
             (names::JOURNAL_STORE, names::CONTRACT_CALLED | names::CONTRACT_FAILED) => {
-                let result = if event_type == names::CONTRACT_CALLED { "succeeded" } else { "failed" };
+                let (result, reason) = match event_type.as_str() {
+                    names::CONTRACT_CALLED => ("succeeded", String::new()),
+                    _ => ("failed", format!(": {}", field("/error"))),
+                };
                 format!(
-                    "The call of `{}` on {} {result} in block {}",
+                    "The call of `{}` on {} {result} in block {}{reason}",
                     field("/entry"),
                     field("/contract"),
                     field("/height")

@@ -64,6 +64,11 @@ impl JobOwners for TriggerOwners {
         }))
     }
 
+    async fn noun(&self, id: Uuid) -> Result<String, StoreError> {
+        let is_endpoint = self.tables.trigger(id).await?.is_some_and(|record| record.is_endpoint());
+        Ok(if is_endpoint { "endpoint".to_owned() } else { TRIGGER.to_string() })
+    }
+
     fn revision(&self) -> u64 {
         self.tables.changes().epoch(TRIGGERS)
     }

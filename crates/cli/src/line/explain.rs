@@ -134,13 +134,33 @@ pub(crate) async fn whole_id_of(
     Ok(Some(answers::parse::<Name>(&text)?.event_id.to_string()))
 }
 
+/// Like [`whole_id_of`], but a prefix is searched in all streams unless one is named.
+pub(super) async fn whole_id_in_any_stream(
+    context: &Context,
+    event: EventRef,
+    stream: StreamArgs,
+) -> Result<Option<String>, Failure> {
+    let Some(id) = id_of(context, event, stream).await? else { return Ok(None) };
+    if id.parse::<EventId>().is_ok() {
+        return Ok(Some(id));
+    }
+    let Some(text) = context.call(&explanation_call(&id, stream)).await? else { return Ok(None) };
+    Ok(Some(answers::parse::<Name>(&text)?.event_id.to_string()))
+}
+
+fn explanation_call(id: &str, stream: StreamArgs) -> Call {
+    Call::get(&["api", "v1", "ves", "events", id, "explain"])
+        .query("tenant_id", stream.tenant)
+        .query("store_id", stream.store)
+}
+
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let tenant = options.stream.tenant;
     let event = match options.event {
         Explained::Event(event) => event,
         Explained::Transaction(hash) => {
             return match story::fetch(context, tenant, &hash.to_string()).await? {
-                Some(story) => story::print(context, &story),
+                Some(story) => story::print(context, &story).await,
                 #[cfg(feature = "chain")]
                 None => crate::chain::explain_transaction(context, &hash.to_string()).await,
                 #[cfg(not(feature = "chain"))]
@@ -154,9 +174,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     };
     let Some(event_id) = id_of(context, event, options.stream).await? else { return Ok(Exit::Done) };
     // For an id the remembered stream is not used: the server searches every stream that the key may read.
-    let call = Call::get(&["api", "v1", "ves", "events", &event_id, "explain"])
-        .query("tenant_id", options.stream.tenant)
-        .query("store_id", options.stream.store);
+    let call = explanation_call(&event_id, options.stream);
     let answered = context.call(&call).await;
     if answered
         .as_ref()
@@ -165,7 +183,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         let conversation = story::conversation_of(context, tenant, &event_id).await?;
         if let Some(story) = story::fetch(context, tenant, conversation.as_ref().unwrap_or(&event_id)).await?
         {
-            return story::print(context, &story);
+            return story::print(context, &story).await;
         }
         #[cfg(feature = "agents")]
         if crate::agents::explain_message(context, tenant, &event_id).await? {
@@ -202,7 +220,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     output::table(["when", "chapter", "", "what"], explanation.chapters.iter().map(row))?;
     if let Some(story) = &story {
         output::line("\nCauses and effects:")?;
-        story::print(context, story)?;
+        story::print(context, story).await?;
     }
     if options.figures {
         let figures = explanation.chapters.iter().flat_map(|chapter| {

@@ -1,15 +1,17 @@
 //! The causes and effects of an ID: the tree that `bowline explain` prints, and `bowline prove`.
+//!
+//! A bundle is verified before it is written. Delivery states and agents' replies are shown, but are not part of the proof.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use bowline_causation::EventRef;
+use bowline_causation::{EventRef, names};
 use bowline_client::{Call, answers};
 use bowline_stories::StoryView;
 use bowline_types::{Code, TenantId};
 use clap::Args;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::explain;
 use crate::terminal::args::StreamArgs;
@@ -39,12 +41,30 @@ struct Hops {
 struct Hop {
     message_id: String,
     conversation_id: String,
+    performative: String,
+    sender: String,
+    receiver: String,
+    problem: Option<String>,
+    content: Value,
+}
+
+impl Hop {
+    /// What went wrong, if the message was not handled or reports a failure.
+    fn failure(&self) -> Option<String> {
+        let Self { performative, sender, receiver, problem, content, .. } = self;
+        if ["refuse", "failure", "not-understood"].contains(&performative.as_str()) {
+            return Some(format!("{sender} replied with `{performative}`: {content}"));
+        }
+        problem.as_ref().map(|problem| format!("{receiver} did not handle a message: {problem}"))
+    }
 }
 
 pub(super) async fn prove(context: &Context, options: ProveOptions) -> Outcome {
     let ProveOptions { mut id, out, stream } = options;
     if let Ok(event) = explain::EventRef::parse(&id) {
-        let Some(whole) = explain::whole_id_of(context, event, stream).await? else { return Ok(Exit::Done) };
+        let Some(whole) = explain::whole_id_in_any_stream(context, event, stream).await? else {
+            return Ok(Exit::Done);
+        };
         id = whole;
     }
     let request = async |id: &str| {
@@ -87,16 +107,18 @@ pub(super) async fn conversation_of(
     tenant: Option<TenantId>,
     id: &str,
 ) -> Result<Option<String>, Failure> {
-    let Some(text) = optional(context, within(tenant, Call::get(&["api", "v1", "messages", id]))).await?
-    else {
-        return Ok(None);
-    };
-    let hop = answers::parse::<Hops>(&text)?.data.into_iter().find(|hop| hop.message_id == id);
+    let hop = trace(context, tenant, id).await?.into_iter().find(|hop| hop.message_id == id);
     Ok(hop.map(|hop| hop.conversation_id).filter(|id| EventRef::of_conversation(TenantId::NIL, id).is_some()))
 }
 
+/// A message with its causes and effects, as far as the agents' host still has them.
+async fn trace(context: &Context, tenant: Option<TenantId>, id: &str) -> Result<Vec<Hop>, Failure> {
+    let text = optional(context, within(tenant, Call::get(&["api", "v1", "messages", id]))).await?;
+    Ok(text.map(|text| answers::parse::<Hops>(&text)).transpose()?.map_or_else(Vec::new, |hops| hops.data))
+}
+
 /// Prints the steps as a tree that is indented only where it branches.
-pub(super) fn print(context: &Context, story: &StoryView) -> Outcome {
+pub(super) async fn print(context: &Context, story: &StoryView) -> Outcome {
     if context.is_json() {
         return output::line(&json!({ "story": story }).to_string()).map(|()| Exit::Done);
     }
@@ -116,6 +138,12 @@ pub(super) fn print(context: &Context, story: &StoryView) -> Outcome {
                 let line =
                     format!("{} delivery {}: {}{error}", delivery.action_type, delivery.id, delivery.state);
                 output::line(&format!("  {indent}  {}", output::shown(&line, usize::MAX)))?;
+            }
+        }
+        if step.store_id == names::JOURNAL_STORE && step.event_type == names::MESSAGE_ISSUED {
+            let hops = trace(context, Some(story.tenant_id), &step.event_id.to_string()).await?;
+            for failure in hops.iter().filter_map(Hop::failure) {
+                output::line(&format!("  {indent}  {}", output::shown(&failure, usize::MAX)))?;
             }
         }
         indents.insert(step.event_id, indent);

@@ -1,4 +1,6 @@
 //! The purchase story: exactly once across crashes, found by any of its IDs, and proven by one file.
+//!
+//! Effects are counted outside the journal too: in the contract's state and at the webhook's receiver.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -119,6 +121,8 @@ pub(crate) async fn a_story_is_found_by_any_id_and_proven(site: Arc<TestSite>) {
         let id = id.as_str().unwrap();
         let explained = shop.run(&["explain", id, "--output", "json"]).await.json(0);
         assert_eq!(explained["story"]["steps"][0]["event_id"], order, "{id}: {explained}");
+        let for_operator = shop.node.api().get(&format!("/api/v1/stories/{id}")).await.json();
+        assert_eq!(for_operator["steps"][0]["event_id"], order, "{id}: {for_operator}");
         // The contract's event is public, but its causes are not.
         let seen = stranger.post(&format!("/api/v1/stories/{id}/bundle"), "{}").await;
         assert_eq!(seen.status, if steps[8]["event_id"] == id { 200 } else { 404 });
@@ -142,7 +146,11 @@ pub(crate) async fn a_story_is_found_by_any_id_and_proven(site: Arc<TestSite>) {
     settled().await;
     assert_eq!((shop.steps(&order).await.len(), shop.counter().await, shop.receiver.count()), (9, 1, 2));
 
-    shop.run(&["prove", &order, "--out", "story.json"]).await.must(0);
+    let repeated =
+        shop.run(&["deliveries", "show", steps[4]["event_id"].as_str().unwrap(), "--output", "json"]).await;
+    assert!(repeated.must(0).stdout.contains("Already performed"), "{repeated:?}");
+
+    shop.run(&["prove", &order[..23], "--out", "story.json"]).await.must(0);
     let genuine: Value = serde_json::from_slice(&std::fs::read(site.path("story.json")).unwrap()).unwrap();
     site.write("saved.json", format!("\u{feff}{genuine:#}\n").replace('\n', "\r\n"));
     let report = shop.run(&["verify", "bundle", "saved.json"]).await;

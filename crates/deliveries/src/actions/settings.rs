@@ -186,7 +186,7 @@ impl<'a> SettingsReader<'a> {
         }
         for name in template.names() {
             if !names.has(&name) {
-                self.refuse(path, format!("no event has a field `{name}`"));
+                self.refuse(path, format!("no event has a field `{name}` in this registry; your own events need `registry: line`"));
             }
         }
     }

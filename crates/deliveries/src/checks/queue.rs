@@ -72,7 +72,8 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
     }
     let percent = failed.saturating_mul(100) / attempts;
     let enough = attempts >= threshold::ATTEMPTS_MIN;
-    let fix = "inspect the receiver's responses with bowline deliveries list, and fix the receiver; waiting jobs are retried automatically";
+    let fix = "inspect the errors with bowline deliveries list, and fix the receiver or the action; waiting jobs are retried \
+               automatically, and dead ones with bowline deliveries retry";
     // A worker with another key than the gateway's can't open secrets.
     let finding = if actions.attempts.iter().any(|one| one.secrets_unreadable > 0) {
         Finding::fail(

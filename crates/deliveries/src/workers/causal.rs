@@ -12,6 +12,8 @@ use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer};
 use crate::service::DeliveryContext;
 use crate::tables::JobRecord;
 
+const REPEAT_NOTE: &str = "Already performed with its original arguments: ";
+
 pub(super) struct CausalAttempt<'a> {
     pub(super) context: &'a DeliveryContext,
     pub(super) action: &'a Action,
@@ -45,11 +47,7 @@ impl CausalAttempt<'_> {
         let automation = self.context.automation.get();
         let automation = automation
             .ok_or_else(|| ActionError::Rejected("these workers cannot append events".to_owned()))?;
-        let via = Initiator {
-            kind: job.owner.kind.to_string(),
-            id: job.owner.id,
-            name: self.owner_name.to_owned(),
-        };
+        let via = self.initiator().await?;
         let provenance =
             automation.journal().trace(job.tenant_id, Some((job.stream, job.event_id)), via).await?;
         let mut request = ActionRequest {
@@ -64,9 +62,10 @@ impl CausalAttempt<'_> {
                 Err(failure) => Outcome::Failed(failure),
                 Ok(arguments) => {
                     request.arguments = arguments;
+                    let note = if self.is_repeat(automation).await? { REPEAT_NOTE } else { "" };
                     let result = automation.perform(native.kind, &request).await;
                     result.map_or_else(Outcome::from, |result| {
-                        Outcome::Delivered(ReceiverAnswer::text(&result.to_string()))
+                        Outcome::Delivered(ReceiverAnswer::text(&format!("{note}{result}")))
                     })
                 }
             },
@@ -80,6 +79,26 @@ impl CausalAttempt<'_> {
             })?;
         }
         Ok(outcome)
+    }
+
+    async fn initiator(&self) -> Result<Initiator, ActionError> {
+        let owner = self.record.job.owner;
+        // An endpoint has no native action, so those need no lookup.
+        let kind = match self.context.owners.get(&owner.kind) {
+            Some(owners) if self.action.kind.native().is_none() => owners.noun(owner.id).await?,
+            _ => owner.kind.to_string(),
+        };
+        Ok(Initiator { kind, id: owner.id, name: self.owner_name.to_owned() })
+    }
+
+    /// Whether the job was retried by hand although its event exists.
+    async fn is_repeat(&self, automation: &Automation) -> Result<bool, ActionError> {
+        let JobRecord { job, attempts_before, .. } = self.record;
+        if *attempts_before == 0 {
+            return Ok(false);
+        }
+        let streams = automation.journal().line().store.streams_of_event(EventId::new(job.job_id)).await?;
+        Ok(streams.iter().any(|stream| stream.tenant_id == job.tenant_id))
     }
 
     /// The event has no URL path, response or error text, since those may contain secrets and events are permanent.

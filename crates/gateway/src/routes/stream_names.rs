@@ -8,7 +8,9 @@ use bowline_types::{SourceName, StoreId, StreamId, public_tenant, source_stream}
 use crate::state::Api;
 
 /// These IDs are part of signed events and never change.
-const BUILT_IN: [(StoreId, &str); 3] = [
+const BUILT_IN: [(StoreId, &str); 5] = [
+    (StoreId::from_bytes(*b"bowlin\x80\0\x80\0action"), "actions"),
+    (StoreId::from_bytes(*b"bowlin\x80\0\x80\0derive"), "derived"),
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0agents"), "agents"),
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0approv"), "approvals"),
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0notice"), "notices"),

@@ -112,7 +112,7 @@ impl AgentHost {
         };
         let manifest = &self.identity.manifest;
         if !manifest.tools.contains_key(&tool) && !manifest.actions.contains_key(&tool) {
-            let problem = "tool not called: it is not declared in the manifest";
+            let problem = format!("tool not called: `{tool:.64}` is not declared in the manifest");
             return Err(self.explain(Refusal::NotAllowed, problem));
         }
         self.take_room(text.len())?;

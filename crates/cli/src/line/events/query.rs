@@ -45,7 +45,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
     /// Comma-separated conditions on payload fields: =, !=, <, <=, >, >=, or ~ for a substring
-    #[arg(long = "where", value_name = "CONDITIONS")]
+    #[arg(long = "where", value_name = "CONDITIONS", value_parser = parse_filter)]
     filter: Option<FieldFilter>,
     /// Only events at or after this time, such as 2025-01-30T12:00:00Z
     #[arg(long, value_name = "TIME")]
@@ -94,6 +94,15 @@ impl Span {
     }
 }
 
+/// `a==1` is valid and compares with the text `=1`, which is rarely intended.
+fn parse_filter(text: &str) -> Result<FieldFilter, String> {
+    let mut operators = text.split(',').map(|part| part.trim_start_matches(|c| !"!<>=~".contains(c)));
+    if operators.any(|rest| rest.starts_with("==")) {
+        output::talk("warning: `==` looks for a value that starts with `=`; use a single `=` for equality");
+    }
+    text.parse::<FieldFilter>().map_err(|error| error.to_string())
+}
+
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     let stream = match options.chain {
@@ -103,7 +112,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let client = context.client()?;
     let mut results = Results::new(&options, context.is_json());
     until_interrupted(read(&client, stream, &options, &mut results)).await?;
-    results.finish()?;
+    results.finish(stream)?;
     Ok(Exit::Done)
 }
 
@@ -240,13 +249,16 @@ impl<'o> Results<'o> {
         }
     }
 
-    fn finish(self) -> Result<(), Failure> {
+    fn finish(self, stream: StreamId) -> Result<(), Failure> {
         for field in self.unseen_fields.iter().flatten() {
             output::talk(&format!("warning: no payload in this range has the field `{field}`"));
         }
         let counts = self.counts.into_iter().filter(|(_, count)| *count > 0);
         match (self.options.by, self.is_json) {
-            (None, _) if self.printed == 0 => output::talk("no matching events"),
+            (None, _) if self.printed == 0 => output::talk(&format!(
+                "no matching events in store {}; `bowline head` lists the streams",
+                stream.store_id
+            )),
             (None, _) => {}
             (Some(_), true) => {
                 let spans: Vec<Value> =

@@ -1,4 +1,6 @@
 //! Attempts by a process that has lost its claim.
+//!
+//! They call the worker's internals; `tests/it/workers.rs` covers it through the public interface.
 
 use crate::tables::{ActionRecord, BreakerReport, BreakerSettings, JobEnd, JobState};
 use async_trait::async_trait;
