@@ -283,10 +283,10 @@ pub(crate) async fn of_two_branches_in_one_epoch_the_promoted_one_stays(database
     let knows_it = config(json!({"peers": [url(&second)]}));
     let (follower, address, copy) = follower_and_older_copy(&one, &two, second).await;
     until(async || follower.handle.stalled().is_some()).await;
-    // It knows no peer, and makes other blocks than those that were lost.
-    let restored = copy.start(&config(json!({})), Some(listen(Some(address)).await)).await;
     // The follower reconnects before the branches differ, so only a heartbeat can reveal the fork.
-    until(async || follower.handle.stalled().is_none()).await;
+    let reconnected = until(async || follower.handle.stalled().is_none());
+    // It knows no peer, and makes other blocks than those that were lost.
+    let restored = copy.start_after(&config(json!({})), Some(listen(Some(address)).await), reconnected).await;
     restored.handle.submit(transfer(1, 7)).await.unwrap();
     until(async || balance(&restored.handle, &RECEIVER) == 8).await;
     until(async || has_problem(&follower, "two branches in one epoch")).await;

@@ -149,14 +149,26 @@ impl Site {
 
     /// Opens the node and runs it, with its routes on a listener if there is one.
     pub(crate) async fn start(&self, config: &Config, server: Option<Server>) -> Running {
+        self.start_after(config, server, async {}).await
+    }
+
+    /// Serves other nodes at once, but makes or follows blocks only after `gate`.
+    pub(crate) async fn start_after(
+        &self,
+        config: &Config,
+        server: Option<Server>,
+        gate: impl Future<Output = ()>,
+    ) -> Running {
         let (node, handle) = self.open(config).await;
         let shutdown = Shutdown::new();
-        let mut tasks = vec![tokio::spawn(node.run(shutdown.clone()))];
+        let mut tasks = Vec::new();
         if let Some(server) = server {
             let routes = sync::routes(handle.clone(), server.stopping());
             let serving = server.serving(routes).run(shutdown.clone(), Duration::from_secs(5));
             tasks.push(tokio::spawn(async move { serving.await.unwrap() }));
         }
+        gate.await;
+        tasks.insert(0, tokio::spawn(node.run(shutdown.clone())));
         Running { handle, shutdown, tasks }
     }
 }
