@@ -5,6 +5,7 @@
 //! cancelled, does no harm; [`relay_once`] hands over again the jobs that Redis loses. An unavailable Redis costs a
 //! refusal, never a wait.
 
+mod connection;
 mod direct;
 mod entry;
 mod relay;
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use bowline_runtime::{BreakerPolicy, CircuitBreaker, SystemClock};
 use bowline_types::Secret;
-use redis::aio::{ConnectionManager, ConnectionManagerConfig};
+use redis::aio::ConnectionManager;
 use redis::io::tcp::TcpSettings;
 use redis::{AsyncCommands, Client, ErrorKind, IntoConnectionInfo, RedisResult, ServerErrorKind};
 use tokio::sync::watch;
@@ -26,11 +27,12 @@ use uuid::Uuid;
 
 use crate::tables::JobRecord;
 
+use self::connection::{Connections, is_from_replica};
 pub use self::entry::BuriedJob;
 pub use self::relay::{RelayError, Relayed, relay_once};
 use self::scripts::Scripts;
+use self::waiter::CHANNEL;
 pub use self::waiter::QueueWaiter;
-use self::waiter::{CHANNEL, listen};
 
 /// As long as jobs wait, whether they are due or not; what is in it means nothing.
 const SHOWN: &str = "action_jobs";
@@ -126,24 +128,17 @@ pub struct RedisQueue(Arc<RedisLink>);
 /// The connection, and the state of this process.
 #[derive(Debug)]
 struct RedisLink {
-    connection: ConnectionManager,
+    connections: Mutex<Connections>,
     breaker: CircuitBreaker,
     scripts: Scripts,
     heartbeat_ms: u64,
     timeout: Duration,
     heard: watch::Receiver<u64>,
-    listener: tokio::task::JoinHandle<()>,
     /// Workers whose last take got no answer: they do not hold the jobs that it took.
     unanswered: Mutex<HashSet<String>>,
     /// Whether the last call of [`RedisQueue::show_waiting`] failed.
     shows_old: AtomicBool,
     rounds: relay::RelayProgress,
-}
-
-impl Drop for RedisLink {
-    fn drop(&mut self) {
-        self.listener.abort();
-    }
 }
 
 /// All calls of a process share one connection. Without `TCP_NODELAY` each would wait until the one before is acknowledged.
@@ -180,21 +175,15 @@ impl RedisQueue {
         let no_url = |error: redis::RedisError| QueueError::Refused(format!("the URL: {}", error.category()));
         let client = client_of(config.url.reveal()).map_err(no_url)?;
         let timeout = Duration::from_millis(config.timeout_ms_max.max(1));
-        let manager = ConnectionManagerConfig::new()
-            .set_number_of_retries(0)
-            .set_connection_timeout(Some(timeout))
-            .set_response_timeout(Some(timeout));
-        let connection = ConnectionManager::new_lazy_with_config(client.clone(), manager).map_err(no_url)?;
         let (hears, heard) = watch::channel(0);
-        let listener = tokio::spawn(listen(client, hears, timeout));
+        let connections = Mutex::new(Connections::open(client, hears, timeout).map_err(no_url)?);
         Ok(Self(Arc::new(RedisLink {
-            connection,
+            connections,
             breaker: CircuitBreaker::new(BREAKER, POLICY, Arc::new(SystemClock)),
             scripts: Scripts::new(),
             heartbeat_ms: config.heartbeat_ms_max.max(1),
             timeout: timeout * 2,
             heard,
-            listener,
             unanswered: Mutex::default(),
             shows_old: AtomicBool::new(false),
             rounds: relay::RelayProgress::default(),
@@ -445,7 +434,8 @@ impl RedisQueue {
         ask: impl AsyncFnOnce(&mut ConnectionManager) -> RedisResult<T>,
     ) -> Result<T, QueueError> {
         let pass = self.0.breaker.try_pass().map_err(|_| QueueError::BreakerOpen)?;
-        let mut connection = self.0.connection.clone();
+        let connections = || self.0.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = connections().commands.clone();
         let error = match tokio::time::timeout(self.0.timeout, ask(&mut connection)).await {
             Ok(Ok(answer)) => {
                 pass.succeed();
@@ -458,7 +448,12 @@ impl RedisQueue {
             }
         };
         match error.kind() {
-            ErrorKind::Server(ServerErrorKind::BusyLoading | ServerErrorKind::MasterDown)
+            _ if is_from_replica(&error) => {
+                connections().reopen();
+                pass.fail();
+                Err(QueueError::Away(error.to_string()))
+            }
+            ErrorKind::Server(ServerErrorKind::BusyLoading)
             | ErrorKind::Io
             | ErrorKind::ClusterConnectionNotFound => {
                 pass.fail();

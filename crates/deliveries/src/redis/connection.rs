@@ -1,0 +1,66 @@
+//! The connections to Redis, which are replaced when the server becomes a replica.
+//!
+//! A demoted server keeps its clients connected, so the client library never reconnects by itself. A new connection resolves the
+//! host name again, or passes through the proxy again, and so reaches the new primary.
+
+use std::time::Duration;
+
+use redis::aio::{ConnectionManager, ConnectionManagerConfig};
+use redis::{Client, RedisError, RedisResult};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::waiter::listen;
+
+/// Limits reconnections while the address still leads to a replica.
+const LIFETIME_MIN: Duration = Duration::from_millis(500);
+
+/// One connection for commands and one for notifications.
+#[derive(Debug)]
+pub(super) struct Connections {
+    pub(super) commands: ConnectionManager,
+    listener: JoinHandle<()>,
+    client: Client,
+    notifications: watch::Sender<u64>,
+    timeout: Duration,
+    opened_at: Instant,
+}
+
+impl Connections {
+    /// Does not wait for the server.
+    pub(super) fn open(
+        client: Client,
+        notifications: watch::Sender<u64>,
+        timeout: Duration,
+    ) -> RedisResult<Self> {
+        let config = ConnectionManagerConfig::new()
+            .set_number_of_retries(0)
+            .set_connection_timeout(Some(timeout))
+            .set_response_timeout(Some(timeout));
+        let commands = ConnectionManager::new_lazy_with_config(client.clone(), config)?;
+        let listener = tokio::spawn(listen(client.clone(), notifications.clone(), timeout));
+        Ok(Self { commands, listener, client, notifications, timeout, opened_at: Instant::now() })
+    }
+
+    pub(super) fn reopen(&mut self) {
+        // Only invalid settings fail, and these were accepted before.
+        if self.opened_at.elapsed() >= LIFETIME_MIN
+            && let Ok(new) = Self::open(self.client.clone(), self.notifications.clone(), self.timeout)
+        {
+            *self = new;
+        }
+    }
+}
+
+impl Drop for Connections {
+    fn drop(&mut self) {
+        self.listener.abort();
+    }
+}
+
+/// Whether only a replica returns this error. Before Redis 7, a script wraps it in a generic one.
+pub(super) fn is_from_replica(error: &RedisError) -> bool {
+    matches!(error.code(), Some("READONLY" | "MASTERDOWN"))
+        || error.detail().is_some_and(|detail| detail.contains("-READONLY"))
+}
