@@ -190,11 +190,15 @@ impl Session {
             let problem = format!("no stream accepts messages on the subject {}", message.subject);
             return Err(Failure::passing(FailureCode::Nats, problem));
         }
+        // An overloaded stream can respond with a status and no body.
+        if matches!(status.split(' ').nth(1), Some("408" | "429")) {
+            return Err(Failure::passing(FailureCode::Nats, format!("the stream returned {status}")));
+        }
         let answer = snippet(&body).unwrap_or_default();
         match serde_json::from_slice(&body) {
             Ok(Stored { error: Some(NotStored { code, description }), .. }) => {
                 let fault = match code {
-                    500.. => Fault::Passing { retry_after: None },
+                    408 | 429 | 500.. => Fault::Passing { retry_after: None },
                     _ => Fault::Refused,
                 };
                 Err(Failure::new(
@@ -306,7 +310,9 @@ fn refusal(text: &str) -> Failure {
     let says = |words: &[&str]| words.iter().any(|word| lower.contains(word));
     let fault = if says(&["maximum payload"]) {
         Fault::Event
-    } else if says(&["authorization", "authentication", "permissions", "invalid", "protocol", "tls"]) {
+    } else if !says(&["timeout"])
+        && says(&["authorization", "authentication", "permissions", "invalid", "protocol", "tls"])
+    {
         Fault::Refused
     } else {
         Fault::Passing { retry_after: None }
@@ -318,6 +324,29 @@ fn refusal(text: &str) -> Failure {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn an_overloaded_stream_is_retried() {
+        let error = r#"{"error":{"code":429,"err_code":10167,"description":"too many requests"}}"#;
+        for (headers, body) in [("NATS/1.0 429 Too Many Requests\r\n\r\n", ""), ("NATS/1.0\r\n\r\n", error)] {
+            let (client, mut server) = tokio::io::duplex(4_096);
+            let reply = format!(
+                "HMSG _INBOX.1 1 {} {}\r\n{headers}{body}\r\n",
+                headers.len(),
+                headers.len() + body.len()
+            );
+            server.write_all(reply.as_bytes()).await.unwrap();
+            let greeting = serde_json::from_str(r#"{"max_payload":1024}"#).unwrap();
+            let mut session =
+                Session { stream: BufReader::new(Box::new(client)), greeting, is_secure: false };
+            let message = Message { subject: "a", message_id: "1", event_id: "2", body: b"" };
+            let failure = session.store(&message).await.unwrap_err();
+            assert_eq!(
+                (failure.code, failure.fault),
+                (FailureCode::Nats, Fault::Passing { retry_after: None })
+            );
+        }
+    }
+
     #[test]
     fn an_error_of_the_moment_passes_and_the_others_do_not() {
         for (text, fault) in [
@@ -325,6 +354,8 @@ mod tests {
             ("'Authorization Violation'", Fault::Refused),
             ("'Permissions Violation for Publish to \"a.b\"'", Fault::Refused),
             ("'maximum connections exceeded'", Fault::Passing { retry_after: None }),
+            ("'Authentication Timeout'", Fault::Passing { retry_after: None }),
+            ("'Authorization Timeout'", Fault::Passing { retry_after: None }),
             ("'Slow Consumer'", Fault::Passing { retry_after: None }),
         ] {
             assert_eq!(refusal(text).fault, fault, "{text}");
