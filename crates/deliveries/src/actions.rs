@@ -4,12 +4,14 @@
 mod action;
 mod echo;
 mod endpoint;
+mod ordering;
 mod renderer;
 mod request_view;
 mod rules;
 mod secrets;
 mod settings;
 mod template;
+mod url_formats;
 mod url_secrets;
 mod vault;
 
@@ -18,7 +20,7 @@ use std::time::Duration;
 
 use bowline_causation::ActionKind;
 use bowline_runtime::{Clock, Sealer};
-use bowline_store::LineStore;
+use bowline_store::{Engine, LineStore};
 use bowline_types::{Secret, TenantId, Timestamp, parse_foreign};
 use reqwest::Url;
 use serde_json::{Map, Value};
@@ -27,7 +29,8 @@ use uuid::Uuid;
 use self::action::Kind;
 pub(crate) use self::action::{ACTION_TYPES, Action, AttemptInput, ReadyAction};
 pub(crate) use self::echo::EchoedSecrets;
-pub(crate) use self::endpoint::endpoint_of;
+pub(crate) use self::endpoint::{chat_endpoint_of, endpoint_of};
+pub use self::ordering::OrderingRule;
 pub(crate) use self::renderer::Renderer;
 pub use self::request_view::RequestView;
 pub use self::rules::{ActionRules, ActionScope, SealedConfig, SecretRotation, TemplateNames};
@@ -35,7 +38,7 @@ pub use self::secrets::{MASK, mask_secrets};
 use self::secrets::{masks_left, put_back, take_out};
 pub(crate) use self::settings::SettingsReader;
 use self::settings::{DEADLINE, RECORD_OUTCOME, expressions_memory_bytes};
-pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template, TemplateError};
+pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template};
 use self::vault::{SecretBinding, Secrets, Vault};
 use crate::channels::{
     DeliveryTiming, EmailAction, EmailServer, McpAction, NativeAction, NatsAction, NoticeAction, Programs,
@@ -54,6 +57,7 @@ pub(crate) struct Actions {
     clients: Clients,
     telegram: TelegramSettings,
     email: EmailServer,
+    engine: Engine,
     limits: ReceiverLimits,
     pub(crate) renderer: Renderer,
     /// None if actions may start no program.
@@ -78,6 +82,7 @@ impl Actions {
                 bot_token: config.telegram_bot_token.clone(),
             },
             email: EmailServer::new(config)?,
+            engine: store.engine(),
             limits: ReceiverLimits::new(Arc::clone(store), Arc::clone(clock)),
             renderer: Renderer::new(),
             programs: Programs::allowed_by(config),
@@ -169,7 +174,7 @@ impl Actions {
             }
             Kind::Notice(notice) => Box::pin(notice.deliver(http, &self.limits, &self.renderer, input)).await,
             Kind::Email(email) => {
-                Box::pin(email.deliver(&self.email, &self.limits, &self.renderer, input)).await
+                Box::pin(email.deliver(&self.email, &self.engine, &self.limits, &self.renderer, input)).await
             }
             Kind::Mcp(action) => Box::pin(action.deliver(http, &self.renderer, input)).await.into(),
             Kind::Nats(action) => Box::pin(action.deliver(http, &self.renderer, input)).await.into(),
@@ -227,6 +232,7 @@ impl Actions {
         config: &Map<String, Value>,
         names: TemplateNames<'_>,
     ) -> Result<Kind, Vec<FieldProblem>> {
+        SettingsReader::check_ordering_key(config, names)?;
         if let Some(native) = ActionKind::parse(kind) {
             return NativeAction::parse(native, config, names).map(Kind::Native);
         }

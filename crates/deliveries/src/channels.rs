@@ -2,6 +2,7 @@
 //! tools. A channel sends one attempt and says how it ended; retries, breakers and queues are not its business.
 
 mod body;
+mod chat_escape;
 mod email;
 mod escape;
 mod fitting;
@@ -14,6 +15,7 @@ mod notices;
 mod programs;
 mod signature;
 mod telegram;
+mod text_format;
 mod timing;
 mod webhook;
 

@@ -32,7 +32,8 @@ mod tools;
 mod workers;
 
 pub use actions::{
-    ActionRules, ActionScope, MASK, RequestView, SealedConfig, SecretRotation, TemplateNames, mask_secrets,
+    ActionRules, ActionScope, MASK, OrderingRule, RequestView, SealedConfig, SecretRotation, TemplateNames,
+    mask_secrets,
 };
 pub use channels::{ArrivedWebhook, new_signing_secret};
 pub use chapters::DeliveryChapters;

@@ -61,6 +61,8 @@ pub(crate) enum FailureCode {
     /// The process stopped before the receiver answered.
     Shutdown,
     Smtp,
+    /// Some recipients have the email, and the server deferred others.
+    SmtpPartial,
     SmtpServerMissing,
     SpendingLimit,
     Store,
@@ -96,6 +98,7 @@ impl FailureCode {
             Self::SecretsUnreadable => "SECRETS_UNREADABLE",
             Self::Shutdown => "SHUTDOWN",
             Self::Smtp => "SMTP",
+            Self::SmtpPartial => "SMTP_PARTIAL",
             Self::SmtpServerMissing => "SMTP_SERVER_MISSING",
             Self::SpendingLimit => "SPENDING_LIMIT",
             Self::Store => "STORE",

@@ -13,6 +13,7 @@ mod claims;
 mod conclusion;
 mod overtaking;
 mod reports;
+mod successors;
 mod unable;
 mod upkeep;
 
@@ -167,6 +168,7 @@ impl Workers {
         let (_, nothing) = mpsc::channel(1);
         let held_claims = Arc::clone(&self.runner.held_claims);
         let writer = ReportWriter {
+            successors: successors::Successors::default(),
             context: Arc::clone(&self.runner.context),
             breakers: Arc::clone(&self.runner.breakers),
             held_claims: Arc::clone(&held_claims),

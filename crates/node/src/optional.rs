@@ -143,7 +143,7 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         is_built: TRIGGERS,
         sections: &["redis"],
         role: Some(Role { word: "worker", application_name: "action-workers" }),
-        migrations: &[13, 15, 16, 17, 21, 35, 36, 46, 59, 72],
+        migrations: &[13, 15, 16, 17, 21, 35, 36, 46, 59, 72, 78],
         key_files: &["secrets.key"],
         has_files: false,
     },

@@ -21,7 +21,7 @@ use crate::channels::{
 };
 use crate::outcome::{Failure, FailureCode};
 use crate::retry::later;
-use crate::tables::JobRecord;
+use crate::tables::{JobRecord, NewJob};
 
 /// All words of the column `action_type`.
 pub(crate) const ACTION_TYPES: [&str; 12] = [
@@ -171,6 +171,16 @@ pub(crate) struct EventSource {
 }
 
 impl EventSource {
+    pub(super) fn new(job: &NewJob, owner: JobOwner, owner_name: &str) -> Self {
+        let added = vec![
+            ("job_id".to_owned(), job.job_id.to_string()),
+            (format!("{}_id", owner.kind), owner.id.to_string()),
+            (format!("{}_name", owner.kind), owner_name.to_owned()),
+            ("event_id".to_owned(), job.event_id.to_string()),
+        ];
+        Self { event: job.event.to_string(), tree_bytes: json_tree_bytes(job.event.as_bytes()), added }
+    }
+
     /// The values for templates. They take much more memory than the text.
     ///
     /// # Errors
@@ -252,23 +262,13 @@ impl AttemptInput {
         let job = &record.job;
         serde_json::from_str::<AnyObject>(&job.event).map_err(|error| unreadable(&error))?;
         let event_id = job.event_id.to_string();
-        let added = vec![
-            ("job_id".to_owned(), job.job_id.to_string()),
-            (format!("{}_id", owner.kind), owner.id.to_string()),
-            (format!("{}_name", owner.kind), owner_name.to_owned()),
-            ("event_id".to_owned(), event_id.clone()),
-        ];
         Ok(Self {
             tenant_id: job.tenant_id,
             job_id: job.job_id,
             owner,
             event_id,
             attempt: record.attempts,
-            source: Arc::new(EventSource {
-                event: job.event.to_string(),
-                tree_bytes: json_tree_bytes(job.event.as_bytes()),
-                added,
-            }),
+            source: Arc::new(EventSource::new(job, owner, owner_name)),
             signed_event: None,
             trace: None,
             now,

@@ -5,15 +5,24 @@
 use sha2::{Digest, Sha256};
 
 use super::secrets::MASK;
-use super::url_secrets::{replaced, without_query};
+use super::url_secrets::{replaced_for, without_query};
 
 /// Bytes of a name at most, without its digest: an index of the store holds it.
 const BYTES_MAX: usize = 512;
 
 /// The endpoint of an address, which may be a template.
 pub(crate) fn endpoint_of(address: &str) -> String {
+    name(address, false)
+}
+
+/// The endpoint of a Slack or Discord action.
+pub(crate) fn chat_endpoint_of(address: &str) -> String {
+    name(address, true)
+}
+
+fn name(address: &str, is_chat: bool) -> String {
     let whole = without_query(address);
-    let shown = replaced(whole, |_, _| Some(MASK.to_owned()));
+    let shown = replaced_for(whole, is_chat, |_, _| Some(MASK.to_owned()));
     if shown == whole && shown.len() <= BYTES_MAX {
         return shown;
     }

@@ -101,10 +101,13 @@ fn for_each(config: &mut Map<String, Value>, visit: &mut Visit<'_>) {
             whole(format!("headers.{lower}"), value);
         }
     }
+    // Only Slack and Discord actions have a URL and a message, but no routing key.
+    let is_chat = config.contains_key("message_template") && !config.contains_key("routing_key");
     for field in ADDRESSES {
         let Some(value) = config.get_mut(field) else { continue };
         let Some(address) = value.as_str() else { continue };
-        let instead = url_secrets::replaced(address, |part, text| visit(format!("{field}{part}"), text));
+        let instead =
+            url_secrets::replaced_for(address, is_chat, |part, text| visit(format!("{field}{part}"), text));
         *value = Value::String(instead);
     }
 }

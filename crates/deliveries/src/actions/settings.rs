@@ -4,6 +4,7 @@
 use bowline_types::json_value;
 use serde_json::{Map, Value};
 
+use super::ordering::{ORDERING_KEY, TEMPLATE_BYTES_MAX};
 use super::template::{JsonTemplate, Template};
 use crate::problem::{PROBLEMS_MAX, short_path};
 use crate::{FieldProblem, TemplateNames};
@@ -35,15 +36,16 @@ pub(crate) struct SettingsReader<'a> {
 impl<'a> SettingsReader<'a> {
     /// Starts to read; any key but `known` and the deadline is a problem.
     pub(crate) fn new(config: &'a Map<String, Value>, known: &[&str]) -> Self {
-        let unknown = config
-            .keys()
-            .filter(|key| !known.contains(&key.as_str()) && *key != DEADLINE && *key != RECORD_OUTCOME);
+        let unknown = config.keys().filter(|key| {
+            !known.contains(&key.as_str())
+                && ![DEADLINE, RECORD_OUTCOME, ORDERING_KEY].contains(&key.as_str())
+        });
         let mut reader = Self { config, problems: Vec::new(), expression_count: 0 };
         for key in unknown.take(PROBLEMS_MAX) {
             reader.refuse(
                 key,
                 format!(
-                    "unknown setting; expected one of {}, {RECORD_OUTCOME}, {DEADLINE}",
+                    "unknown setting; expected one of {}, {ORDERING_KEY}, {RECORD_OUTCOME}, {DEADLINE}",
                     known.join(", ")
                 ),
             );
@@ -53,6 +55,18 @@ impl<'a> SettingsReader<'a> {
             reader.refuse(RECORD_OUTCOME, "must be true or false");
         }
         reader
+    }
+
+    /// Validates the template of the ordering key, if there is one.
+    pub(super) fn check_ordering_key(
+        config: &'a Map<String, Value>,
+        names: TemplateNames<'_>,
+    ) -> Result<(), Vec<FieldProblem>> {
+        let mut reader = Self { config, problems: Vec::new(), expression_count: 0 };
+        if let Some(source) = reader.text(ORDERING_KEY, TEMPLATE_BYTES_MAX) {
+            reader.template(ORDERING_KEY, source, names);
+        }
+        reader.finish(Some(()))
     }
 
     /// Notes a problem of a key, unless there are [`PROBLEMS_MAX`] already.
@@ -180,6 +194,11 @@ impl<'a> SettingsReader<'a> {
     }
 
     fn check_names(&mut self, path: &str, template: &Template, names: TemplateNames<'_>) {
+        if !matches!(names, TemplateNames::Stored)
+            && let Some(problem) = template.unknown_call()
+        {
+            return self.refuse(path, problem);
+        }
         // Listing the names compiles each expression again.
         if matches!(names, TemplateNames::Any | TemplateNames::Stored) {
             return;

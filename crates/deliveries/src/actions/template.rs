@@ -116,6 +116,23 @@ impl Template {
         names
     }
 
+    /// Describes the first filter, test or function that does not exist. The engine notices these only when it reaches them.
+    pub(crate) fn unknown_call(&self) -> Option<String> {
+        self.expressions().find_map(TemplateExpression::unknown_call)
+    }
+
+    /// The source of the expression at that index, unless it handles missing values itself with `default` or `if`.
+    pub(crate) fn unguarded_expression(&self, index: usize) -> Option<&str> {
+        self.expressions().nth(index)?.unguarded()
+    }
+
+    fn expressions(&self) -> impl Iterator<Item = &TemplateExpression> {
+        self.0.iter().filter_map(|piece| match piece {
+            Piece::Value(expression) => Some(expression),
+            Piece::Text(_) => None,
+        })
+    }
+
     /// Its own text, with `value` in the place of every expression.
     pub(crate) fn outline(&self, value: &str) -> String {
         let pieces = self.0.iter().map(|piece| match piece {
@@ -150,7 +167,7 @@ impl Template {
     pub(crate) fn render(
         &self,
         rendering: &mut Rendering<'_>,
-        escape: impl Fn(&str, &mut String),
+        mut escape: impl FnMut(&str, &mut String),
     ) -> Result<String, TemplateError> {
         let mut out = String::new();
         for piece in &self.0 {
@@ -357,13 +374,38 @@ mod tests {
         assert!(unknown.map(fails).unwrap_or(true));
     }
 
+    #[test]
+    fn unknown_calls_are_found_in_every_branch() {
+        let unknown = |source: &str| Template::parse(&format!("{{{{ {source} }}}}")).unwrap().unknown_call();
+        for source in [
+            "a|nope",
+            "a if true else (b | upper | nope(1))",
+            "a is not nope",
+            "nope(1)",
+            "a.nope()",
+            "'a'.nope ()",
+        ] {
+            assert!(unknown(source).is_some_and(|problem| problem.contains("nope")), "{source}");
+        }
+        for source in [
+            "'| nope()'",
+            "a | default('x') | upper",
+            "not (a) and (score in (1, 2))",
+            "a is not defined",
+            "owner is none",
+        ] {
+            assert_eq!(unknown(source), None, "{source}");
+            text(&format!("{{{{ {source} }}}}"));
+        }
+    }
+
     proptest! {
         #[test]
         fn any_text_is_read_or_refused(source in "\\PC{0,60}", inner in "\\PC{0,30}") {
             for source in [source.clone(), format!("{{{{{inner}}}}}{source}")] {
                 if let Ok(template) = Template::parse(&source) {
                     let _ = render(&template, &fields());
-                    let _ = template.names();
+                    let _ = (template.names(), template.unknown_call());
                 }
             }
         }

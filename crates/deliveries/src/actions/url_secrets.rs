@@ -1,12 +1,13 @@
 //! Which parts of an address are the key to something: tokens in its path, and values in its query.
 //!
-//! The user who gave the address knows its secrets; a user who reads the action later must not learn them. The name of a
-//! value and the look of a text decide: a part that looks like no word counts as a secret, which only hides it.
+//! The user who gave the address knows its secrets; a user who reads the action later must not learn them. A known service's
+//! format decides (`url_formats`). In addition, a part that looks like no word counts as a secret, which only hides it.
 //! Expressions of templates are no secrets, and no letter in them counts as a mark of the address.
 
 use std::ops::Range;
 
 use super::secrets::MASK;
+use super::url_formats::secret_segments;
 
 /// Parts of a value's name that say that it is a secret.
 const WORDS: [&str; 11] =
@@ -23,10 +24,19 @@ const SEGMENT_LETTERS_MIN: usize = 20;
 
 /// The address with other texts in the place of its secrets. `instead` gets each one's place, `/INDEX` in the path and
 /// `?NAME` or `?NAME#INDEX` in the query, and the text or the mask there; it keeps the text with none.
-pub(crate) fn replaced(address: &str, mut instead: impl FnMut(String, &str) -> Option<String>) -> String {
+pub(crate) fn replaced(address: &str, instead: impl FnMut(String, &str) -> Option<String>) -> String {
+    replaced_for(address, false, instead)
+}
+
+/// Like [`replaced`]. A chat service's webhook has no credential but its URL, so in an unknown format its last segment is secret.
+pub(crate) fn replaced_for(
+    address: &str,
+    is_chat: bool,
+    mut instead: impl FnMut(String, &str) -> Option<String>,
+) -> String {
     let mut text = String::with_capacity(address.len());
     let mut done = 0;
-    for (place, range) in secrets(address) {
+    for (place, range) in secrets(address, is_chat) {
         if let Some(other) = instead(place, &address[range.clone()]) {
             text.push_str(&address[done..range.start]);
             text.push_str(&other);
@@ -44,7 +54,7 @@ pub(crate) fn without_query(address: &str) -> &str {
 }
 
 /// The places of secrets and masks, in their order.
-fn secrets(address: &str) -> Vec<(String, Range<usize>)> {
+fn secrets(address: &str, is_chat: bool) -> Vec<(String, Range<usize>)> {
     let authority = address.find("://").map_or(0, |at| at + 3);
     let marks = marks(address);
     let first = |letters: &[u8], from: usize| {
@@ -54,8 +64,15 @@ fn secrets(address: &str) -> Vec<(String, Range<usize>)> {
     let query = first(b"?", authority).filter(|at| *at < end).unwrap_or(end);
     let path = first(b"/", authority).filter(|at| *at < query).unwrap_or(query);
     let mut found = Vec::new();
-    for (index, range) in pieces(&marks, address, b'/', path..query).into_iter().enumerate() {
-        if is_token(&address[range.clone()]) {
+    let ranges = pieces(&marks, address, b'/', path..query);
+    let segments: Vec<&str> = ranges.iter().map(|range| &address[range.clone()]).collect();
+    let last = segments.iter().rposition(|segment| is_chat && !segment.is_empty());
+    let by_format = secret_segments(&address[authority..path], &segments)
+        .or(last.map(|last| last..last + 1))
+        .unwrap_or_default();
+    for (index, (range, segment)) in ranges.into_iter().zip(segments).enumerate() {
+        let is_literal = !segment.is_empty() && !segment.contains("{{");
+        if (is_literal && by_format.contains(&index)) || is_token(segment) {
             found.push((format!("/{index}"), range));
         }
     }
@@ -172,6 +189,24 @@ mod tests {
             assert_eq!(masked(address), shown);
             assert_eq!(masked(shown), shown);
         }
+    }
+
+    #[test]
+    fn a_services_token_is_secret_whatever_it_looks_like() {
+        for format in [
+            "https://hooks.slack.com/services/T01/B02/$",
+            "https://HOOKS.slack.com:443/triggers/T01/123/$",
+            "https://discord.com/api/webhooks/123/$/slack?wait=true",
+            "https://proxy.example/api/v10/webhooks/123/$",
+            "https://hooks.zapier.com/hooks/catch/123/$/",
+            "https://maker.ifttt.com/trigger/{{ kind }}/with/key/$",
+            "https://events.pagerduty.com/integration/$/enqueue",
+        ] {
+            for token in ["abc", "OnlyLettersInThisLongToken", MASK] {
+                assert_eq!(masked(&format.replace('$', token)), format.replace('$', MASK));
+            }
+        }
+        assert_eq!(masked("https://h/bot1:a/sendMessage"), "https://h/********/sendMessage");
     }
 
     #[test]

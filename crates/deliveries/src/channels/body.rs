@@ -8,8 +8,8 @@ use bowline_types::json_value;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::escape;
-use crate::actions::{AttemptInput, JsonTemplate, Rendering, SettingsReader, Template, TemplateError};
+use super::text_format::TextFormat;
+use crate::actions::{AttemptInput, JsonTemplate, Rendering, SettingsReader, Template};
 use crate::outcome::{Failure, FailureCode};
 use crate::{SIGNED_EVENT, TemplateNames};
 
@@ -22,14 +22,14 @@ pub(super) enum Body {
     /// The whole event, as JSON.
     Event,
     Json(Arc<JsonTemplate>),
-    Text(Arc<Template>),
+    Text(Arc<Template>, TextFormat),
     Nothing,
 }
 
 /// The template of a body.
 pub(super) enum BodyTemplate {
     Json(Arc<JsonTemplate>),
-    Text(Arc<Template>),
+    Text(Arc<Template>, TextFormat),
 }
 
 impl Body {
@@ -50,7 +50,10 @@ impl Body {
             return reader.json_template(key, source, names).map(|body| Self::Json(Arc::new(body)));
         };
         if !text.trim_start().starts_with(['{', '[']) || text.trim_start().starts_with("{{") {
-            return reader.template(key, text, names).map(|body| Self::Text(Arc::new(body)));
+            let headers = reader.get("headers").and_then(Value::as_object).into_iter().flatten();
+            let content_type = headers.rev().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+            let format = TextFormat::of(content_type.and_then(|(_, value)| value.as_str()), text);
+            return reader.template(key, text, names).map(|body| Self::Text(Arc::new(body), format));
         }
         // JSON as text: its values are put in as JSON, so that no value can change what the text says.
         match json_value(text) {
@@ -70,7 +73,7 @@ impl Body {
     pub(super) fn template(&self) -> Option<BodyTemplate> {
         match self {
             Self::Json(template) => Some(BodyTemplate::Json(Arc::clone(template))),
-            Self::Text(template) => Some(BodyTemplate::Text(Arc::clone(template))),
+            Self::Text(template, format) => Some(BodyTemplate::Text(Arc::clone(template), format.clone())),
             Self::Event | Self::Nothing => None,
         }
     }
@@ -80,7 +83,7 @@ impl Body {
         match self {
             Self::Nothing => None,
             Self::Event => Some(whole_event(input)),
-            Self::Json(_) | Self::Text(_) => rendered,
+            Self::Json(_) | Self::Text(..) => rendered,
         }
     }
 }
@@ -89,17 +92,16 @@ impl BodyTemplate {
     pub(super) fn is_plain<'t>(&'t self, read: &mut BTreeSet<&'t str>) -> bool {
         match self {
             Self::Json(template) => template.is_plain(read),
-            Self::Text(template) => template.is_plain(read),
+            Self::Text(template, _) => template.is_plain(read),
         }
     }
 
     pub(super) fn render(&self, rendering: &mut Rendering<'_>) -> Result<String, Failure> {
         let rendered = match self {
-            Self::Json(template) => template.render_text(rendering),
-            Self::Text(template) => template.render(rendering, escape::plain),
+            Self::Json(template) => template.render_text(rendering).map_err(|error| error.to_string()),
+            Self::Text(template, format) => format.render(template, rendering),
         };
-        rendered
-            .map_err(|error: TemplateError| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))
+        rendered.map_err(|problem| Failure::of_event(FailureCode::TemplateFailed, problem))
     }
 }
 

@@ -3,22 +3,28 @@
 //! An organization names the receivers and the text, never a server: a connection goes where the operator said. An email has the
 //! job's id as its `Message-ID`, so that a mailbox recognizes a repetition.
 
+mod relay;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_store::Engine;
+use lettre::Message;
+use lettre::message::header::{HeaderName, HeaderValue};
 use lettre::message::{Mailbox, SinglePart};
-use lettre::transport::smtp::Error as SmtpError;
-use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
-use reqwest::Url;
 use serde_json::{Map, Value};
 
-use super::escape;
+use self::relay::Relay;
 use super::fitting::fitted;
 use super::limits::{ReceiverLimit, ReceiverLimits};
+use super::{chat_escape, escape};
 use crate::RequestView;
 use crate::actions::{AttemptInput, Renderer, SettingsReader, Template};
-use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer, snippet};
+use crate::outcome::{Failure, FailureCode, Outcome, ReceiverAnswer};
+use crate::tables::partial_emails;
 use crate::{Config, FieldProblem, TemplateNames};
 
 const KEYS: [&str; 4] = ["to", "subject_template", "body_template", "max_attempts"];
@@ -35,9 +41,6 @@ const TEMPLATE_BYTES_MAX: usize = 16 << 10;
 /// Between two emails of one organization: a relay that is flooded loses its good name for all.
 const SPACING: Duration = Duration::from_secs(1);
 
-/// The time limit of one command to the server.
-const COMMAND_TIME_MAX: Duration = Duration::from_secs(20);
-
 /// An email.
 #[derive(Debug)]
 pub(crate) struct EmailAction {
@@ -48,12 +51,6 @@ pub(crate) struct EmailAction {
 
 /// The operator's mail server; none if the settings name none.
 pub(crate) struct EmailServer(Option<Relay>);
-
-struct Relay {
-    transport: AsyncSmtpTransport<Tokio1Executor>,
-    from: Mailbox,
-    destination: String,
-}
 
 impl fmt::Debug for EmailServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -75,18 +72,7 @@ impl EmailServer {
         };
         let from: Mailbox =
             from.parse().map_err(|_| "smtp_from must be an address such as Bowline <events@mail.example>")?;
-        let problem = "smtp_url must be a URL such as smtps://user:password@mail.example";
-        let address = Url::parse(url).map_err(|_| problem)?;
-        let host = address.host_str().ok_or(problem)?;
-        let port = address.port().unwrap_or(match (address.scheme(), address.query()) {
-            ("smtps", _) => 465,
-            (_, Some(_)) => 587,
-            (_, None) => 25,
-        });
-        let builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(url);
-        let builder = builder.map_err(|error| format!("smtp_url is invalid: {error}"))?;
-        let transport = builder.timeout(Some(COMMAND_TIME_MAX)).build();
-        Ok(Self(Some(Relay { transport, from, destination: format!("{host}:{port}") })))
+        Ok(Self(Some(Relay::new(url, from)?)))
     }
 
     /// Host and port.
@@ -97,7 +83,7 @@ impl EmailServer {
 
 impl EmailAction {
     /// The time limit of one email: a server takes several commands.
-    pub(crate) const TIME_MAX: Duration = Duration::from_secs(60);
+    pub(crate) const TIME_MAX: Duration = Duration::from_secs(90);
 
     /// Reads a configuration.
     ///
@@ -130,10 +116,12 @@ impl EmailAction {
     async fn render(&self, renderer: &Renderer, input: &AttemptInput) -> Result<(String, String), Failure> {
         let (subject, body) = (Arc::clone(&self.subject), Arc::clone(&self.body));
         let rendered = renderer.render(input, move |rendering| {
-            let subject = fitted(&subject, rendering, SUBJECT_UNITS_MAX, escape::plain)?;
+            let subject = fitted(&subject, rendering, SUBJECT_UNITS_MAX, chat_escape::plain)?;
             let body = body.render(rendering, escape::plain);
             let body =
                 body.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+            // Some servers take a dot after a bare CR for the end of the message, and what follows for commands.
+            let body = body.replace("\r\n", "\n").replace('\r', "\n").replace('\0', "\u{fffd}");
             // A line's end would begin another header.
             Ok((subject.replace(char::is_control, " "), body))
         });
@@ -155,6 +143,7 @@ impl EmailAction {
     pub(crate) async fn deliver(
         &self,
         server: &EmailServer,
+        engine: &Engine,
         limits: &ReceiverLimits,
         renderer: &Renderer,
         input: &AttemptInput,
@@ -180,12 +169,52 @@ impl EmailAction {
             Ok(Some(wait)) => return Outcome::RateLimited(wait),
             Err(error) => return Outcome::Failed(Failure::passing(FailureCode::Store, error.to_string())),
         }
-        match relay.transport.send(message).await {
-            Ok(answer) => {
-                let said = answer.first_line().and_then(|line| snippet(line.as_bytes()));
-                Outcome::Delivered(ReceiverAnswer { http_status: None, response: said })
-            }
-            Err(error) => Outcome::Failed(failure(&error)),
+        self.submit(relay, engine, &message, input).await.into()
+    }
+
+    /// Sends the message to the recipients who do not have it yet.
+    async fn submit(
+        &self,
+        relay: &Relay,
+        engine: &Engine,
+        message: &Message,
+        input: &AttemptInput,
+    ) -> Result<ReceiverAnswer, Failure> {
+        let mut accepted = Vec::new();
+        if input.attempt > 1 {
+            let stored = partial_emails::accepted(engine, input.job_id).await;
+            accepted = stored.map_err(|error| Failure::passing(FailureCode::Store, error.to_string()))?;
+        }
+        let was_partial = !accepted.is_empty();
+        let pending: Vec<_> = self
+            .to
+            .iter()
+            .map(|to| to.email.clone())
+            .filter(|to| !accepted.contains(&to.to_string()))
+            .collect();
+        let submission = relay.send(&pending, &message.formatted()).await?;
+        accepted.extend(submission.accepted);
+        let is_deferred = submission.rejected.iter().any(|(_, error)| !error.is_permanent());
+        let rejections = submission.rejected.iter().map(|(to, error)| format!("not sent to {to}: {error}"));
+        let summary = submission.response.into_iter().chain(rejections).collect::<Vec<_>>().join("; ");
+        // A temporary rejection takes precedence, so that its recipient is retried.
+        if accepted.is_empty()
+            && let Some((_, error)) = submission.rejected.iter().min_by_key(|(_, error)| error.is_permanent())
+        {
+            return Err(Failure { message: summary, ..relay::failure(error) });
+        }
+        if !is_deferred {
+            // A manual redelivery of a finished email goes to everyone.
+            accepted.clear();
+        }
+        if (is_deferred || was_partial)
+            && let Err(error) = partial_emails::record(engine, input.job_id, &accepted, input.now).await
+        {
+            tracing::warn!(component = "triggers", %error, "Cannot record an email's recipients; a retry may repeat it");
+        }
+        match is_deferred {
+            true => Err(Failure::passing(FailureCode::SmtpPartial, summary)),
+            false => Ok(ReceiverAnswer::text(&summary)),
         }
     }
 
@@ -197,7 +226,11 @@ impl EmailAction {
         input: &AttemptInput,
     ) -> Result<Message, lettre::error::Error> {
         let id = format!("<{}@{}>", input.job_id, relay.from.email.domain());
-        let mut message = Message::builder().from(relay.from.clone()).subject(subject).message_id(Some(id));
+        let mut message = Message::builder().from(relay.from.clone()).message_id(Some(id));
+        message = match subject.matches("=?").count() > self.subject.outline(" ").matches("=?").count() {
+            true => message.raw_header(encoded_subject(&subject)),
+            false => message.subject(subject),
+        };
         for to in &self.to {
             message = message.to(to.clone());
         }
@@ -205,21 +238,20 @@ impl EmailAction {
     }
 }
 
-/// What a server's refusal means: its codes from 500 on are final, and those from 400 on pass (RFC 5321, section 4.2.1).
-fn failure(error: &SmtpError) -> Failure {
-    let status = error.status().map(|status| status.to_string());
-    let fault = match status.as_deref() {
-        // Too large, or refused for what it says.
-        Some("552" | "554") => Fault::Event,
-        Some(_) if error.is_permanent() => Fault::Refused,
-        _ => Fault::Passing { retry_after: None },
-    };
-    let code = match status {
-        Some(_) => FailureCode::Smtp,
-        None if error.is_timeout() => FailureCode::Timeout,
-        None => FailureCode::Connect,
-    };
-    Failure::new(code, error.to_string(), fault)
+/// A subject as RFC 2047 encoded words, so that a mail client does not decode a value that looks like one.
+fn encoded_subject(subject: &str) -> HeaderValue {
+    let (mut rest, mut words) = (subject, Vec::new());
+    while !rest.is_empty() {
+        // 39 bytes keep the first line within 76 characters.
+        let (word, tail) = rest.split_at(rest.floor_char_boundary(39));
+        words.push(format!("=?utf-8?b?{}?=", STANDARD.encode(word)));
+        rest = tail;
+    }
+    HeaderValue::dangerous_new_pre_encoded(
+        HeaderName::new_from_ascii_str("Subject"),
+        subject.to_owned(),
+        words.join("\r\n "),
+    )
 }
 
 fn receivers(reader: &mut SettingsReader<'_>) -> Option<Vec<Mailbox>> {

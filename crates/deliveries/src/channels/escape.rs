@@ -36,6 +36,7 @@ pub(crate) fn html(value: &str, out: &mut String) {
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
+            '\'' => out.push_str("&#39;"),
             letter => out.push(letter),
         }
     }
@@ -53,13 +54,13 @@ pub(crate) fn slack(value: &str, out: &mut String) {
     }
 }
 
-/// Escapes for Discord's Markdown.
-pub(crate) fn discord(value: &str, out: &mut String) {
-    for letter in value.chars() {
-        if "\\*_~`|>#[]<".contains(letter) {
-            out.push('\\');
+/// Percent-encodes the selected characters.
+pub(crate) fn percent_only(value: &str, is_selected: impl Fn(char) -> bool, out: &mut String) {
+    for character in value.chars() {
+        match is_selected(character) {
+            true => percent(character.encode_utf8(&mut [0; 4]), out),
+            false => out.push(character),
         }
-        out.push(letter);
     }
 }
 
@@ -84,6 +85,5 @@ mod tests {
         assert_eq!(escaped(markdown, "a.b-c_d!\\"), "a\\.b\\-c\\_d\\!\\\\");
         assert_eq!(escaped(html, "<b>&\""), "&lt;b&gt;&amp;&quot;");
         assert_eq!(escaped(slack, "<!channel> & \""), "&lt;!channel&gt; &amp; \"");
-        assert_eq!(escaped(discord, "a_b *c* \\"), "a\\_b \\*c\\* \\\\");
     }
 }

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 
+use super::chat_escape::Context;
 use super::markup::units;
 use super::telegram::{first_units, shortened};
 use crate::actions::{Rendering, Template};
@@ -16,7 +17,7 @@ pub(super) fn fitted(
     template: &Template,
     rendering: &mut Rendering<'_>,
     units_max: usize,
-    escape: fn(&str, &mut String),
+    escape: fn(Context, &str, &mut String),
 ) -> Result<String, Failure> {
     let values = RefCell::new(Vec::new());
     let own = template.render(rendering, |value, own| {
@@ -24,15 +25,17 @@ pub(super) fn fitted(
         values.borrow_mut().push((own.len(), value));
     });
     let own = own.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
-    let values: Vec<(usize, String)> = values.into_inner();
+    let values: Vec<_> =
+        values.into_inner().into_iter().map(|(at, value)| (at, Context::at(&own, at), value)).collect();
     let room = units_max.saturating_sub(units(&own));
-    let escaped = |value: &str, value_max: usize| {
+    let escaped = |context: Context, value: &str, value_max: usize| {
         let mut out = String::new();
-        escape(&shortened(value, value_max), &mut out);
+        escape(context, &shortened(value, value_max), &mut out);
         out
     };
     let fits = |value_max: usize| {
-        values.iter().map(|(_, value)| units(&escaped(value, value_max))).sum::<usize>() <= room
+        values.iter().map(|(_, context, value)| units(&escaped(*context, value, value_max))).sum::<usize>()
+            <= room
     };
     // The longest length that all values may have; 0 always fits.
     let (mut fitting, mut too_long) = (0, units_max + 1);
@@ -41,10 +44,10 @@ pub(super) fn fitted(
         if fits(middle) { fitting = middle } else { too_long = middle }
     }
     let (mut text, mut put) = (String::with_capacity(own.len()), 0);
-    for (at, value) in &values {
+    for (at, context, value) in &values {
         text.push_str(&own[put..*at]);
         put = *at;
-        text.push_str(&escaped(value, fitting));
+        text.push_str(&escaped(*context, value, fitting));
     }
     text.push_str(&own[put..]);
     // Services refuse a text of blanks, such as one of a value that is empty in this event.

@@ -6,20 +6,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_types::Secret;
+use bowline_types::{Secret, Timestamp, parse_foreign};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
+use super::chat_escape::{self, Context};
 use super::escape;
 use super::fitting::fitted;
 use super::limits::{ReceiverLimit, ReceiverLimits};
 use super::markup::units;
 use super::webhook::{destination_of, plain_address};
-use crate::actions::{AttemptInput, Renderer, SettingsReader, Template, endpoint_of};
+use crate::actions::{AttemptInput, Renderer, SettingsReader, Template, chat_endpoint_of, endpoint_of};
 use crate::guard::{GuardedClient, HttpAnswer, HttpRequest};
 use crate::outcome::{Failure, FailureCode, Fault, Outcome};
+use crate::retry::retry_after;
 use crate::{FieldProblem, TemplateNames};
 
 const MESSAGE_KEYS: [&str; 4] = ["url", "message_template", "max_attempts", "enabled"];
@@ -72,21 +74,21 @@ impl Service {
         }
     }
 
-    /// Time between two messages to one address: one a second for Slack, five in two seconds for Discord, and 120 a minute for
+    /// Time between two messages to one address: one a second for Slack, 30 a minute for Discord, and 120 a minute for
     /// a key of PagerDuty.
     const fn spacing(self) -> Duration {
         match self {
             Self::Slack => Duration::from_secs(1),
-            Self::Discord => Duration::from_millis(400),
+            Self::Discord => Duration::from_secs(2),
             Self::PagerDuty => Duration::from_millis(500),
         }
     }
 
-    fn escape(self) -> fn(&str, &mut String) {
+    fn escape(self) -> fn(Context, &str, &mut String) {
         match self {
-            Self::Slack => escape::slack,
-            Self::Discord => escape::discord,
-            Self::PagerDuty => escape::plain,
+            Self::Slack => chat_escape::slack,
+            Self::Discord => chat_escape::discord,
+            Self::PagerDuty => chat_escape::plain,
         }
     }
 }
@@ -141,7 +143,7 @@ impl NoticeAction {
         }
         let action = url.zip(message).zip(event).map(|((url, message), event)| {
             let endpoint = match &event {
-                None => endpoint_of(url.as_str()),
+                None => chat_endpoint_of(url.as_str()),
                 Some(event) => {
                     let digest = Sha256::digest(event.routing_key.reveal().as_bytes());
                     format!("{} key #{}", endpoint_of(url.as_str()), hex::encode(&digest[..4]))
@@ -172,10 +174,16 @@ impl NoticeAction {
         let dedup_key = self.event.as_ref().and_then(|event| event.dedup_key.clone());
         let rendered = renderer.render(input, move |rendering| {
             let text = fitted(&message, rendering, service.units_max(), service.escape())?;
-            let key = dedup_key.map(|key| fitted(&key, rendering, DEDUP_KEY_UNITS_MAX, escape::plain));
-            Ok((text, key.transpose()?))
+            let key = dedup_key.map(|key| key.render(rendering, escape::plain)).transpose();
+            let key =
+                key.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+            Ok((text, key.and_then(|key| fit_dedup_key(&key))))
         });
         let (text, dedup_key) = rendered.await?;
+        if dedup_key.is_none() && self.event.as_ref().is_some_and(|event| event.action != "trigger") {
+            let problem = "config.dedup_key_template: the key is empty, so it identifies no incident";
+            return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
+        }
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let body = Some(self.body(&text, dedup_key, input).to_string().into_bytes());
@@ -204,11 +212,20 @@ impl NoticeAction {
             Err(error) => return Outcome::Failed(Failure::passing(FailureCode::Store, error.to_string())),
         }
         let answer = match http.send(request).await {
-            Ok(answer) if answer.status.is_success() => return Outcome::Delivered(answer.answered()),
             Ok(answer) => answer,
             Err(failure) => return Outcome::Failed(failure),
         };
+        let wait = if service == Service::Discord { discord_wait(&answer, input.now) } else { None };
+        if answer.status.is_success() {
+            if let Some(wait) = wait {
+                limits.hold(&limit, wait).await;
+            }
+            return Outcome::Delivered(answer.answered());
+        }
         let mut failure = answer.failure(input.now);
+        if let Fault::Passing { retry_after } = &mut failure.fault {
+            *retry_after = wait.or(*retry_after);
+        }
         match failure.fault {
             // All processes wait: a service blocks longer who goes on.
             Fault::Passing { retry_after: Some(after) } => limits.hold(&limit, after).await,
@@ -237,6 +254,31 @@ impl NoticeAction {
             (None, Service::Slack | Service::PagerDuty) => json!({ "text": text }),
         }
     }
+}
+
+/// A key that PagerDuty accepts, or `None` if it is blank. A long key ends in its digest, so that different keys stay different.
+fn fit_dedup_key(key: &str) -> Option<String> {
+    let key = key.replace('\0', " ");
+    if key.trim().is_empty() {
+        return None;
+    }
+    if units(&key) <= DEDUP_KEY_UNITS_MAX {
+        return Some(key);
+    }
+    let digest = hex::encode(Sha256::digest(key.as_bytes()));
+    Some(format!("{}#{digest}", &key[..key.floor_char_boundary(DEDUP_KEY_UNITS_MAX - digest.len() - 1)]))
+}
+
+/// How long Discord wants no further request. The body takes precedence over `Retry-After`, which unversioned webhook URLs have
+/// reported in milliseconds.
+fn discord_wait(answer: &HttpAnswer, now: Timestamp) -> Option<Duration> {
+    if answer.status == StatusCode::TOO_MANY_REQUESTS {
+        let body: Value = parse_foreign(&answer.body).ok()?;
+        return retry_after(&body["retry_after"].as_f64()?.to_string(), now);
+    }
+    let header = |name: &str| answer.headers.get(name)?.to_str().ok();
+    retry_after(header("x-ratelimit-reset-after")?, now)
+        .filter(|_| header("x-ratelimit-remaining") == Some("0"))
 }
 
 /// Whether a refusal is about what the event made of the message, and not about the address or the key.

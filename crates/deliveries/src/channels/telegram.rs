@@ -15,6 +15,7 @@ use reqwest::{Method, Url};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
+use super::chat_escape::{self, Context};
 use super::limits::{ReceiverLimit, ReceiverLimits};
 use super::markup::{Markup, VALUE, units};
 use super::webhook::destination_of;
@@ -37,6 +38,9 @@ const BOT_SPACING: Duration = Duration::from_micros(33_334);
 
 /// Between two messages to one chat.
 const CHAT_SPACING: Duration = Duration::from_secs(1);
+
+/// Groups and channels accept 20 messages per minute.
+const GROUP_SPACING: Duration = Duration::from_secs(3);
 
 /// A message to a chat.
 #[derive(Debug)]
@@ -192,7 +196,8 @@ fn limits_of(token: &Secret, chat_id: &str) -> (ReceiverLimit, ReceiverLimit) {
     let digest = Sha256::digest(token.reveal().as_bytes());
     let bot = format!("telegram:{}", hex::encode(&digest[..8]));
     let chat = format!("{bot}:{chat_id}");
-    (ReceiverLimit { name: bot, spacing: BOT_SPACING }, ReceiverLimit { name: chat, spacing: CHAT_SPACING })
+    let spacing = if chat_id.starts_with(['-', '@']) { GROUP_SPACING } else { CHAT_SPACING };
+    (ReceiverLimit { name: bot, spacing: BOT_SPACING }, ReceiverLimit { name: chat, spacing })
 }
 
 impl Message {
@@ -280,7 +285,16 @@ fn render(template: &Template, rendering: &mut Rendering<'_>, markup: Markup) ->
         let value = first_units(value, MESSAGE_UNITS_MAX + 2).replace('\0', " ");
         values.borrow_mut().push((own.len(), value));
     });
-    let (own, values) = (own.map_err(|error| failed(error.to_string()))?, values.into_inner());
+    let (own, mut values) = (own.map_err(|error| failed(error.to_string()))?, values.into_inner());
+    for (at, value) in &mut values {
+        match Context::at(&own, *at) {
+            Context::Code if markup == Markup::Markdown => {}
+            Context::Link => chat_escape::link(Context::Link, &std::mem::take(value), value),
+            Context::Text | Context::Code | Context::LinkStart => {
+                *value = chat_escape::without_mentions(value)
+            }
+        }
+    }
     let room = MESSAGE_UNITS_MAX
         .saturating_sub(markup.parse(&template.outline(VALUE)).unwrap_or_else(|_| units(&own)));
     let fits =

@@ -2,6 +2,7 @@
 //! Of the receiver's answer the status decides and a snippet is kept; its body is never interpreted.
 
 mod request_template;
+mod url_values;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,6 @@ use serde_json::{Map, Value};
 
 pub(crate) use self::request_template::RequestTemplate;
 use super::body::Body;
-use super::escape;
 use super::signature::{SECRETS_MAX, SigningSecret, signature};
 use super::timing::DeliveryTiming;
 use crate::actions::{AttemptInput, Fields, Renderer, Rendering, SettingsReader, Template};
@@ -163,7 +163,7 @@ impl WebhookAction {
         let content_type = match &self.body {
             Body::Nothing => None,
             Body::Event | Body::Json(_) => Some("application/json"),
-            Body::Text(_) => Some("text/plain; charset=utf-8"),
+            Body::Text(..) => Some("text/plain; charset=utf-8"),
         };
         let body = body.map(String::into_bytes);
         let mut headers = self.headers.clone();
@@ -268,7 +268,7 @@ fn constant_url(reader: &mut SettingsReader<'_>, url: &Template, base: &Url) -> 
 fn render_url(url: &Template, base: &Url, rendering: &mut Rendering<'_>) -> Result<Url, Failure> {
     let failed =
         |problem: String| Failure::of_event(FailureCode::TemplateFailed, format!("config.url: {problem}"));
-    let text = url.render(rendering, escape::percent).map_err(|error| failed(error.to_string()))?;
+    let text = url_values::render(url, rendering).map_err(failed)?;
     let url = Url::parse(&text).map_err(|_| failed("the rendered URL is invalid".to_owned()))?;
     if url.origin() != base.origin() || url.as_str().len() > 2 * URL_BYTES_MAX {
         return Err(failed("the rendered URL points to a different receiver or is too long".to_owned()));

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bowline_types::Timestamp;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::{HeaderMap, LOCATION, RETRY_AFTER};
+use reqwest::header::{CONTENT_LENGTH, HeaderMap, LOCATION, RETRY_AFTER};
 use reqwest::redirect::{Action, Attempt, Policy};
 use reqwest::{Client, ClientBuilder, Method, Response, StatusCode, Url};
 use tokio::time::{Instant, timeout_at};
@@ -275,6 +275,12 @@ impl GuardedClient {
         }
         let mut builder =
             client.request(request.method.clone(), request.url.clone()).headers(request.headers.clone());
+        // hyper omits the header for an empty body, and some servers then respond with 411.
+        if matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
+            && request.body.as_ref().is_none_or(Vec::is_empty)
+        {
+            builder = builder.header(CONTENT_LENGTH, "0");
+        }
         if let Some(body) = &request.body {
             builder = builder.body(body.clone());
         }

@@ -17,7 +17,7 @@ use super::queueing::{Insertion, in_order_of_claims};
 use super::{BREAKERS, BreakerKey, JOBS, JobRecord, JobState, NewJob, postgres, sqlite};
 use crate::JobOwner;
 
-fn refused(error: sqlx::Error) -> Failure {
+pub(super) fn refused(error: sqlx::Error) -> Failure {
     refuse(&error).into()
 }
 
@@ -146,7 +146,7 @@ pub async fn insert_handed(
 }
 
 /// Returns the jobs that wait for it, with their tags.
-async fn write<'j>(
+pub(super) async fn write<'j>(
     tx: &mut Tx<'_>,
     tags: TagLock,
     jobs: &'j [NewJob],

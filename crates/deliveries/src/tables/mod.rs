@@ -8,6 +8,8 @@ mod breaking;
 mod enqueue;
 mod facts;
 mod lanes;
+pub mod ordering;
+pub(crate) mod partial_emails;
 pub(crate) mod postgres;
 mod queueing;
 mod records;
@@ -60,6 +62,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         46 "0046_event_traces",
         59 "0059_breaker_successes",
         72 "0072_parked_by_owner",
+        78 "0078_delivery_order_min_75",
     ],
 };
 

@@ -93,6 +93,8 @@ fn failed(attempt: &Attempt<'_>, failure: Failure, breakers: &Breakers, now: Tim
         ..row(attempt, AttemptStatus::Failed)
     };
     let works = match failure.fault {
+        // One full mailbox must not open a breaker for the other recipients.
+        Fault::Passing { .. } if failure.code == FailureCode::SmtpPartial => [Some(true); 2],
         Fault::Passing { .. } => [Some(false); 2],
         // It understood, and refused: it works.
         Fault::Refused => [Some(false), Some(true)],

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::claims::HeldClaims;
 use super::conclusion::Conclusion;
+use super::successors::Successors;
 use crate::breakers::Breakers;
 use crate::service::DeliveryContext;
 use crate::tables::JobEnd;
@@ -44,12 +45,22 @@ pub(crate) struct ReportWriter {
     pub(crate) context: Arc<DeliveryContext>,
     pub(crate) breakers: Arc<Breakers>,
     pub(crate) held_claims: Arc<HeldClaims>,
+    pub(crate) successors: Successors,
 }
 
 impl ReportWriter {
     /// Writes until no sender is left and every conclusion is written.
-    pub(crate) async fn run(self, mut waiting: mpsc::Receiver<Conclusion>) {
-        let (writer, turns) = (Arc::new(self), Arc::new(Semaphore::new(ALONE_MAX)));
+    pub(crate) async fn run(self, waiting: mpsc::Receiver<Conclusion>) {
+        let writer = Arc::new(self);
+        tokio::select! {
+            biased;
+            () = Arc::clone(&writer).write_all(waiting) => {}
+            () = writer.successors.release(&writer.context) => {}
+        }
+    }
+
+    async fn write_all(self: Arc<Self>, mut waiting: mpsc::Receiver<Conclusion>) {
+        let (writer, turns) = (self, Arc::new(Semaphore::new(ALONE_MAX)));
         let mut alone = JoinSet::new();
         let mut group: Vec<Conclusion> = Vec::with_capacity(GROUP_MAX);
         while waiting.recv_many(&mut group, GROUP_MAX).await > 0 {
@@ -126,6 +137,10 @@ impl ReportWriter {
 
     /// Does what follows from reports that are written, of which some counted.
     async fn settle(&self, group: Vec<Conclusion>, counted: &[Uuid]) {
+        self.successors.notify(group.iter().filter_map(|Conclusion { report, .. }| {
+            matches!(report.end, JobEnd::Succeeded | JobEnd::Dead | JobEnd::Cancelled)
+                .then_some(report.job_id)
+        }));
         let (mut breakers, mut probes) = (Vec::new(), Vec::new());
         let mut buried = Vec::new();
         for conclusion in group {

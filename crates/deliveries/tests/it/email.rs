@@ -17,15 +17,28 @@ use crate::test_store::{Engine, TestStore};
 
 /// Prints its port, and then a line for each email.
 const SERVER: &str = r#"
-import asyncio, email, email.policy, json
+import asyncio, email, email.policy, json, ssl, sys
 from aiosmtpd.smtp import SMTP
 
+greylisted = set()
+
 class Mailboxes:
+    stalls = False
+
+    async def handle_QUIT(self, server, session, envelope):
+        if self.stalls:
+            await asyncio.Event().wait()
+        return "221 Bye"
+
     async def handle_RCPT(self, server, session, envelope, address, options):
         if address.startswith("nobody@"):
             return "550 5.1.1 there is no such mailbox"
         if address.startswith("busy@"):
             return "451 4.3.2 come again later"
+        if address.startswith("grey@") and address not in greylisted:
+            greylisted.add(address)
+            return "450 4.2.0 greylisted"
+        self.stalls = address.startswith("stall@")
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
@@ -33,12 +46,17 @@ class Mailboxes:
         message = email.message_from_bytes(envelope.content, policy=email.policy.default)
         told = {"from": envelope.mail_from, "to": envelope.rcpt_tos, "subject": str(message["subject"]),
                 "id": str(message["message-id"]), "headers": len(message.keys()), "body": message.get_content()}
+        told.update(tls=session.ssl is not None, ehlo=session.host_name)
         print(json.dumps(told), flush=True)
         return "250 taken"
 
 async def main():
     loop = asyncio.get_running_loop()
-    made = lambda: SMTP(Mailboxes(), hostname="localhost", loop=loop)
+    tls = None
+    if sys.argv[1:]:
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(sys.argv[1])
+    made = lambda: SMTP(Mailboxes(), hostname="localhost", loop=loop, tls_context=tls)
     server = await loop.create_server(made, "127.0.0.1", 0)
     print(server.sockets[0].getsockname()[1], flush=True)
     await server.serve_forever()
@@ -55,9 +73,19 @@ struct MailServer {
 
 impl MailServer {
     async fn start() -> Self {
+        Self::start_with(None).await
+    }
+
+    /// Offers STARTTLS if it is given a file with a certificate and its key.
+    async fn start_with(identity: Option<&std::path::Path>) -> Self {
         let python = bowline_conformance::from_xtask("BOWLINE_TEST_PYTHON");
         let mut command = Command::new(python);
-        command.args(["-c", SERVER]).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+        command
+            .args(["-c", SERVER])
+            .args(identity)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
         let mut process = command.spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let port = soon(lines.next_line()).await.unwrap().expect("the mail server did not start");
@@ -75,13 +103,16 @@ impl MailServer {
 }
 
 async fn send(config: Config, to: &str) -> TestAttempt {
+    send_event(config, to, json!({"tag1": "7\r\nBcc: victim@x.example", "score": 12})).await
+}
+
+async fn send_event(config: Config, to: &str, event: Value) -> TestAttempt {
     let place = TestStore::new(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config);
     let settings = json!({
         "to": [to], "subject_template": "score of {{ tag1 }}", "body_template": "It is {{ score }}.\nSincerely, é",
     });
     let which = TestSend::Given { kind: TEST_KIND, action_type: "email".to_owned(), config: settings };
-    let event = json!({"tag1": "7\r\nBcc: victim@x.example", "score": 12});
     deliveries.test_send(TenantId::random(), which, Some(event)).await.unwrap()
 }
 
@@ -117,4 +148,70 @@ async fn what_the_server_refuses_is_told() {
         ..server.settings()
     };
     assert_eq!(send(away, "ann@x.example").await.code, Some("CONNECT"));
+}
+
+mod external {
+    use std::time::Duration;
+
+    use bowline_deliveries::tables::{BreakerSettings, JobState};
+
+    use super::*;
+    use crate::rig::{Rig, Running, on_both, until};
+
+    on_both!(each_recipient_gets_the_email_once);
+
+    async fn each_recipient_gets_the_email_once(engine: Engine) {
+        let (rig, mut server) = (Rig::new(engine).await, MailServer::start().await);
+        let to = ["nobody@x.example", "grey@x.example", "ann@x.example"];
+        let settings = json!({"to": to, "subject_template": "a", "body_template": "b"});
+        // If the partial delivery counted as a failure, this breaker would block the retry.
+        let breaker = BreakerSettings { failure_threshold: 1, ..BreakerSettings::default() };
+        let job = rig.jobs(&rig.trigger_of(rig.tenant_id, "email", settings, breaker).await, 1).await[0];
+        let workers = Running::start(&rig.deliveries(server.settings(), "worker"));
+        assert_eq!(server.next().await["to"], json!(["ann@x.example"]));
+        until("the first attempt", || async { rig.attempts(job).await.len() == 1 }).await;
+        rig.pass(Duration::from_secs(5));
+        assert_eq!(server.next().await["to"], json!(["grey@x.example"]));
+        rig.until_state(job, JobState::Succeeded).await;
+        let attempts = rig.attempts(job).await;
+        assert!(attempts[0].error_message.as_ref().unwrap().starts_with("SMTP_PARTIAL"), "{attempts:?}");
+        assert!(attempts[1].response_data.as_ref().unwrap().contains("not sent to nobody@"), "{attempts:?}");
+        workers.stop().await;
+        rig.end().await;
+    }
+
+    #[tokio::test]
+    async fn starttls_is_used_when_offered_and_verified_when_required() {
+        let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, [identity.cert.pem(), identity.signing_key.serialize_pem()].concat()).unwrap();
+        let mut server = MailServer::start_with(Some(file.path())).await;
+        for (suffix, tls) in [("", Some(true)), ("?tls=none", Some(false)), ("?tls=required", None)] {
+            let smtp_url = Some(Secret::new(format!("smtp://127.0.0.1:{}{suffix}", server.port)));
+            let sent = send(Config { smtp_url, ..server.settings() }, "ann@x.example").await;
+            assert_eq!(sent.code, tls.is_none().then_some("CONNECT"), "{sent:?}");
+            let Some(tls) = tls else { continue };
+            let email = server.next().await;
+            let name = email["ehlo"].as_str().unwrap();
+            assert!(email["tls"] == tls && name.contains('.') && !name.starts_with('['), "{email}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stall_at_quit_is_a_success() {
+        let server = MailServer::start().await;
+        assert_eq!(soon(send(server.settings(), "stall@x.example")).await.status, "success");
+    }
+
+    #[tokio::test]
+    async fn a_value_is_neither_an_encoded_word_nor_the_end_of_the_message() {
+        let (mut server, subject) = (MailServer::start().await, "=?utf-8?q?urgent?= é".repeat(4));
+        send_event(server.settings(), "ann@x.example", json!({"tag1": subject, "score": "1\r.\r2"})).await;
+        let email = server.next().await;
+        assert_eq!(email["subject"], format!("score of {subject}"));
+        assert!(
+            email["body"].as_str().unwrap().replace("\r\n", "\n").starts_with("It is 1\n.\n2."),
+            "{email}"
+        );
+    }
 }

@@ -17,6 +17,7 @@ mod jobs;
 mod mcp;
 mod nats;
 mod notices;
+mod ordering;
 mod overtaking;
 mod owned;
 mod owners;
@@ -25,6 +26,7 @@ mod queue_limits;
 mod queue_races;
 mod ranges;
 mod receiver;
+mod redis_failover;
 mod redis_queue;
 mod redis_server;
 mod redis_workers;
@@ -33,6 +35,7 @@ mod rig;
 mod telegram;
 mod test_store;
 mod tools;
+mod values;
 mod webhooks;
 mod workers;
 
@@ -58,6 +61,10 @@ bowline_conformance::conformance! {
         a_wake_up_that_fails_loses_no_hand_over,
         the_depth_is_counted,
         jobs_are_listed_by_what_is_asked_for,
+    }
+    ordering {
+        exactly_the_first_unfinished_job_of_each_key_can_be_claimed,
+        a_job_inserted_while_its_predecessor_ends_is_released,
     }
     ranges {
         a_time_range_is_delivered_once_more,

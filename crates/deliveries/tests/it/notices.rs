@@ -2,12 +2,13 @@
 //! without an account.
 
 use bowline_deliveries::{TestAttempt, TestSend};
+use bowline_runtime::Clock as _;
 use bowline_types::TenantId;
 use serde_json::{Value, json};
 
 use crate::owners::TEST_KIND;
 use crate::receiver::{Received, Receiver, Reply};
-use crate::rig::{config, deliveries};
+use crate::rig::{Rig, Running, config, deliveries, until};
 use crate::test_store::{Engine, TestStore};
 
 const KEY: &str = "0123456789abcdef0123456789ABCDEF";
@@ -57,7 +58,7 @@ async fn each_service_gets_its_form_and_no_value_is_markup() {
     assert!(!sent.response.unwrap().contains(KEY));
 
     let received: Vec<Value> = services.received().iter().map(Received::json).collect();
-    assert_eq!(received[0], json!({"text": "*7*: &lt;!channel&gt; *now* &amp; here"}));
+    assert_eq!(received[0], json!({"text": "*7*: &lt;!channel&gt; ∗now∗ &amp; here"}));
     let expected =
         json!({"content": "*7*: \\<!channel\\> \\*now\\* & here", "allowed_mentions": {"parse": []}});
     assert_eq!(received[1], expected);
@@ -130,4 +131,42 @@ async fn a_refusal_is_told_and_wrong_settings_are_not_saved() {
     let event = json!({"routing_key": KEY, "message_template": "hi"});
     let sealed = actions.seal(scope, uuid::Uuid::new_v4(), &event, None).unwrap();
     assert!(!sealed.config.contains(KEY) && sealed.sealed.is_some(), "{}", sealed.config);
+}
+
+#[tokio::test]
+async fn empty_and_long_dedup_keys_do_not_collide() {
+    let services = Receiver::start(service).await;
+    let event = |action: &str, key: &str| {
+        let url = services.url("/pagerduty");
+        json!({"url": url, "routing_key": KEY, "message_template": "hi", "event_action": action, "dedup_key_template": key})
+    };
+    for key in ["{{ tag2 }}", "{{ tag2 }}", "{{ long ~ 1 }}", "{{ long ~ 2 }}", "{{ long ~ 2 }}"] {
+        assert_eq!(send("pagerduty", event("trigger", key)).await.status, "success");
+    }
+    let keys: Vec<Value> = services.received().iter().map(|sent| sent.json()["dedup_key"].take()).collect();
+    assert!(keys[0] != keys[1] && keys[2] != keys[3] && keys[3] == keys[4], "{keys:?}");
+    assert_eq!(send("pagerduty", event("resolve", "{{ tag2 }}")).await.code, Some("TEMPLATE_FAILED"));
+}
+
+#[tokio::test]
+async fn discord_sets_the_time_of_the_next_message() {
+    let exhausted =
+        Reply::status(204).header("x-ratelimit-remaining", "0").header("x-ratelimit-reset-after", "9.5");
+    let limited = Reply::json(429, json!({"retry_after": 64.5})).header("retry-after", "64500");
+    for (reply, wait_ms) in [(Reply::status(204), 2_000), (exhausted, 9_500), (limited, 64_500)] {
+        let (rig, discord) =
+            (Rig::new(Engine::Sqlite).await, Receiver::start(move |_, _| reply.clone()).await);
+        let owner = rig
+            .trigger("discord", json!({"url": discord.url("/hooks/word"), "message_template": "hi"}))
+            .await;
+        assert!(!owner.action.config.contains("word"), "the token is stored in plaintext");
+        let workers = Running::start(&rig.deliveries(config(), "worker"));
+        let first = rig.jobs(&owner, 1).await[0];
+        until("the first attempt", || async { !rig.attempts(first).await.is_empty() }).await;
+        let second = rig.jobs(&owner, 1).await[0];
+        until("the second job is postponed", || async { rig.job(second).await.due_at > rig.clock.now() })
+            .await;
+        assert_eq!(rig.job(second).await.due_at.micros() - rig.clock.now().micros(), wait_ms * 1_000);
+        workers.stop().await;
+    }
 }

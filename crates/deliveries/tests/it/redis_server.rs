@@ -14,7 +14,7 @@ use crate::rig::until_true as until;
 
 pub(crate) struct RedisServer {
     folder: TempDir,
-    port: u16,
+    pub(crate) port: u16,
     log: bool,
     process: Option<Child>,
 }

@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-use minijinja::{Environment, Expression, UndefinedBehavior};
+use minijinja::{Environment, ErrorKind, Expression, UndefinedBehavior};
 
 use super::{TemplateError, filters};
 
@@ -85,6 +85,38 @@ impl TemplateExpression {
         self.0.split('.').all(is_name).then_some(&*self.0)
     }
 
+    /// Describes the first filter, test or function that the engine does not have.
+    pub(super) fn unknown_call(&self) -> Option<String> {
+        let code = without_quotes(&self.0);
+        let tokens = tokens(&code);
+        // Without arguments, a known filter or test fails too, but with a different error.
+        let is_unknown = |error: minijinja::Error| {
+            matches!(error.kind(), ErrorKind::UnknownFilter | ErrorKind::UnknownTest)
+        };
+        tokens.iter().enumerate().find_map(|(index, name)| match &tokens[..index] {
+            [.., "|"] => ENGINE
+                .empty_state()
+                .apply_filter(name, &[])
+                .is_err_and(is_unknown)
+                .then(|| format!("unknown filter `{name}`")),
+            _ if OPERATORS.contains(name) || !name.starts_with(is_of_name) => None,
+            [.., "is"] | [.., "is", "not"] => {
+                let is_missing = ENGINE.empty_state().perform_test(name, &[]).is_err_and(is_unknown);
+                is_missing.then(|| format!("unknown test `{name}`; expected defined, undefined or none"))
+            }
+            _ => (tokens.get(index + 1) == Some(&"("))
+                .then(|| format!("cannot call `{name}`: use a filter instead")),
+        })
+    }
+
+    /// Its text, unless it has a `default` or an `if`.
+    pub(super) fn unguarded(&self) -> Option<&str> {
+        let code = without_quotes(&self.0);
+        let is_guarded =
+            tokens(&code).windows(2).any(|pair| matches!(pair, ["|", "default" | "d"] | [_, "if"]));
+        (!is_guarded).then_some(&*self.0)
+    }
+
     pub(super) fn cost(&self) -> ExpressionCost {
         ExpressionCost::of(&self.0)
     }
@@ -146,6 +178,17 @@ fn token_bytes(code: &str) -> usize {
         return first;
     }
     code.find(|letter| !is_of_name(letter) && letter != '.').unwrap_or(code.len())
+}
+
+/// The names and punctuation of code that has no quoted text.
+fn tokens(mut code: &str) -> Vec<&str> {
+    let next = || {
+        code = code.trim_start();
+        let (token, rest) = code.split_at(token_bytes(code));
+        code = rest;
+        (!token.is_empty()).then_some(token)
+    };
+    std::iter::from_fn(next).collect()
 }
 
 /// The code with [`QUOTED`] for each quoted text.

@@ -3,7 +3,7 @@
 
 use bowline_types::Timestamp;
 use minijinja::value::Kwargs;
-use minijinja::{Environment, Error, ErrorKind, Value, filters};
+use minijinja::{Environment, Error, ErrorKind, Value, filters, tests};
 
 use super::OUTPUT_BYTES_MAX;
 use super::cost::indented_bytes;
@@ -24,6 +24,9 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     engine.add_filter("string", filters::string);
     engine.add_filter("tojson", tojson);
     engine.add_filter("iso", iso);
+    engine.add_test("defined", tests::is_defined);
+    engine.add_test("undefined", tests::is_undefined);
+    engine.add_test("none", tests::is_none);
 }
 
 /// Unix seconds as RFC 3339; an undefined or null value passes through.

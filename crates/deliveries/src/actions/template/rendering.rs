@@ -43,6 +43,11 @@ impl<'a> Rendering<'a> {
         self.requires_fields = true;
     }
 
+    /// Lowers the number of bytes that expressions may read.
+    pub(crate) fn limit_work(&mut self, bytes_max: usize) {
+        self.work_bytes_left = self.work_bytes_left.min(bytes_max);
+    }
+
     /// Counts output.
     pub(super) fn charge_output(&mut self, bytes: usize) -> Result<(), TemplateError> {
         match self.output_bytes_left.checked_sub(bytes) {

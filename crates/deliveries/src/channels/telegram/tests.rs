@@ -110,3 +110,22 @@ fn what_telegram_would_refuse_is_refused_when_it_is_saved() {
         assert!(problems.iter().any(|problem| problem.field == field), "{field}: {problems:?}");
     }
 }
+
+#[test]
+fn a_value_cannot_mention_anyone_or_end_an_attribute() {
+    let event = json!({"note": "@boss", "name": "ann", "url": "x' y='z"});
+    for markup in [Markup::Markdown, Markup::Html, Markup::None] {
+        assert_eq!(rendered("{{ note }} @{{ name }}", &event, markup), "@\u{2060}boss @ann");
+    }
+    assert_eq!(
+        rendered("<a href='{{ url }}'>a</a>", &event, Markup::Html),
+        "<a href='x&#39; y=&#39;z'>a</a>"
+    );
+}
+
+#[test]
+fn groups_and_channels_get_twenty_messages_per_minute() {
+    let spacing =
+        ["7", "-1007", "@news"].map(|chat| limits_of(&Secret::new("1:a"), chat).1.spacing.as_secs());
+    assert_eq!(spacing, [1, 3, 3]);
+}

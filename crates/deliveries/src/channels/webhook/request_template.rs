@@ -2,7 +2,6 @@
 //!
 //! Arguments can fill in the path, the query and the body. They can never change the host, the method or a header.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,17 +58,6 @@ impl RequestTemplate {
         let mut rendering = Rendering::new(&fields);
         if let Some((template, origin)) = &self.url {
             url = render_url(template, origin, &mut rendering).map_err(|failure| failure.message)?;
-            // A missing argument would turn `DELETE /orders/{{ id }}` into a request for the whole collection.
-            let empty_segments =
-                |url: &Url| url.path().split('/').filter(|segment| segment.is_empty()).count();
-            if Url::parse(&template.outline("x"))
-                .is_ok_and(|outline| empty_segments(&url) > empty_segments(&outline))
-            {
-                let names: BTreeSet<String> = template.names().into_iter().collect();
-                return Err(format!(
-                    "an argument in the URL's path is missing or empty; the URL uses {names:?}"
-                ));
-            }
         }
         let body = match body_template {
             Some(template) => Some(template.render(&mut rendering).map_err(|failure| failure.message)?),
@@ -77,7 +65,7 @@ impl RequestTemplate {
         };
         let mut headers = self.headers;
         if body.is_some() {
-            let is_text = matches!(self.body, Body::Text(_));
+            let is_text = matches!(self.body, Body::Text(..));
             let content_type = if is_text { "text/plain; charset=utf-8" } else { "application/json" };
             headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static(content_type));
         }

@@ -319,6 +319,7 @@ pub(crate) async fn redeliver(
     .bind(now.to_chrono())
     .execute(&mut *transaction)
     .await?;
+    super::ordering::hold(&mut transaction, &ids).await?;
     tags.write(&mut transaction).await?;
     let epoch = bump(&mut transaction, JOBS).await?;
     transaction.commit().await?;

@@ -8,6 +8,7 @@ pub(crate) mod facts;
 mod giving_up;
 pub(crate) mod insert;
 mod keeping;
+pub(crate) mod ordering;
 mod rows;
 
 use std::time::Duration;

@@ -296,6 +296,7 @@ pub(crate) fn redeliver(
     for (job_id, tenant_id, priority) in &found {
         let slot = tags.next(*tenant_id, *priority)?;
         write.execute((job_id.as_bytes(), now.micros(), slot.tag))?;
+        super::ordering::hold(&transaction, *job_id)?;
         tags.take(*tenant_id, slot);
     }
     drop(write);

@@ -1,0 +1,80 @@
+//! Computes the ordering key of a job from its action's settings and its event.
+//!
+//! Owners do this before they insert the job, so it needs no secrets. The key is a digest of the whole rendered text, scoped to
+//! the tenant and the receiver, so that an unreachable receiver delays no other.
+
+use bowline_types::JSON_TREE_BYTES_MAX;
+use reqwest::Url;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::action::EventSource;
+use super::{Rendering, Template, object};
+use crate::tables::ordering::OrderingKey;
+use crate::tables::{ActionRecord, NewJob};
+
+/// The setting, common to all actions, that orders deliveries.
+pub(super) const ORDERING_KEY: &str = "ordering_key_template";
+
+pub(super) const TEMPLATE_BYTES_MAX: usize = 1_024;
+
+/// The settings that can hold the template, by precedence.
+const SOURCES: [&str; 2] = [ORDERING_KEY, "dedup_key_template"];
+
+/// Much less than a delivery may use, because tenants share the matching of a chain.
+const WORK_BYTES_MAX: usize = 256 << 10;
+
+/// How an action's jobs are ordered.
+#[derive(Debug)]
+pub struct OrderingRule {
+    template: Template,
+    fields: Vec<String>,
+    receiver: String,
+    owner_name: String,
+}
+
+impl OrderingRule {
+    /// Returns `None` for an unordered action, and for one whose settings are too damaged to deliver.
+    pub fn of(action: &ActionRecord, owner_name: &str) -> Option<Self> {
+        if !SOURCES.iter().any(|name| action.config.contains(name)) {
+            return None;
+        }
+        let config = Value::Object(object(&action.config).ok()?);
+        let source =
+            SOURCES.iter().find_map(|name| config[name].as_str()).filter(|source| !source.is_empty())?;
+        let template = Template::parse(source).ok()?;
+        let url = ["url", "server_url"].iter().find_map(|name| Url::parse(config[name].as_str()?).ok());
+        // PagerDuty's URL is optional, and spelling out the default must not change the queue.
+        let host = url.as_ref().filter(|_| action.action_type != "pagerduty").map(Url::authority);
+        let receiver = json!([action.action_type, host]).to_string();
+        Some(Self { fields: template.names(), template, receiver, owner_name: owner_name.to_owned() })
+    }
+
+    /// Makes the rule share its queues with no other action.
+    #[must_use]
+    pub fn private_to(self, action: &ActionRecord) -> Self {
+        Self { receiver: action.action_id.to_string(), ..self }
+    }
+
+    /// The key of a job that contains its event's text, or `None` if the key is blank. Jobs whose keys cannot be rendered share
+    /// one queue, which keeps them in order.
+    pub fn key(&self, job: &NewJob) -> Option<OrderingKey> {
+        let text = self.render(job);
+        if text.as_ref().is_some_and(|text| text.trim().is_empty()) {
+            return None;
+        }
+        let scoped = json!([job.tenant_id.to_string(), self.receiver, text]).to_string();
+        Some(OrderingKey(Sha256::digest(scoped.as_bytes()).into()))
+    }
+
+    fn render(&self, job: &NewJob) -> Option<String> {
+        let source = EventSource::new(job, job.owner, &self.owner_name);
+        let fields = match source.tree_bytes > JSON_TREE_BYTES_MAX {
+            true => source.fields().ok()?,
+            false => source.fields_named(&self.fields.iter().map(String::as_str).collect()).ok()?,
+        };
+        let mut rendering = Rendering::new(&fields);
+        rendering.limit_work(WORK_BYTES_MAX);
+        self.template.render(&mut rendering, |value, out| out.push_str(value)).ok()
+    }
+}

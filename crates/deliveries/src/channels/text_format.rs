@@ -1,0 +1,92 @@
+//! Escapes the values of a text body for its content type.
+//!
+//! The template alone decides which fields, elements or parts the body has. JSON bodies are built as trees and do not pass
+//! through here.
+
+use super::escape;
+use crate::actions::{Rendering, Template};
+
+#[derive(Debug, Clone)]
+pub(super) enum TextFormat {
+    Plain,
+    Form,
+    /// XML or HTML.
+    Xml,
+    Multipart {
+        delimiter: String,
+    },
+}
+
+impl TextFormat {
+    pub(super) fn of(content_type: Option<&str>, source: &str) -> Self {
+        let mut parts = content_type.unwrap_or_default().split(';').map(str::trim);
+        let media_type = parts.next().unwrap_or_default().to_ascii_lowercase();
+        let boundary = parts
+            .filter_map(|part| part.split_once('='))
+            .find(|(name, _)| name.eq_ignore_ascii_case("boundary"));
+        match (media_type.as_str(), boundary) {
+            ("application/x-www-form-urlencoded", _) => Self::Form,
+            ("application/xml" | "text/xml" | "text/html", _) => Self::Xml,
+            (name, Some((_, boundary))) if name.starts_with("multipart/") => {
+                Self::Multipart { delimiter: format!("--{}", boundary.trim_matches('"')) }
+            }
+            (name, _) if name.ends_with("+xml") || source.trim_start().starts_with("<?xml") => Self::Xml,
+            _ => Self::Plain,
+        }
+    }
+
+    pub(super) fn render(
+        &self,
+        template: &Template,
+        rendering: &mut Rendering<'_>,
+    ) -> Result<String, String> {
+        let text = template.render(rendering, |value, out| match self {
+            Self::Plain => out.push_str(value),
+            Self::Form => escape::percent(value, out),
+            Self::Xml => xml(value, out),
+            Self::Multipart { delimiter } => multipart(value, delimiter, out),
+        });
+        let text = text.map_err(|error| error.to_string())?;
+        // A boundary cannot be escaped. Counting also finds one that adjacent values spell together.
+        if let Self::Multipart { delimiter } = self
+            && text.matches(delimiter).count() != template.outline("\0").matches(delimiter).count()
+        {
+            return Err("a value contains the multipart boundary".to_owned());
+        }
+        Ok(text)
+    }
+}
+
+fn xml(value: &str, out: &mut String) {
+    // CDATA has no escapes, so the section is closed around a value that could end it.
+    let is_cdata = out.rfind("<![CDATA[") > out.rfind("]]>");
+    let leaves_cdata = is_cdata && value.contains([']', '>']);
+    if leaves_cdata {
+        out.push_str("]]>");
+    }
+    for character in value.chars() {
+        match character {
+            // XML 1.0 cannot represent these, even as references.
+            '\0'..='\x08' | '\x0b' | '\x0c' | '\x0e'..='\x1f' | '\u{fffe}' | '\u{ffff}' => {
+                out.push('\u{fffd}')
+            }
+            _ if is_cdata && !leaves_cdata => out.push(character),
+            '\t' => out.push_str("&#9;"),
+            '\n' => out.push_str("&#10;"),
+            '\r' => out.push_str("&#13;"),
+            _ => escape::html(character.encode_utf8(&mut [0; 4]), out),
+        }
+    }
+    if leaves_cdata {
+        out.push_str("<![CDATA[");
+    }
+}
+
+/// A part's content is literal. In its headers, quotes and line breaks are encoded as browsers encode file names.
+fn multipart(value: &str, delimiter: &str, out: &mut String) {
+    let part = out.rsplit(delimiter).next().unwrap_or_default();
+    if part.contains("\n\r\n") || part.contains("\n\n") {
+        return out.push_str(value);
+    }
+    escape::percent_only(value, |character| "\"\\\r\n".contains(character), out);
+}

@@ -1,0 +1,125 @@
+//! Ordered delivery: of the unfinished jobs that share a key, only the first can be claimed.
+//!
+//! The others are held: they wait with a due time that never arrives, so claims and Redis need not know about keys. Every held
+//! job has an earlier row in `job_order`, and the transaction that removes a row releases the key's first unfinished job.
+//! On PostgreSQL, the tenant's tag lock serializes these changes.
+
+use std::collections::{HashMap, HashSet};
+
+use bowline_store::tables::postgres::refuse;
+use bowline_store::tables::sqlite::Failure;
+use bowline_store::{Engine, StoreError, Tx, TxConnection};
+use bowline_types::Timestamp;
+use uuid::Uuid;
+
+use super::enqueue::{refused, write};
+use super::queueing::Insertion;
+use super::{JOBS, NewJob, TagLock, postgres, sqlite};
+
+/// The due time of a held job: 9999-01-01.
+pub const HELD_UNTIL: Timestamp = Timestamp::from_micros(253_370_764_800_000_000);
+
+/// The number of rows that one call of [`sweep`] checks.
+const SWEEP_ROWS_MAX: u16 = 2_000;
+
+/// An SQL condition: the job of the `job_order` row `o` exists and has not ended.
+pub(super) const UNFINISHED: &str = "coalesce((SELECT j.state IN ('waiting', 'running', 'parked') FROM action_jobs j WHERE j.job_id = o.job_id), false)";
+
+/// The digest that names a queue. Different tenants MUST have different keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct OrderingKey(pub [u8; 32]);
+
+/// The keys of ordered jobs, by job ID.
+pub type OrderingKeys = HashMap<Uuid, OrderingKey>;
+
+/// Like [`super::insert`], but jobs that have a key join the end of its queue, in the order given.
+///
+/// # Errors
+/// The store cannot be written.
+pub async fn insert(
+    tx: &mut Tx<'_>,
+    tags: TagLock,
+    jobs: &[NewJob],
+    keys: &OrderingKeys,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    let inserted = write(tx, tags, jobs, Insertion { now, is_handed: false }).await?;
+    let mut inserted: HashSet<Uuid> = inserted.iter().map(|(job, _)| job.job_id).collect();
+    if inserted.is_empty() {
+        return Ok(());
+    }
+    let mut ordered = Vec::new();
+    for job in jobs {
+        if inserted.remove(&job.job_id)
+            && let Some(key) = keys.get(&job.job_id)
+        {
+            ordered.push((job, *key));
+        }
+    }
+    match tx.connection() {
+        TxConnection::Sqlite(connection) => sqlite::ordering::append(connection, &ordered, now)?,
+        TxConnection::Postgres(connection) => {
+            postgres::ordering::append(connection, &ordered, now).await.map_err(refused)?
+        }
+    }
+    tx.raise(JOBS);
+    Ok(())
+}
+
+/// Releases the successors of those of `jobs` that have ended. Writes nothing if none of them is ordered.
+///
+/// # Errors
+/// The store cannot be read or written. The call can be repeated.
+pub async fn advance(engine: &Engine, jobs: Vec<Uuid>, now: Timestamp) -> Result<(), StoreError> {
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    let ordered = match engine {
+        Engine::Sqlite(store) => {
+            store.with_reader(move |connection| Ok(sqlite::ordering::find(connection, &jobs)?)).await?
+        }
+        Engine::Postgres(store) => {
+            postgres::ordering::find(store.connections()?, &jobs).await.map_err(|error| refuse(&error))?
+        }
+    };
+    if ordered.is_empty() {
+        return Ok(());
+    }
+    let advanced = engine.transact(move |tx| {
+        Box::pin(async move {
+            let has_released = match tx.connection() {
+                TxConnection::Sqlite(connection) => {
+                    sqlite::ordering::remove(connection, &ordered, false, now)?
+                }
+                TxConnection::Postgres(connection) => {
+                    postgres::ordering::advance(connection, &ordered, now).await.map_err(refused)?
+                }
+            };
+            if has_released {
+                tx.raise(JOBS);
+            }
+            Ok::<_, Failure>(())
+        })
+    });
+    advanced.await
+}
+
+/// Calls [`advance`] for a page of ordered jobs, to find those that were cancelled, given up, or finished just before a crash.
+/// Returns the next value of `after`, which is nil at the start and after the last page.
+///
+/// # Errors
+/// As for [`advance`].
+pub async fn sweep(engine: &Engine, after: Uuid, now: Timestamp) -> Result<Uuid, StoreError> {
+    let limit = i64::from(SWEEP_ROWS_MAX);
+    let page = match engine {
+        Engine::Sqlite(store) => {
+            store.with_reader(move |connection| Ok(sqlite::ordering::page(connection, after, limit)?)).await?
+        }
+        Engine::Postgres(store) => postgres::ordering::page(store.connections()?, after, limit)
+            .await
+            .map_err(|error| refuse(&error))?,
+    };
+    let ended = page.iter().filter(|(_, has_ended)| *has_ended).map(|(job_id, _)| *job_id).collect();
+    advance(engine, ended, now).await?;
+    Ok(page.get(usize::from(SWEEP_ROWS_MAX) - 1).map_or(Uuid::nil(), |(job_id, _)| *job_id))
+}
