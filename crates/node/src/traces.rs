@@ -2,13 +2,20 @@
 //!
 //! A collector that does not answer costs spans, and never a request or the end of the node.
 
+mod settings;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bowline_runtime::traces::{Span, SpanKind, export};
+use bowline_runtime::traces::{Span, SpanKind, export_sampled};
 use bowline_runtime::{Shutdown, TaskError};
+use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
+
+pub(crate) use self::settings::scalar;
+use crate::LogConfig;
 
 /// Between two looks at the queue.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -25,7 +32,7 @@ pub(crate) struct TraceExporter {
     collector: Url,
     http: Client,
     spans: mpsc::Receiver<Span>,
-    roles: String,
+    resource: BTreeMap<String, String>,
     is_away: bool,
 }
 
@@ -33,19 +40,29 @@ impl TraceExporter {
     /// None without a collector, or if another node of this process has the spans.
     ///
     /// # Errors
-    /// The address is none.
-    pub(crate) fn new(endpoint: Option<&str>, roles: String) -> Result<Option<Self>, String> {
-        let Some(endpoint) = endpoint else { return Ok(None) };
+    /// The address or a header is invalid.
+    pub(crate) fn new(config: &LogConfig, roles: String) -> Result<Option<Self>, String> {
+        let Some(address) = settings::collector(config) else { return Ok(None) };
         let refuse = |problem: String| format!("log.otlp_endpoint (OTEL_EXPORTER_OTLP_ENDPOINT): {problem}");
-        let address = format!("{}/v1/traces", endpoint.trim_end_matches('/'));
         let collector = Url::parse(&address).map_err(|error| refuse(error.to_string()))?;
         if !["http", "https"].contains(&collector.scheme()) {
             return Err(refuse("must be a URL that begins with http:// or https://".to_owned()));
         }
         // A second installation is refused, and the first one serves.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let http = Client::builder().timeout(TIME_MAX).build().map_err(|error| refuse(error.to_string()))?;
-        Ok(export().map(|spans| Self { collector, http, spans, roles, is_away: false }))
+        let headers = settings::headers(config)?;
+        // A redirect would carry an API key to another host.
+        let redirects = if headers.is_empty() { Policy::default() } else { Policy::none() };
+        let http = Client::builder().timeout(TIME_MAX).default_headers(headers).redirect(redirects);
+        let http = http.build().map_err(|error| refuse(error.to_string()))?;
+        let resource = settings::resource(config, roles);
+        Ok(export_sampled(settings::sampler(config)).map(|spans| Self {
+            collector,
+            http,
+            spans,
+            resource,
+            is_away: false,
+        }))
     }
 
     /// Sends spans until the shutdown begins, and then the last ones.
@@ -80,6 +97,9 @@ impl TraceExporter {
     async fn send(&mut self, batch: &[Span]) {
         let sent = self.http.post(self.collector.clone()).json(&self.body(batch)).send().await;
         let problem = match sent.and_then(reqwest::Response::error_for_status) {
+            Ok(response) if response.status().is_redirection() => {
+                format!("HTTP status {}", response.status())
+            }
             Ok(_) => {
                 self.is_away = false;
                 return;
@@ -97,8 +117,8 @@ impl TraceExporter {
     }
 
     fn body(&self, batch: &[Span]) -> Value {
-        let attributes =
-            json!([attribute("service.name", "bowline"), attribute("bowline.roles", &self.roles)]);
+        let attributes: Vec<Value> =
+            self.resource.iter().map(|(name, value)| attribute(name, value)).collect();
         let scope = json!({ "name": "bowline", "version": env!("CARGO_PKG_VERSION") });
         let spans: Vec<Value> = batch.iter().map(span).collect();
         json!({ "resourceSpans": [{

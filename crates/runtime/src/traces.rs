@@ -18,7 +18,7 @@ const WAITING_MAX: usize = 8_192;
 
 const DROPPED: &str = "bowline_spans_dropped_total";
 
-static SPANS: OnceLock<mpsc::Sender<Span>> = OnceLock::new();
+static SPANS: OnceLock<(mpsc::Sender<Span>, Sampler)> = OnceLock::new();
 
 tokio::task_local! {
     static CURRENT: Option<TraceContext>;
@@ -74,6 +74,32 @@ impl fmt::Display for TraceContext {
     }
 }
 
+/// Decides which traces are recorded.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Sampler {
+    /// The fraction of traces to record, from 0 to 1.
+    pub ratio: f64,
+    /// Whether a parent span's decision takes precedence.
+    pub is_parent_based: bool,
+}
+
+impl Default for Sampler {
+    fn default() -> Self {
+        Self { ratio: 1.0, is_parent_based: true }
+    }
+}
+
+impl Sampler {
+    /// Uses the 56 random bits of the trace ID, so every process makes the same decision.
+    fn samples(self, trace_id: u128, parent: Option<TraceContext>) -> bool {
+        const RANGE: u128 = 1 << 56;
+        match parent {
+            Some(parent) if self.is_parent_based => parent.is_sampled,
+            _ => self.ratio > 0.0 && (trace_id % RANGE) as f64 >= (1.0 - self.ratio) * RANGE as f64,
+        }
+    }
+}
+
 /// The relation of a span to the one before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SpanKind {
@@ -121,16 +147,17 @@ pub struct OpenSpan {
 impl OpenSpan {
     /// Begins a span below another one, or a trace.
     pub fn begin(kind: SpanKind, parent: Option<TraceContext>) -> Self {
-        if !is_exported() || parent.is_some_and(|parent| !parent.is_sampled) {
+        let Some((_, sampler)) = SPANS.get() else {
             return Self { kind, context: parent, parent_id: None, began: None };
-        }
+        };
         let new_trace = || (u128::from(random()) << 64) | u128::from(random());
         let trace_id = parent.map_or_else(new_trace, |parent| parent.trace_id);
+        let is_sampled = sampler.samples(trace_id, parent);
         Self {
             kind,
-            context: Some(TraceContext { trace_id, span_id: random(), is_sampled: true }),
+            context: Some(TraceContext { trace_id, span_id: random(), is_sampled }),
             parent_id: parent.map(|parent| parent.span_id),
-            began: Some(SystemClock.now()),
+            began: is_sampled.then(|| SystemClock.now()),
         }
     }
 
@@ -141,7 +168,7 @@ impl OpenSpan {
 
     /// Records the span.
     pub fn end(self, name: fmt::Arguments<'_>, attributes: Vec<(&'static str, String)>, has_failed: bool) {
-        let (Some(context), Some(began), Some(spans)) = (self.context, self.began, SPANS.get()) else {
+        let (Some(context), Some(began), Some((spans, _))) = (self.context, self.began, SPANS.get()) else {
             return;
         };
         let span = Span {
@@ -167,8 +194,13 @@ pub fn is_exported() -> bool {
 
 /// The spans of this process from now on; none if another exporter has them.
 pub fn export() -> Option<mpsc::Receiver<Span>> {
+    export_sampled(Sampler::default())
+}
+
+/// Like [`export`], for the traces that `sampler` selects.
+pub fn export_sampled(sampler: Sampler) -> Option<mpsc::Receiver<Span>> {
     let (sender, spans) = mpsc::channel(WAITING_MAX);
-    SPANS.set(sender).ok()?;
+    SPANS.set((sender, sampler)).ok()?;
     describe_counter!(DROPPED, Unit::Count, "Spans that were dropped because the exporter was behind");
     counter!(DROPPED).increment(0);
     Some(spans)
@@ -200,6 +232,20 @@ mod tests {
             "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01-more",
         ] {
             assert_eq!(TraceContext::parse(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_sampler_records_its_ratio_unless_a_parent_decides() {
+        let parent = TraceContext::parse(HEADER);
+        for (ratio, is_parent_based, parent, expected) in [
+            (0.25, true, None, 64),
+            (0.25, true, parent, 256),
+            (0.0, false, parent, 0),
+            (1.0, false, None, 256),
+        ] {
+            let sampler = Sampler { ratio, is_parent_based };
+            assert_eq!((0..256_u128).filter(|id| sampler.samples(id << 48, parent)).count(), expected);
         }
     }
 

@@ -82,6 +82,9 @@ pub(crate) fn open(options: &DestinationOptions) -> Result<Destination, Failure>
     if options.location.starts_with("s3://") {
         // The client of buckets uses the process's provider; a second installation is refused.
         let _ = rustls::crypto::ring::default_provider().install_default();
+        for remark in Config::remarks().iter().filter(|remark| remark.starts_with("AWS_")) {
+            crate::terminal::output::talk(&format!("warning: {remark}"));
+        }
     }
     Destination::open(options).map_err(refused)
 }

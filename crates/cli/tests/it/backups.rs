@@ -280,3 +280,15 @@ pub(crate) async fn a_damaged_store_is_told_by_its_exit_code(site: Arc<TestSite>
     let elsewhere = ["verify", "store", "nowhere"];
     assert_eq!(bowline_in(&site.path(""), &[], &elsewhere, "").await.code, Some(2));
 }
+
+#[tokio::test]
+async fn an_ignored_aws_profile_is_reported() {
+    let (folder, bucket) = (tempfile::tempdir().unwrap(), crate::receiver::Receiver::start().await);
+    bucket.answer(403);
+    // With static keys, the client contacts nothing but the endpoint.
+    let environment =
+        [("AWS_PROFILE", "backups"), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key")];
+    let arguments = ["backup", "list", "--destination", "s3://backups", "--endpoint", &bucket.url("")];
+    let ended = crate::node::bowline_in(folder.path(), &environment, &arguments, "").await;
+    assert!(ended.stderr.contains("AWS_PROFILE is ignored"), "{ended:?}");
+}

@@ -140,7 +140,7 @@ impl Config {
 
     /// Warnings about the variables of this process, for the log, without values.
     pub fn remarks() -> Vec<String> {
-        remarks(&Process)
+        remarks(&Process).into_iter().chain(super::aws::profile_warning(&Process)).collect()
     }
 
     /// Everything that is wrong with the settings of a file and the environment; empty if a node can run with them.

@@ -5,6 +5,7 @@
 
 #[cfg(feature = "chain")]
 mod accumen;
+mod aws;
 mod backup;
 #[cfg(feature = "agents")]
 mod caxton;
@@ -223,14 +224,44 @@ pub struct LogConfig {
     pub filter: String,
     /// The log format.
     pub format: LogStyle,
-    /// The URL of an OTLP/HTTP trace collector, such as `http://127.0.0.1:4318`. When set, every request is traced and each ingest
+    /// The URL of an OTLP/HTTP trace collector, such as `http://127.0.0.1:4318`. When set, requests are traced and each sampled ingest
     /// performs one extra write.
     pub otlp_endpoint: Option<String>,
+    /// The complete URL for traces, including the path. Overrides `otlp_endpoint`.
+    pub otlp_traces_endpoint: Option<String>,
+    /// Headers for the collector, as `name=value,name=value` with percent-encoded values.
+    pub otlp_headers: Option<Secret>,
+    /// The `service.name` of traces; `bowline` by default.
+    pub service_name: Option<String>,
+    /// Further attributes of all traces, in the format of `otlp_headers`.
+    pub resource_attributes: Option<String>,
+    /// `always_on`, `always_off` or `traceidratio`, optionally prefixed with `parentbased_`; `parentbased_always_on` by default.
+    pub traces_sampler: Option<String>,
+    /// The fraction of traces that `traceidratio` records, from 0 to 1; 1 by default.
+    #[serde(deserialize_with = "crate::traces::scalar")]
+    pub traces_sampler_arg: Option<String>,
+    /// `none` turns the export of traces off.
+    pub traces_exporter: Option<String>,
+    /// `true`, in any letter case, turns the export of traces off.
+    #[serde(deserialize_with = "crate::traces::scalar")]
+    pub otel_disabled: Option<String>,
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
-        Self { filter: "info".to_owned(), format: LogStyle::Text, otlp_endpoint: None }
+        Self {
+            filter: "info".to_owned(),
+            format: LogStyle::Text,
+            otlp_endpoint: None,
+            otlp_traces_endpoint: None,
+            otlp_headers: None,
+            service_name: None,
+            resource_attributes: None,
+            traces_sampler: None,
+            traces_sampler_arg: None,
+            traces_exporter: None,
+            otel_disabled: None,
+        }
     }
 }
 

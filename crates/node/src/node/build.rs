@@ -45,7 +45,7 @@ impl Node {
             return Err(ConfigError::Problems(problems).into());
         }
         let metrics = bowline_runtime::install_metrics(&parts::metrics_read())?;
-        let traces = TraceExporter::new(config.log.otlp_endpoint.as_deref(), config.roles.to_string())
+        let traces = TraceExporter::new(&config.log, config.roles.to_string())
             .map_err(|problem| ConfigError::Problems(vec![problem]))?;
         refuse_taken_address(&config)?;
         let data = data_folder(&config)?;
