@@ -13,6 +13,7 @@ mod jobs;
 mod lane;
 mod lanes;
 mod log;
+mod ordering;
 mod page;
 mod page_sizer;
 mod pressure;
@@ -109,6 +110,12 @@ impl MatchingContext {
     /// takes them. Redis has its own time limit, so that it makes no step late and no push is cut off.
     async fn commit(&self, step: MatchCommit) -> Result<Option<()>, StoreError> {
         let limit = self.step_time_max();
+        let keys = self.ordering_keys(&step).await?;
+        if !keys.is_empty() {
+            let engine = self.store.engine();
+            let written = tables::commit_ordered(&engine, step, keys, self.clock.now());
+            return tokio::time::timeout(limit, written).await.ok().transpose();
+        }
         if let Some(redis) = self.redis_for(std::slice::from_ref(&step)).await {
             let engine = self.store.engine();
             let written = tables::commit_handed(&engine, step, self.clock.now());

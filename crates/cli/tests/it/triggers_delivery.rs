@@ -79,6 +79,10 @@ pub(crate) async fn a_requests_trace_reaches_its_webhook(site: Arc<TestSite>) {
     const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
     let (collector, receiver) = (Receiver::start().await, Receiver::start().await);
     let node = site.node("data").config(ONE_ATTEMPT);
+    let node = node
+        .env("OTEL_EXPORTER_OTLP_HEADERS", "authorization=Basic%20YQ==, x-team = shop")
+        .env("OTEL_SERVICE_NAME", "orders")
+        .env("OTEL_TRACES_SAMPLER", "parentbased_always_off");
     let node = node.env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url("")).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -95,6 +99,53 @@ pub(crate) async fn a_requests_trace_reaches_its_webhook(site: Arc<TestSite>) {
     };
     let expected = ["POST /api/v1/ves/events/ingest", "append events", "match event", "deliver event"];
     until(async || expected.iter().all(|name| is_sent(name))).await;
+    for sent in collector.received() {
+        assert_eq!((sent.header("authorization"), sent.header("x-team")), ("Basic YQ==", "shop"));
+        let batch = &sent.json()["resourceSpans"][0];
+        let service = json!({"key": "service.name", "value": {"stringValue": "orders"}});
+        assert!(batch["resource"]["attributes"].as_array().unwrap().contains(&service), "{batch}");
+        assert!(
+            batch["scopeSpans"][0]["spans"].as_array().unwrap().iter().all(|span| span["traceId"] == TRACE),
+            "{batch}"
+        );
+    }
+}
+
+pub(crate) async fn deliveries_with_one_key_wait_for_a_retry_across_triggers(site: Arc<TestSite>) {
+    let settings = "triggers:\n  delivery:\n    allow: [127.0.0.1]\n    retry_secs: [1]\n";
+    let (node, receiver) = (site.node("data").config(settings).start().await, Receiver::start().await);
+    let author = Author::known_to(&node.api()).await;
+    let api = node.api().and("x-organization-id", &author.stream.tenant_id.to_string());
+    let (actions, mut ids) = (["trigger", "resolve"], Vec::new());
+    for action in actions {
+        let trigger = json!({
+            "name": action, "registry": "line",
+            "conditions": [{"condition_type": "field_match", "field": "wanted", "operator": "eq", "value": action}],
+            "actions": [{"action_type": "pagerduty", "config": {
+                "url": receiver.url("/"), "routing_key": "a".repeat(32), "event_action": action, "max_attempts": 20,
+                "message_template": "{{ step }}", "dedup_key_template": "{{ host }}",
+            }}],
+        });
+        let created = api.post("/api/v1/triggers", trigger.to_string()).await;
+        assert_eq!(created.status, 201, "{}", created.text);
+        ids.push(created.body()["data"]["id"].as_str().unwrap().to_owned());
+    }
+    receiver.answer(503);
+    let event = |step: usize| {
+        author.event(&json!({"host": "db", "step": step, "wanted": actions[step % 2]}).to_string())
+    };
+    author.ingest(&node.api(), &[0, 1, 2, 3].map(event)).await;
+    receiver.until_received(1).await;
+    until(async || deliveries(&api, &ids[1], "waiting").await.len() == 2).await;
+    for held in deliveries(&api, &ids[1], "waiting").await {
+        assert!(held["last_error"].as_str().is_some_and(|reason| reason.starts_with("ORDERED")), "{held}");
+    }
+    receiver.answer(202);
+    until(async || deliveries(&api, &ids[1], "succeeded").await.len() == 2).await;
+    let mut steps: Vec<Value> =
+        receiver.received().iter().map(|sent| sent.json()["payload"]["summary"].take()).collect();
+    steps.dedup();
+    assert_eq!(steps, ["0", "1", "2", "3"]);
 }
 
 pub(crate) async fn without_certificates_jobs_wait_and_the_log_says_why(site: Arc<TestSite>) {

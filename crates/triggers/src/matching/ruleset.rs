@@ -13,6 +13,7 @@ use metrics::gauge;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
+use super::ordering::{OrderedActions, ordered_actions};
 use crate::FieldProblem;
 use crate::metrics::RULES;
 use crate::rules::{Following, Index, PackedRule, Rule};
@@ -43,6 +44,8 @@ struct Progress {
 #[derive(Debug, Default)]
 pub(crate) struct KnownTriggers {
     pub(crate) index: Index,
+    /// The triggers and endpoints that have ordered actions, including disabled ones.
+    pub(super) ordered: HashMap<Uuid, OrderedActions>,
     /// What must not follow an event, by the id of the trigger that the event passes.
     awaited: HashMap<Uuid, Arc<Following>>,
     /// The same by the id of the rule that the second event passes, also of triggers that are disabled: one that is enabled again
@@ -78,6 +81,7 @@ struct Compiled {
     /// None if the trigger is not to be matched.
     rule: Option<Rule>,
     following: Option<(Following, Rule)>,
+    ordered: OrderedActions,
 }
 
 impl Ruleset {
@@ -142,7 +146,12 @@ impl KnownTriggers {
     }
 
     fn put(&mut self, change: Compiled) {
-        let Compiled { trigger_id, rule, following } = change;
+        let Compiled { trigger_id, rule, following, ordered } = change;
+        if ordered.is_empty() {
+            self.ordered.remove(&trigger_id);
+        } else {
+            self.ordered.insert(trigger_id, ordered);
+        }
         self.awaited.remove(&trigger_id);
         let second = Following::rule_id(trigger_id);
         if self.following.remove(&second).is_some() {
@@ -164,16 +173,17 @@ impl KnownTriggers {
 }
 
 fn compile(change: &TriggerChange) -> Compiled {
+    let ordered = ordered_actions(change);
     let record = match change {
         TriggerChange::Deleted { trigger_id, .. } => {
-            return Compiled { trigger_id: *trigger_id, rule: None, following: None };
+            return Compiled { trigger_id: *trigger_id, rule: None, following: None, ordered };
         }
         TriggerChange::Put(record) => record,
     };
     let trigger_id = record.trigger_id;
     let compiled = rules_of(record).map_err(|problems| report_damage(record, &problems));
     let (rule, following) = compiled.unwrap_or((None, None));
-    Compiled { trigger_id, rule, following }
+    Compiled { trigger_id, rule, following, ordered }
 }
 
 /// Logs and counts a stored trigger that does not compile. The other triggers are still matched.

@@ -143,6 +143,8 @@ impl Lane {
         if ended.is_empty() {
             return Ok(None);
         }
+        // The ordering keys come from the ruleset, which no event may have loaded since a restart.
+        context.rules.refresh(context.tables.as_ref()).await?;
         let mut rules = HashMap::new();
         let (mut jobs, mut watching): (Vec<NewJob>, Watching) = (Vec::new(), Watching::default());
         for watch in ended {

@@ -5,6 +5,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_deliveries::tables::ordering::HELD_UNTIL;
 use bowline_deliveries::tables::{AttemptRecord, JobFilter, JobRecord, JobState};
 use bowline_http::{
     AnswerRoom, ApiError, Data, JsonBody, Member, NoMembers, Params, PathParams, ReadScope, data,
@@ -377,6 +378,9 @@ pub(super) fn parse_mark(text: &str) -> Result<(Timestamp, Uuid), ApiError> {
 /// A delivery without its event and its attempts.
 fn summary(record: &JobRecord) -> Delivery {
     let job = &record.job;
+    let is_held = record.due_at == HELD_UNTIL;
+    let reason = (is_held && record.state == JobState::Waiting)
+        .then(|| "ORDERED: waiting for an earlier delivery with the same ordering key".to_owned());
     Delivery {
         id: job.job_id,
         organization_id: job.tenant_id,
@@ -386,10 +390,10 @@ fn summary(record: &JobRecord) -> Delivery {
         priority: job.priority,
         state: record.state.as_str(),
         attempts: record.attempts,
-        due_at: record.due_at,
+        due_at: if is_held { record.created_at } else { record.due_at },
         created_at: record.created_at,
         ended_at: record.ended_at,
-        last_error: record.last_error.clone(),
+        last_error: reason.or_else(|| record.last_error.clone()),
         event_id: job.event_id,
         stream: job.stream,
         sequence_number: job.sequence_number,

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bowline_deliveries::tables as jobs;
+use bowline_deliveries::tables::ordering::{self, OrderingKeys};
 use bowline_deliveries::tables::{JobRecord, NewJob, TagLock};
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
@@ -18,6 +19,15 @@ use uuid::Uuid;
 
 use super::{MatchCommit, Watching, postgres, sqlite};
 
+/// How a step's jobs reach the workers.
+enum Dispatch {
+    Queued,
+    /// The caller pushes them to Redis.
+    Handed,
+    /// Some wait for earlier jobs with the same key.
+    Ordered(OrderingKeys),
+}
+
 /// Commits a step.
 ///
 /// # Errors
@@ -25,7 +35,7 @@ use super::{MatchCommit, Watching, postgres, sqlite};
 /// room, and the store's. Nothing was written then, unless it is [`StoreError::OutcomeUnknown`].
 /// On SQLite, watches that the step's events answer for good may have ended all the same.
 pub(super) async fn commit(engine: &Engine, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
-    commit_in_turns(engine, step, false, now).await.map(drop)
+    commit_in_turns(engine, step, Dispatch::Queued, now).await.map(drop)
 }
 
 /// Commits a step and returns its new jobs, which the caller pushes to Redis.
@@ -37,20 +47,33 @@ pub(crate) async fn commit_handed(
     step: MatchCommit,
     now: Timestamp,
 ) -> Result<Vec<JobRecord>, StoreError> {
-    commit_in_turns(engine, step, true, now).await
+    commit_in_turns(engine, step, Dispatch::Handed, now).await
+}
+
+/// Commits a step in which some jobs have ordering keys.
+///
+/// # Errors
+/// Those of [`commit`].
+pub(crate) async fn commit_ordered(
+    engine: &Engine,
+    step: MatchCommit,
+    keys: OrderingKeys,
+    now: Timestamp,
+) -> Result<(), StoreError> {
+    commit_in_turns(engine, step, Dispatch::Ordered(keys), now).await.map(drop)
 }
 
 /// One answer may end any number of watches, and all tenants wait for SQLite's writer. So most of those end in transactions before the step's.
 async fn commit_in_turns(
     engine: &Engine,
     step: MatchCommit,
-    is_handed: bool,
+    dispatch: Dispatch,
     now: Timestamp,
 ) -> Result<Vec<JobRecord>, StoreError> {
     engine.check_room()?;
-    let (step, mut done) = (Arc::new(step), 0);
+    let (step, dispatch, mut done) = (Arc::new(step), Arc::new(dispatch), 0);
     loop {
-        let step = Arc::clone(&step);
+        let (step, dispatch) = (Arc::clone(&step), Arc::clone(&dispatch));
         let turn = engine.transact_grouped(move |tx| {
             Box::pin(async move {
                 if let TxConnection::Sqlite(connection) = tx.connection()
@@ -58,7 +81,7 @@ async fn commit_in_turns(
                 {
                     return Ok(ControlFlow::Continue(done));
                 }
-                write(tx, &step, is_handed, now).await.map(ControlFlow::Break)
+                write(tx, &step, &dispatch, now).await.map(ControlFlow::Break)
             })
         });
         match turn.await? {
@@ -148,7 +171,7 @@ pub(super) fn totals(step: &MatchCommit) -> [u64; 2] {
 async fn write(
     tx: &mut Tx<'_>,
     step: &MatchCommit,
-    is_handed: bool,
+    dispatch: &Dispatch,
     now: Timestamp,
 ) -> Result<Vec<JobRecord>, Failure> {
     let MatchCommit { stream, from, to, behind, .. } = *step;
@@ -201,7 +224,11 @@ async fn write(
         let heard: Vec<NewJob> = heard.map(|retraction| &retraction.job).chain(&step.jobs).cloned().collect();
         Cow::Owned(heard)
     };
-    insert_jobs(tx, tags, &new, is_handed, now).await
+    match dispatch {
+        Dispatch::Queued => insert_jobs(tx, tags, &new, false, now).await,
+        Dispatch::Handed => insert_jobs(tx, tags, &new, true, now).await,
+        Dispatch::Ordered(keys) => ordering::insert(tx, tags, &new, keys, now).await.map(|()| Vec::new()),
+    }
 }
 
 /// Returns the jobs that count as handed over.
