@@ -193,6 +193,30 @@ pub(crate) async fn a_node_takes_up_renewed_certificates_of_its_database(site: A
     assert_eq!(author.read(&api, 10).await.len(), 3);
 }
 
+pub(crate) async fn a_database_url_verifies_certificates_as_libpq_does(site: Arc<TestSite>) {
+    let (server, wrong) = (Server::start_in(&site).await, site.path("wrong.pem"));
+    std::fs::copy(server.restart_with_new_certificates().await, &wrong).unwrap();
+    let right = server.restart_with_new_certificates().await;
+    let (right, wrong) = (right.to_str().unwrap(), wrong.to_str().unwrap());
+    for (query, system_roots, problem) in [
+        (format!("sslmode=require&sslrootcert={wrong}"), right, Some("invalid peer certificate")),
+        (format!("sslmode=require&sslrootcert={right}"), wrong, None),
+        ("sslrootcert=system".to_owned(), wrong, Some("invalid peer certificate")),
+        ("sslrootcert=system&sslmode=verify-full".to_owned(), right, None),
+        ("channel_binding=require".to_owned(), right, Some("cannot enforce")),
+    ] {
+        let spec = site.node("data").env("DATABASE_URL", &format!("{}?{query}", server.url()));
+        let spec = spec.env("SSL_CERT_FILE", system_roots).env("DB_STARTUP_MAX_RETRIES", "1");
+        match problem {
+            None => spec.start().await.kill(),
+            Some(problem) => {
+                let ended = spec.refused().await;
+                assert!(ended.stderr.contains(problem), "{query}: {ended:?}");
+            }
+        }
+    }
+}
+
 /// Connected is not able to write: after a fail-over, or in a maintenance that makes the database read-only.
 pub(crate) async fn a_node_tells_that_its_database_takes_no_writes(site: Arc<TestSite>) {
     let server = Server::start_in(&site).await;

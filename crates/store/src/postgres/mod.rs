@@ -9,6 +9,7 @@ pub(crate) mod error;
 pub(crate) mod growth;
 pub(crate) mod guard;
 pub(crate) mod kept;
+mod libpq;
 pub(crate) mod listen;
 pub(crate) mod pool;
 pub(crate) mod reading;

@@ -39,10 +39,10 @@ pub(crate) fn parse_url(url: &str) -> Result<PgConnectOptions, StoreError> {
         let problem = "lists several hosts: specify one that routes to the primary (a virtual address, HAProxy, or PgBouncer with pool_mode = session)";
         return refused(problem.to_owned());
     }
-    match url.parse::<PgConnectOptions>() {
+    match super::libpq::options(url, &|name| std::env::var(name).ok()) {
         // PgBouncer knows no `extra_float_digits`, and no column of ours is a float.
         Ok(options) => Ok(options.extra_float_digits(None::<i8>)),
-        Err(error) => refused(format!("can't be read: {error}")),
+        Err(problem) => refused(problem),
     }
 }
 
