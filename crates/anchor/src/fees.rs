@@ -43,9 +43,29 @@ pub(crate) fn replacement(previous: Fees, base_fee: u128, tip: u128, cap: u128) 
     Ok(Fees { fee_max: needed.max(wanted.min(cap)), tip })
 }
 
+/// Adds single wei until the fees differ from all that were offered. Equal fees give an equal hash, which a send records only once.
+pub(crate) fn unused(mut fees: Fees, offered: &[Fees], cap: u128) -> Result<Fees, AboveCap> {
+    while offered.contains(&fees) {
+        if fees.fee_max >= cap {
+            return Err(AboveCap { needed: fees.fee_max.saturating_add(1), cap });
+        }
+        fees.fee_max += 1;
+    }
+    Ok(fees)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_same_fees_are_never_offered_twice() {
+        let fees = |fee_max| Fees { fee_max, tip: 2 };
+        let offered = [fees(101), fees(100)];
+        assert_eq!(unused(fees(99), &offered, 102), Ok(fees(99)));
+        assert_eq!(unused(fees(100), &offered, 102), Ok(fees(102)));
+        assert_eq!(unused(fees(100), &offered, 101), Err(AboveCap { needed: 102, cap: 101 }));
+    }
 
     #[test]
     fn a_first_transaction_survives_a_doubling_of_the_base_fee_within_the_cap() {

@@ -8,7 +8,6 @@ use bowline_ves::Commitment;
 use metrics::{counter, histogram};
 
 use crate::code::SetbackCode;
-use crate::fees::{Fees, replacement};
 use crate::handle::seconds_between;
 use crate::metrics::{COMMITMENTS, GAS, SECONDS, TRANSACTIONS};
 use crate::registry::Registry;
@@ -20,7 +19,7 @@ use bowline_evm::{Receipt, RpcError};
 
 /// The meaning of an endpoint's refusal of a signed transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BroadcastRefusal {
+pub(crate) enum BroadcastRefusal {
     /// It has it already.
     Known,
     /// The nonce is used: a receipt, or another transaction, will show by which.
@@ -42,7 +41,10 @@ impl AnchorTerm {
         is_lowest: bool,
     ) -> Result<SendState, Setback> {
         match send.state {
-            SendState::Open => self.follow_open(registry, &send, is_lowest).await,
+            SendState::Open => {
+                self.offer.seen_at(head);
+                self.follow_open(registry, &send, is_lowest).await
+            }
             SendState::Mined => self.follow_mined(registry, &send, head).await,
             SendState::Anchored | SendState::Void => Ok(send.state),
         }
@@ -79,20 +81,26 @@ impl AnchorTerm {
             // A reorganization dropped a transaction with a lower nonce, which was never mined again.
             return self.void(send, &format!("the chain expects nonce {nonces_used} first")).await;
         }
-        if !self.rpc().knows(newest.tx_hash).await? {
+        let mut is_underpriced = false;
+        if self.rpc().knows(newest.tx_hash).await? {
+            self.offer.set_underpriced(false);
+        } else if self.reprice(send, newest).await? {
+            return Ok(SendState::Open);
+        } else {
             counter!(TRANSACTIONS, "event" => "rebroadcast").increment(1);
-            if let Err(setback) = self.broadcast(send, newest).await {
+            let outcome = self.broadcast(newest).await;
+            if let Err(setback) = &outcome {
                 let age = seconds_between(send.created_at, self.clock().now());
                 if setback.code == SetbackCode::SendRefused && age >= replace_after {
                     // It may have been too large for the chain: the next one holds fewer.
                     self.room.store(send.batch_ids.len() / 2, Ordering::Relaxed);
                     self.void(send, &setback.message).await?;
                 }
-                return Err(setback);
             }
+            is_underpriced = outcome?;
         }
-        if is_old {
-            self.replace(send, newest).await?;
+        if is_old || is_underpriced {
+            self.raise(send, newest).await?;
         }
         Ok(SendState::Open)
     }
@@ -201,7 +209,7 @@ impl AnchorTerm {
         Ok(SendState::Void)
     }
 
-    async fn change(&self, send: &AnchorSend, change: SendChange) -> Result<(), Setback> {
+    pub(crate) async fn change(&self, send: &AnchorSend, change: SendChange) -> Result<(), Setback> {
         Ok(self.tables().change_send(&self.lease, send.send_id, change, self.clock().now()).await?)
     }
 
@@ -214,59 +222,22 @@ impl AnchorTerm {
         Ok(commitments)
     }
 
-    /// Hands a recorded transaction to the chain; one that pays too little is replaced.
-    pub(crate) async fn broadcast(
-        &self,
-        send: &AnchorSend,
-        transaction: &AnchorTransaction,
-    ) -> Result<(), Setback> {
-        let Err(error) = self.rpc().broadcast(&transaction.raw).await else { return Ok(()) };
+    /// Hands a recorded transaction to the chain; returns whether it was rejected as underpriced.
+    pub(crate) async fn broadcast(&self, transaction: &AnchorTransaction) -> Result<bool, Setback> {
+        let Err(error) = self.rpc().broadcast(&transaction.raw).await else { return Ok(false) };
         let RpcError::Refused { message, .. } = &error else { return Err(error.into()) };
         match read_refusal(message) {
-            BroadcastRefusal::Known | BroadcastRefusal::NonceUsed => Ok(()),
-            BroadcastRefusal::Underpriced => self.replace(send, transaction).await,
+            BroadcastRefusal::Known | BroadcastRefusal::NonceUsed => Ok(false),
+            BroadcastRefusal::Underpriced => {
+                self.offer.set_underpriced(true);
+                Ok(true)
+            }
             BroadcastRefusal::Funds => Err(insufficient_funds(self.sender(), message)),
             BroadcastRefusal::Other => {
                 let fix = "check the endpoint's log: it rejects the transaction";
                 Err(Setback::new(SetbackCode::SendRefused, error.to_string(), fix))
             }
         }
-    }
-
-    /// Makes a transaction that pays more for the same call and nonce, and broadcasts it.
-    async fn replace(&self, send: &AnchorSend, newest: &AnchorTransaction) -> Result<(), Setback> {
-        let previous = Fees { fee_max: newest.fee_max, tip: newest.tip };
-        let (base_fee, tip) = self.prices().await?;
-        let fees = replacement(previous, base_fee, tip, self.shared.config.fee_cap())?;
-        let unsigned = Unsigned {
-            chain_id: send.target.chain_id,
-            nonce: send.nonce.unwrap_or_default(),
-            to: Some(send.target.contract),
-            data: &send.call,
-            gas_limit: send.gas_limit,
-            fees,
-        };
-        let transaction = self.sign(&unsigned)?;
-        self.change(send, SendChange::Replaced(transaction.clone())).await?;
-        counter!(TRANSACTIONS, "event" => "replaced").increment(1);
-        tracing::info!(component = "anchor", old = %newest.tx_hash, new = %transaction.tx_hash, fee_max = fees.fee_max, "Anchor transaction replaced by one that pays more");
-        match self.rpc().broadcast(&transaction.raw).await {
-            Ok(()) => Ok(()),
-            Err(RpcError::Refused { message, .. }) if read_refusal(&message) != BroadcastRefusal::Other => {
-                Ok(())
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// The base fee and the tip, wei a unit of gas.
-    pub(crate) async fn prices(&self) -> Result<(u128, u128), Setback> {
-        let latest = self.rpc().latest().await?;
-        let Some(base_fee) = latest.base_fee() else {
-            let fix = "use a chain with EIP-1559; others are not supported";
-            return Err(Setback::new(SetbackCode::NoBaseFee, "the chain's blocks have no base fee", fix));
-        };
-        Ok((base_fee, self.rpc().tip().await?))
     }
 
     pub(crate) fn sign(&self, unsigned: &Unsigned<'_>) -> Result<AnchorTransaction, Setback> {
@@ -285,7 +256,7 @@ pub(crate) fn insufficient_funds(sender: bowline_types::EvmAddress, problem: &st
 }
 
 /// Nodes have words of their own for the same few reasons; there are no codes for them.
-fn read_refusal(message: &str) -> BroadcastRefusal {
+pub(crate) fn read_refusal(message: &str) -> BroadcastRefusal {
     const WORDS: [(&str, BroadcastRefusal); 12] = [
         ("already known", BroadcastRefusal::Known),
         ("alreadyknown", BroadcastRefusal::Known),

@@ -24,6 +24,7 @@ mod handle;
 mod metrics;
 mod part;
 mod plan;
+mod pricing;
 mod registry;
 pub mod routes;
 mod send;

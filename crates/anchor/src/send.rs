@@ -2,15 +2,13 @@
 //! `plan` decides which sends are allowed; `follow` watches them.
 
 use crate::tables::{AnchorSend, SendOrigin, SendState};
-use alloy_primitives::U256;
 use bowline_store::CommitmentRecord;
-use metrics::{counter, gauge};
+use metrics::counter;
 use uuid::Uuid;
 
 use crate::code::SetbackCode;
 use crate::fees::first;
-use crate::follow::insufficient_funds;
-use crate::metrics::{BALANCE, COMMITMENTS, TRANSACTIONS};
+use crate::metrics::{COMMITMENTS, TRANSACTIONS};
 use crate::registry::{Kind, Refusal, Registry};
 use crate::setback::Setback;
 use crate::stages::AnchorStage;
@@ -64,17 +62,9 @@ impl AnchorTerm {
     }
 
     async fn send(&self, chosen: &[CommitmentRecord], call: Vec<u8>, gas_limit: u64) -> Result<(), Setback> {
-        let (base_fee, tip) = self.prices().await?;
-        let fees = first(base_fee, tip, self.shared.config.fee_cap())?;
-        let balance = self.rpc().balance(self.sender()).await?;
-        gauge!(BALANCE).set(f64::from(balance));
-        let cost = U256::from(gas_limit) * U256::from(fees.fee_max);
-        if balance < cost {
-            return Err(insufficient_funds(
-                self.sender(),
-                &format!("it has {balance} wei and needs up to {cost}"),
-            ));
-        }
+        let market = self.market().await?;
+        let fees = first(market.base_fee, market.tip, self.shared.config.fee_cap())?;
+        self.check_funds(gas_limit, fees).await?;
         let nonce = self.rpc().nonce(self.sender()).await?;
         let live = self.tables().live_sends().await?;
         if live.iter().any(|send| send.sender == self.sender() && send.nonce >= Some(nonce)) {
@@ -113,11 +103,13 @@ impl AnchorTerm {
             transactions: vec![transaction.clone()],
             batch_ids: chosen.iter().map(|record| record.commitment.batch_id).collect(),
         };
-        self.tables().record_send(&self.lease, send.clone()).await?;
+        self.tables().record_send(&self.lease, send).await?;
+        self.offer.priced_at(market.block);
+        self.offer.set_underpriced(false);
         counter!(TRANSACTIONS, "event" => "signed").increment(1);
         counter!(COMMITMENTS, "outcome" => "sent").increment(chosen.len() as u64);
         self.reached(AnchorStage::Recorded).await;
-        self.broadcast(&send, &transaction).await?;
+        self.broadcast(&transaction).await?;
         tracing::info!(component = "anchor", tx_hash = %transaction.tx_hash, nonce, commitments = chosen.len(), "Anchor transaction sent");
         self.reached(AnchorStage::Broadcast).await;
         Ok(())

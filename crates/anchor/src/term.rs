@@ -19,6 +19,7 @@ use crate::code::SetbackCode;
 use crate::config::Chain;
 use crate::handle::{Inner, seconds_between};
 use crate::metrics::{BALANCE, ERRORS};
+use crate::pricing::Offer;
 use crate::registry::Registry;
 use crate::service::show_backlog;
 use crate::setback::Setback;
@@ -68,6 +69,7 @@ pub(crate) struct AnchorTerm {
     pub(crate) room: AtomicUsize,
     /// Transactions in a row that were reverted in their blocks.
     pub(crate) reverts: AtomicU32,
+    pub(crate) offer: Offer,
 }
 
 impl AnchorTerm {
@@ -94,6 +96,7 @@ impl AnchorTerm {
             setbacks: 0,
             room: AtomicUsize::new(usize::MAX),
             reverts: AtomicU32::new(0),
+            offer: Offer::unknown(),
         }
     }
 

@@ -8,14 +8,14 @@ use alloy_primitives::B256;
 use bowline_anchor::Service;
 use bowline_anchor::abi::BowlineAnchor::{Commitment as OnChain, commitBatchCall, setCommitterCall};
 use bowline_anchor::abi::OriginalAnchor::{anchorCall, isAnchoredCall};
-use bowline_anchor::tables::{ReportOutcome, ReportedAnchor, SendState};
+use bowline_anchor::tables::{AnchorSend, ReportOutcome, ReportedAnchor, SendState};
 use bowline_conformance::{TestDatabase, free_port};
-use bowline_runtime::BreakerState;
-use bowline_types::{BatchId, EvmHash, Secret};
+use bowline_runtime::{BreakerState, Clock as _, SystemClock};
+use bowline_types::{BatchId, EvmHash, Secret, StreamId};
 use bowline_ves::{Commitment, Hash, Tree};
 use serde_json::json;
 
-use crate::rig::{Rig, new_stream};
+use crate::rig::{Rig, Running, new_stream};
 use crate::support::{Anvil, Chain, KEYS, on_chain, soon, word};
 
 /// Wei of one ether.
@@ -201,22 +201,108 @@ fn padded(uuid: &[u8; 16]) -> B256 {
 
 #[tokio::test]
 async fn a_stuck_transaction_is_replaced_by_one_that_pays_more() {
+    let (rig, stream, _running) = with_pending_transaction().await;
+    let sent = outbid(&rig).await;
+    let [first, second] = &sent.transactions[..] else { panic!("{sent:?}") };
+    assert!(second.tip * 10 >= first.tip * 11 && second.fee_max * 10 >= first.fee_max * 11);
+    rig.all_anchored(stream).await;
+    assert_eq!(rig.on_chain(stream).await, 1);
+}
+
+#[tokio::test]
+async fn fees_do_not_rise_while_the_chain_makes_no_blocks() {
+    let (rig, stream, running) = with_pending_transaction().await;
+    let anvil = &rig.chain.anvil;
+    let hash = pool_hash(anvil).await;
+    let due = open_send(&rig).await.created_at.micros() + 1_000_000;
+    soon(|| async { (SystemClock.now().micros() > due).then_some(()) }).await;
+    // Each rebroadcast proves that another round has seen the overdue transaction.
+    let stays_unchanged = async || {
+        for _ in 0..3 {
+            anvil.call("anvil_dropAllTransactions", json!([])).await;
+            assert_eq!(pool_hash(anvil).await, hash);
+        }
+        assert_eq!(open_send(&rig).await.transactions.len(), 1);
+    };
+    stays_unchanged().await;
+    running.kill().await;
+    let _running = rig.start();
+    stays_unchanged().await;
+    outbid(&rig).await;
+    rig.all_anchored(stream).await;
+}
+
+#[tokio::test]
+async fn a_raised_transaction_that_the_chain_forgot_is_priced_afresh() {
+    for is_affordable in [false, true] {
+        let (rig, stream, running) = with_pending_transaction().await;
+        let anvil = &rig.chain.anvil;
+        let raised = outbid(&rig).await;
+        running.kill().await;
+        anvil.call("anvil_dropAllTransactions", json!([])).await;
+        // Empty blocks bring prices back down.
+        anvil.mine(10).await;
+        let first_fee = raised.transactions[0].fee_max;
+        if !is_affordable {
+            let balance = format!("{:#x}", first_fee * u128::from(raised.gas_limit));
+            anvil.call("anvil_setBalance", json!([rig.chain.committer, balance])).await;
+        }
+        let _running = rig.start();
+        pool_hash(anvil).await;
+        let send = open_send(&rig).await;
+        assert_eq!((send.send_id, send.transactions.len()), (raised.send_id, 3));
+        assert!(send.transactions[2].fee_max <= first_fee);
+        rig.all_anchored(stream).await;
+        assert_eq!(rig.on_chain(stream).await, 1);
+    }
+}
+
+#[tokio::test]
+async fn fees_do_not_rise_beyond_the_balance() {
+    let (rig, stream, running) = with_pending_transaction().await;
+    let send = open_send(&rig).await;
+    let balance = format!("{:#x}", send.transactions[0].fee_max * u128::from(send.gas_limit));
+    rig.chain.anvil.call("anvil_setBalance", json!([rig.chain.committer, balance])).await;
+    mine_full_block(&rig).await;
+    rig.until_trouble(&running, "INSUFFICIENT_FUNDS").await;
+    assert_eq!(open_send(&rig).await.transactions.len(), 1);
+    rig.all_anchored(stream).await;
+}
+
+/// A chain that makes no blocks, with an anchor transaction in its pool that is overdue after one second.
+async fn with_pending_transaction() -> (Rig, StreamId, Running) {
     let mut rig = Rig::new().await;
     rig.chain.anvil.call("evm_setAutomine", json!([false])).await;
     rig.config.replace_after_secs = 1;
     let stream = new_stream();
     rig.commit(stream, 1).await;
-    let _running = rig.start();
-    rig.until_sends(stream, SendState::Open).await;
-    let sent = soon(|| async {
-        let sends = rig.tables().live_sends().await.unwrap();
-        sends.into_iter().next().filter(|send| send.transactions.len() > 1)
-    })
-    .await;
-    let [first, second, ..] = &sent.transactions[..] else { panic!("{sent:?}") };
-    assert!(second.tip * 10 >= first.tip * 11 && second.fee_max * 10 >= first.fee_max * 11);
-    rig.all_anchored(stream).await;
-    assert_eq!(rig.on_chain(stream).await, 1);
+    let running = rig.start();
+    pool_hash(&rig.chain.anvil).await;
+    (rig, stream, running)
+}
+
+async fn open_send(rig: &Rig) -> AnchorSend {
+    rig.tables().live_sends().await.unwrap().remove(0)
+}
+
+/// Mines a block in which a transaction with a higher fee uses all the gas, by executing an invalid opcode.
+async fn mine_full_block(rig: &Rig) {
+    let anvil = &rig.chain.anvil;
+    let latest = anvil.call("eth_getBlockByNumber", json!(["latest", false])).await;
+    let filler = json!({
+        "from": rig.chain.stranger, "data": "0xfe", "gas": latest["gasLimit"],
+        "maxFeePerGas": "0x174876e800", "maxPriorityFeePerGas": "0x2540be400",
+    });
+    anvil.call("eth_sendTransaction", json!([filler])).await;
+    anvil.mine(1).await;
+}
+
+/// Leaves the pending transaction out of a block, and waits for its replacement.
+async fn outbid(rig: &Rig) -> AnchorSend {
+    let before = pool_hash(&rig.chain.anvil).await;
+    mine_full_block(rig).await;
+    soon(|| async { (pool_hash(&rig.chain.anvil).await != before).then_some(()) }).await;
+    open_send(rig).await
 }
 
 #[tokio::test]

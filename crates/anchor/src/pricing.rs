@@ -1,0 +1,161 @@
+//! Decides when an unmined transaction gets different fees, and signs the new version.
+//!
+//! Fees rise only after a new block has left the transaction out, and never beyond the account's balance. When the chain knows no
+//! version, there is nothing to outbid and fees return to the market price. All versions share a nonce, so at most one is mined.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use alloy_primitives::U256;
+use bowline_evm::RpcError;
+use metrics::{counter, gauge};
+
+use crate::code::SetbackCode;
+use crate::fees::{Fees, first, replacement, unused};
+use crate::follow::{BroadcastRefusal, insufficient_funds, read_refusal};
+use crate::metrics::{BALANCE, TRANSACTIONS};
+use crate::setback::Setback;
+use crate::tables::{AnchorSend, AnchorTransaction, SendChange};
+use crate::term::AnchorTerm;
+use crate::wallet::Unsigned;
+
+/// Prices at the latest block, in wei per gas.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Market {
+    pub(crate) block: u64,
+    pub(crate) base_fee: u128,
+    pub(crate) tip: u128,
+}
+
+/// What this process knows about the last offer. It is not stored: after a restart, a raise waits for one more block.
+#[derive(Debug)]
+pub(crate) struct Offer {
+    /// The latest block when it was priced or first seen.
+    block: AtomicU64,
+    /// Whether an endpoint rejected it as too low, so that the market price would be rejected too.
+    is_underpriced: AtomicBool,
+}
+
+impl Offer {
+    const NO_BLOCK: u64 = u64::MAX;
+
+    pub(crate) const fn unknown() -> Self {
+        Self { block: AtomicU64::new(Self::NO_BLOCK), is_underpriced: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn priced_at(&self, block: u64) {
+        self.block.store(block, Ordering::Relaxed);
+    }
+
+    /// Starts counting blocks for an offer that an earlier process made.
+    pub(crate) fn seen_at(&self, block: u64) {
+        if self.block.load(Ordering::Relaxed) == Self::NO_BLOCK {
+            self.priced_at(block);
+        }
+    }
+
+    pub(crate) fn set_underpriced(&self, is_underpriced: bool) {
+        self.is_underpriced.store(is_underpriced, Ordering::Relaxed);
+    }
+}
+
+impl AnchorTerm {
+    /// Outbids the newest version, if a block has been mined since the last offer.
+    pub(crate) async fn raise(&self, send: &AnchorSend, newest: &AnchorTransaction) -> Result<(), Setback> {
+        let market = self.market().await?;
+        if market.block <= self.offer.block.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let cap = self.shared.config.fee_cap();
+        let fees = replacement(fees_of(newest), market.base_fee, market.tip, cap)?;
+        self.replace(send, unused(fees, &offered(send), cap)?, market.block).await
+    }
+
+    /// Signs a version at the market price if the chain knows none and the newest is unsuitable; returns whether it did.
+    pub(crate) async fn reprice(
+        &self,
+        send: &AnchorSend,
+        newest: &AnchorTransaction,
+    ) -> Result<bool, Setback> {
+        let (market, cap) = (self.market().await?, self.shared.config.fee_cap());
+        let fresh =
+            first(market.base_fee, market.tip, cap).and_then(|fees| unused(fees, &offered(send), cap));
+        let Ok(fresh) = fresh else { return Ok(false) };
+        let balance = self.rpc().balance(self.sender()).await?;
+        let is_affordable = |fees| cost(send.gas_limit, fees) <= balance;
+        // The margin keeps small price movements from producing a version each.
+        let is_inflated = send.transactions.len() > 1
+            && newest.fee_max > fresh.fee_max.saturating_add(fresh.fee_max / 10)
+            && !self.offer.is_underpriced.load(Ordering::Relaxed);
+        let is_unsuitable =
+            is_inflated || newest.fee_max < market.base_fee || !is_affordable(fees_of(newest));
+        if !is_unsuitable || !is_affordable(fresh) {
+            return Ok(false);
+        }
+        for transaction in send.transactions.iter().rev() {
+            if self.rpc().knows(transaction.tx_hash).await? {
+                return Ok(false);
+            }
+        }
+        self.replace(send, fresh, market.block).await?;
+        Ok(true)
+    }
+
+    pub(crate) async fn market(&self) -> Result<Market, Setback> {
+        let latest = self.rpc().latest().await?;
+        let Some(base_fee) = latest.base_fee() else {
+            let fix = "use a chain with EIP-1559; others are not supported";
+            return Err(Setback::new(SetbackCode::NoBaseFee, "the chain's blocks have no base fee", fix));
+        };
+        Ok(Market { block: latest.number(), base_fee, tip: self.rpc().tip().await? })
+    }
+
+    /// Fails unless the account can pay the most that such a transaction may cost.
+    pub(crate) async fn check_funds(&self, gas_limit: u64, fees: Fees) -> Result<(), Setback> {
+        let (balance, cost) = (self.rpc().balance(self.sender()).await?, cost(gas_limit, fees));
+        gauge!(BALANCE).set(f64::from(balance));
+        if balance < cost {
+            return Err(insufficient_funds(
+                self.sender(),
+                &format!("it has {balance} wei and needs up to {cost}"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Records and broadcasts the same call and nonce with other fees.
+    async fn replace(&self, send: &AnchorSend, fees: Fees, block: u64) -> Result<(), Setback> {
+        self.check_funds(send.gas_limit, fees).await?;
+        let transaction = self.sign(&Unsigned {
+            chain_id: send.target.chain_id,
+            nonce: send.nonce.unwrap_or_default(),
+            to: Some(send.target.contract),
+            data: &send.call,
+            gas_limit: send.gas_limit,
+            fees,
+        })?;
+        self.change(send, SendChange::Replaced(transaction.clone())).await?;
+        self.offer.priced_at(block);
+        counter!(TRANSACTIONS, "event" => "replaced").increment(1);
+        let old = send.transactions.last().map(|old| tracing::field::display(old.tx_hash));
+        tracing::info!(component = "anchor", old, new = %transaction.tx_hash, fee_max = fees.fee_max, "Anchor transaction replaced");
+        match self.rpc().broadcast(&transaction.raw).await {
+            // The next round broadcasts it again and handles the rejection.
+            Err(RpcError::Refused { message, .. }) if read_refusal(&message) != BroadcastRefusal::Other => {
+                Ok(())
+            }
+            outcome => Ok(outcome?),
+        }
+    }
+}
+
+const fn fees_of(transaction: &AnchorTransaction) -> Fees {
+    Fees { fee_max: transaction.fee_max, tip: transaction.tip }
+}
+
+fn offered(send: &AnchorSend) -> Vec<Fees> {
+    send.transactions.iter().map(fees_of).collect()
+}
+
+fn cost(gas_limit: u64, fees: Fees) -> U256 {
+    U256::from(gas_limit) * U256::from(fees.fee_max)
+}
