@@ -10,7 +10,10 @@ use reqwest::StatusCode;
 use serde_json::Value;
 
 /// Messages for too many blocks or too many logs in one request.
-const TOO_WIDE: [&str; 29] = [
+const TOO_WIDE: [&str; 32] = [
+    "blocks range",
+    "range exceeds",
+    "range should",
     "query returned more than",
     "block range",
     "range too large",
@@ -62,10 +65,18 @@ const METHOD_NOT_FOUND: i64 = -32_601;
 /// The code of "limit exceeded" (EIP-1474), which may be that of requests or that of blocks.
 const LIMIT_EXCEEDED: i64 = -32_005;
 
+/// Bytes at the start of a body that are searched for a message.
+const SCANNED_BYTES_MAX: usize = 4_096;
+
 /// Whether a request for logs covers more than the endpoint answers at once.
-pub(crate) fn is_too_wide(code: i64, message: &str) -> bool {
+pub(crate) fn is_too_wide(message: &str) -> bool {
     let message = message.to_lowercase();
-    code != 429 && says(&message, &TOO_WIDE) && !says(&message, &OVERLOADED)
+    says(&message, &TOO_WIDE) && !says(&message, &OVERLOADED)
+}
+
+/// The same for a response body or an error's `data`, in any format.
+pub(crate) fn mentions_range_limit(body: &[u8]) -> bool {
+    is_too_wide(&String::from_utf8_lossy(&body[..body.len().min(SCANNED_BYTES_MAX)]))
 }
 
 /// Whether a refusal of several blocks may be one of their number, though it does not say so.
@@ -80,7 +91,7 @@ pub(crate) fn is_no_method(code: i64, message: &str) -> bool {
 
 /// Whether an endpoint that fails with this status may have failed at the number of blocks.
 pub(crate) fn is_size_in_disguise(status: StatusCode) -> bool {
-    status.is_server_error() || status == StatusCode::PAYLOAD_TOO_LARGE
+    status.is_server_error() || matches!(status.as_u16(), 400 | 408 | 413 | 416 | 422)
 }
 
 /// Whether a filter for logs covers more than one block.
@@ -127,7 +138,7 @@ mod tests {
             (-32000, "query timeout exceeded"),
         ];
         for (code, message) in too_wide {
-            assert!(is_too_wide(code, message), "{message}");
+            assert!(is_too_wide(message), "{code}: {message}");
         }
         let other = [
             (-32005, "daily request count exceeded, request rate limited"),
@@ -138,7 +149,7 @@ mod tests {
             (-32001, "Rate limit reached for block range requests"),
         ];
         for (code, message) in other {
-            assert!(!is_too_wide(code, message), "{message}");
+            assert!(!is_too_wide(message), "{code}: {message}");
         }
     }
 

@@ -20,9 +20,10 @@ use crate::address::{endpoint_addresses, is_loopback, parse_address, shortened};
 use crate::error::RpcError;
 use crate::refusals::{
     covers_several_blocks, is_overload, is_size_in_disguise, is_too_wide, may_be_too_wide,
+    mentions_range_limit,
 };
 use crate::time_limits::{Bounds, EndpointState, TimeLimits};
-use crate::transport::{BadStatus, BoundedHttp, TimedOut, TooLong};
+use crate::transport::{BadStatus, BoundedHttp, RangeLimit, TimedOut, TooLong};
 
 /// The method whose range of blocks can be too large.
 pub(crate) const GET_LOGS: &str = "eth_getLogs";
@@ -237,7 +238,9 @@ impl Rpc {
             Ok(Ok(answer)) => Ok(Ok(answer)),
             Ok(Err(AlloyError::ErrorResp(refusal))) => {
                 let (code, message) = (refusal.code, &refusal.message);
-                if (method == GET_LOGS && is_too_wide(code, message))
+                let data = refusal.data.as_deref().map_or("", |data| data.get());
+                if (method == GET_LOGS && code != 429 && is_too_wide(message))
+                    || (is_range && mentions_range_limit(format!("{message} {data}").as_bytes()))
                     || (is_range && may_be_too_wide(code, message))
                 {
                     too_wide(shortened(message))
@@ -273,7 +276,7 @@ fn size_problem(error: &alloy_transport::TransportError, is_range: bool) -> Opti
     let AlloyError::Transport(TransportErrorKind::Custom(cause)) = error else { return None };
     let is_disguised = |status: &BadStatus| is_range && is_size_in_disguise(status.0);
     let is_size = cause.is::<TooLong>()
-        || (is_range && cause.is::<TimedOut>())
+        || (is_range && (cause.is::<TimedOut>() || cause.is::<RangeLimit>()))
         || cause.downcast_ref::<BadStatus>().is_some_and(is_disguised);
     is_size.then(|| cause.to_string())
 }

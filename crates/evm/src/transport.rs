@@ -11,6 +11,8 @@ use reqwest::{Client, Url};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::refusals::mentions_range_limit;
+
 /// An answer beyond the size limit: the caller must ask for less at once.
 #[derive(Debug, thiserror::Error)]
 #[error("the response is longer than {0} bytes")]
@@ -20,6 +22,11 @@ pub(super) struct TooLong(usize);
 #[derive(Debug, thiserror::Error)]
 #[error("HTTP status {0}")]
 pub(super) struct BadStatus(pub(super) reqwest::StatusCode);
+
+/// A range limit reported with an unusual status or outside a JSON-RPC error. The body is omitted because it may repeat the address.
+#[derive(Debug, thiserror::Error)]
+#[error("the endpoint reports a range limit (HTTP status {0})")]
+pub(super) struct RangeLimit(reqwest::StatusCode);
 
 /// The connection stands, and no answer came.
 #[derive(Debug, thiserror::Error)]
@@ -64,6 +71,7 @@ impl BoundedHttp {
         let is_its_own = matches!(status.as_u16(), 401..=404 | 429) || status.is_server_error();
         match answer(&body) {
             Ok(packet) if !is_its_own => Ok(packet),
+            _ if mentions_range_limit(&body) => Err(TransportErrorKind::custom(RangeLimit(status))),
             // A body may repeat the address.
             Err(error) if status.is_success() => Err(RpcError::deser_err(error, String::new())),
             _ => Err(TransportErrorKind::custom(BadStatus(status))),

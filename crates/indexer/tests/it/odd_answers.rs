@@ -5,9 +5,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bowline_evm::{Rpc, RpcError};
 use bowline_runtime::BreakerState;
 use bowline_store::StoredEvent;
-use bowline_types::EventId;
+use bowline_types::{EventId, Secret};
 use serde_json::{Value, json};
 
 use crate::rig::{Rig, payload, start};
@@ -168,5 +169,36 @@ async fn a_limit_of_blocks_in_disguise_is_found_and_remembered() {
         // Of 50 questions or more; three are under way at a time.
         assert!((1..=15).contains(&refused), "{refused}");
         assert!(running.status().endpoints.iter().all(|endpoint| endpoint.breaker == BreakerState::Closed));
+    }
+}
+
+#[tokio::test]
+async fn a_range_limit_is_recognized_with_any_status_and_body() {
+    const JSON_RPC: &str = r#"{"id":0,"error":{"code":-32600,"message":"up to a 10 block range"}}"#;
+    for (status, body, is_range_limit) in [
+        (403, JSON_RPC, true),
+        (429, JSON_RPC, true),
+        (400, "", true),
+        (402, "Block range is too large for /secret", true),
+        (200, r#"{"id":0,"error":"exceed maximum block range: 50"}"#, true),
+        (200, r#"{"id":0,"error":{"message":"too many blocks"}}"#, true),
+        (200, r#"{"id":0,"error":{"code":429,"message":"block range too large"}}"#, true),
+        (
+            200,
+            r#"{"id":0,"error":{"code":-32602,"message":"invalid params","data":{"detail":"max range 50"}}}"#,
+            true,
+        ),
+        (429, "Rate limit reached for block range requests", false),
+        (403, "invalid key /secret", false),
+        (200, "<html>", false),
+    ] {
+        let endpoint = StandIn::start(move |_, _| async move { Answer::Body(status, body) }).await;
+        let rpc = Rpc::connect(&Secret::new(endpoint.url())).unwrap();
+        let error = rpc.logs_in_range(&[], 1, 100).await.unwrap_err();
+        assert_eq!(matches!(error, RpcError::TooWide { .. }), is_range_limit, "{status} {body}: {error}");
+        assert!(!error.to_string().contains("secret"), "{error}");
+        // A single block cannot be split.
+        let error = rpc.logs_in_range(&[], 1, 1).await.unwrap_err();
+        assert!(!matches!(error, RpcError::TooWide { .. }), "{status} {body}: {error}");
     }
 }

@@ -15,6 +15,8 @@ pub(crate) enum Answer {
     Result(Value),
     Refusal(i64, &'static str),
     Status(u16),
+    /// A status with this exact body.
+    Body(u16, &'static str),
     Silence,
 }
 
@@ -92,15 +94,16 @@ async fn serve(mut client: TcpStream, handler: Arc<Handler>) -> Option<()> {
         read.drain(..head_end + body_bytes);
         let method = request["method"].as_str()?.to_owned();
         let mut answer = json!({"jsonrpc": "2.0", "id": request["id"]});
-        let mut status = 200;
+        let (mut status, mut body) = (200, None);
         match handler(method, request["params"].clone()).await {
             // As some endpoints do, with an error that is none.
             Answer::Result(result) => (answer["result"], answer["error"]) = (result, Value::Null),
             Answer::Status(failed) => (answer["result"], status) = (Value::Null, failed),
             Answer::Refusal(code, message) => answer["error"] = json!({"code": code, "message": message}),
+            Answer::Body(code, text) => (status, body) = (code, Some(text)),
             Answer::Silence => return None,
         }
-        let body = answer.to_string();
+        let body = body.map_or_else(|| answer.to_string(), str::to_owned);
         let head = format!(
             "HTTP/1.1 {status} Status\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
             body.len()
