@@ -50,9 +50,18 @@ pub(crate) const IDENTITY: &[Known] = &[
     ),
     ("event MetadataUpdate(uint256 tokenId)", &["agent_id"]),
     ("event BatchMetadataUpdate(uint256 fromTokenId, uint256 toTokenId)", &["from_agent_id", "to_agent_id"]),
+    (
+        "event UriUpdated(uint256 indexed agentId, string newUri, address indexed updatedBy)",
+        &["agent_id", "token_uri", "updated_by"],
+    ),
+    (
+        "event MetadataSet(uint256 indexed agentId, string indexed indexedMetadataKey, string metadataKey, string metadataValue)",
+        &["agent_id", LEFT_OUT, "metadata_key", "metadata_value"],
+    ),
+    ("event EIP712DomainChanged()", &[]),
 ];
 
-/// Events of the reputation registry: four versions of `NewFeedback`, the newest first.
+/// Events of the reputation registry. The first `NewFeedback` is the current one.
 pub(crate) const REPUTATION: &[Known] = &[
     (
         "event NewFeedback(uint256 indexed agentId, address indexed clientAddress, uint64 feedbackIndex, int128 value, uint8 valueDecimals, string indexed indexedTag1, string tag1, string tag2, string endpoint, string feedbackURI, bytes32 feedbackHash)",
@@ -111,6 +120,50 @@ pub(crate) const REPUTATION: &[Known] = &[
         "event ResponseAppended(uint256 indexed agentId, address indexed clientAddress, uint64 feedbackIndex, address indexed responder, string responseURI, bytes32 responseHash)",
         &["agent_id", "client_address", "feedback_index", "responder", "response_uri", "response_hash"],
     ),
+    (
+        "event NewFeedback(uint256 indexed agentId, address indexed clientAddress, uint64 feedbackIndex, int256 value, uint8 valueDecimals, string indexed indexedTag1, string tag1, string tag2, string endpoint, string feedbackURI, bytes32 feedbackHash)",
+        &[
+            "agent_id",
+            "client_address",
+            "feedback_index",
+            "value_raw",
+            "value_decimals",
+            LEFT_OUT,
+            "tag1",
+            "tag2",
+            "endpoint",
+            "file_uri",
+            "file_hash",
+        ],
+    ),
+    (
+        "event NewFeedback(uint256 indexed agentId, address indexed clientAddress, uint64 feedbackIndex, uint256 value, uint8 valueDecimals, string indexed indexedTag1, string tag1, string tag2, string endpoint, string feedbackURI, bytes32 feedbackHash)",
+        &[
+            "agent_id",
+            "client_address",
+            "feedback_index",
+            "value_raw",
+            "value_decimals",
+            LEFT_OUT,
+            "tag1",
+            "tag2",
+            "endpoint",
+            "file_uri",
+            "file_hash",
+        ],
+    ),
+    (
+        "event NewFeedback(uint256 indexed agentId, address indexed clientAddress, uint8 score, string indexed tag1, string tag2, string endpoint, string feedbackURI, bytes32 feedbackHash)",
+        &["agent_id", "client_address", "score", "tag1_hash", "tag2", "endpoint", "file_uri", "file_hash"],
+    ),
+    (
+        "event NewFeedback(uint256 indexed agentId, address indexed clientAddress, uint8 score, string indexed tag1, string tag2, string feedbackUri, bytes32 feedbackHash)",
+        &["agent_id", "client_address", "score", "tag1_hash", "tag2", "file_uri", "file_hash"],
+    ),
+    (
+        "event ResponseAppended(uint256 indexed agentId, address indexed clientAddress, uint64 feedbackIndex, address indexed responder, string responseUri)",
+        &["agent_id", "client_address", "feedback_index", "responder", "response_uri"],
+    ),
 ];
 
 /// Events of the validation registry.
@@ -130,5 +183,21 @@ pub(crate) const VALIDATION: &[Known] = &[
             "response_hash",
             "tag",
         ],
+    ),
+    (
+        "event ValidationResponse(address indexed validatorAddress, uint256 indexed agentId, bytes32 indexed requestHash, uint8 response, string responseUri, bytes32 responseHash, bytes32 tag)",
+        &[
+            "validator_address",
+            "agent_id",
+            "request_hash",
+            "response",
+            "response_uri",
+            "response_hash",
+            "tag=",
+        ],
+    ),
+    (
+        "event ValidationResponse(address indexed validatorAddress, uint256 indexed agentId, bytes32 indexed requestHash, uint8 response, string responseUri, bytes32 tag)",
+        &["validator_address", "agent_id", "request_hash", "response", "response_uri", "tag="],
     ),
 ];

@@ -258,6 +258,10 @@ impl ChainConfig {
                 legacy.and_then(|a| a.validation),
             ),
         ] {
+            // Settings may list a registry as a contract of their own, from before it was built in.
+            let is_contract =
+                |text: &str| self.contracts.iter().any(|own| own.address.trim().eq_ignore_ascii_case(text));
+            let current = current.filter(|text| !is_contract(text));
             let first = given.as_deref().or(current).map(|text| address(text, &format!("registries.{name}")));
             let first = first.transpose()?;
             if first == Some(EvmAddress::default()) {
@@ -348,13 +352,25 @@ mod tests {
 
     #[test]
     fn a_known_chain_has_its_registries_and_those_of_2025() {
-        assert_eq!(on(84_532).decoder().unwrap().addresses().len(), 5);
-        assert_eq!(on(8_453).decoder().unwrap().addresses().len(), 2);
+        assert_eq!(on(84_532).decoder().unwrap().addresses().len(), 6);
+        assert_eq!(on(8_453).decoder().unwrap().addresses().len(), 3);
         let zero = Some(format!("0x{}", "0".repeat(40)));
         let some = Registries { identity: zero.clone(), validation: zero, ..Registries::default() };
         let chain = ChainConfig { registries: some, ..on(84_532) };
         assert_eq!(chain.decoder().unwrap().addresses().len(), 2);
-        assert_eq!(ChainConfig { legacy: false, ..on(84_532) }.decoder().unwrap().addresses().len(), 2);
+        assert_eq!(ChainConfig { legacy: false, ..on(84_532) }.decoder().unwrap().addresses().len(), 3);
+    }
+
+    #[test]
+    fn a_configured_contract_takes_precedence_over_a_built_in_registry() {
+        let contract = ContractConfig {
+            name: "audits".to_owned(),
+            address: "0x8004cc8439f36fd5f9f049d9ff86523df6daab58".to_owned(),
+            abi: json!([{"type": "event", "name": "Audited", "inputs": [], "anonymous": false}]),
+            calls: false,
+        };
+        let names = ChainConfig { contracts: vec![contract], ..on(1) }.decoder().unwrap().names();
+        assert_eq!(names.join(" "), "audits identity reputation");
     }
 
     #[test]

@@ -351,14 +351,24 @@ mod tests {
             ("ApprovalForAll", "0x17307eab39ab6107e8899845ad3d59bd9653f200f220920489ca2b5937696c31"),
             ("MetadataUpdate", "0xf8e1a15aba9398e019f0b49df1a4fde98ee17ae345cb5f6b5e2c27f5033e8ce7"),
             ("BatchMetadataUpdate", "0x6bd5c950a8d8df17f772f5af37cb3655737899cbf903264b9795592da439661c"),
+            ("UriUpdated", "0xb41beef75d9f8d55b985319b459e96f82453580af381391f1ad531eb8f8b5a3a"),
+            ("MetadataSet", "0x2dbec70f51f7b79cc6a9d4ea913abc7d680b523e0763e3ad622612950757609c"),
+            ("EIP712DomainChanged", "0x0a6387c9ea3628b88a633bb4f3b151770f70085117a15f9bf3787cda53f13d31"),
             ("NewFeedback", "0x6a4a61743519c9d648a14e6493f47dbe3ff1aa29e7785c96c8326a205e58febc"),
             ("NewFeedback", "0x31f01d2aa5cdbe0619011211e9ffc39d678bc82e46d60c35953396ae61e896d8"),
             ("NewFeedback", "0x801d7d4264128f6f43835850f1fabb91902c3543c3738f1f62fbf7e9fd80531d"),
             ("NewFeedback", "0x54b3254e4cc01969e70376d20390cc2f6af90539d9adaa78a53ebcda17f78154"),
             ("FeedbackRevoked", "0x25156fd3288212246d8b008d5921fde376c71ed14ac2e072a506eb06fde6d09d"),
             ("ResponseAppended", "0xb1c6be0b5b8aef6539e2fac0fd131a2faa7b49edf8e505b5eb0ad487d56051d4"),
+            ("NewFeedback", "0x413f2d30fdbc0b49e55537333a7c6287556f671f40c7e2dc00fc7ca1ced350da"),
+            ("NewFeedback", "0xa96589249279e205e9aa2d2299594d8c5c745cf90e49514145db5dbdea256240"),
+            ("NewFeedback", "0x425311b4692766f8739eaeea31a86b5756c7c315d17abc22bc9e67628405d6a7"),
+            ("NewFeedback", "0x744ec89483257dd170f417f1c3aef90840a2d763449395ba4f09e37f78a0c98b"),
+            ("ResponseAppended", "0x91a4f57c12b47a488ba7365f0e60d24a1348fc94afddf6c60e0e22b018365408"),
             ("ValidationRequest", "0x530436c3634a98e1e626b0898be2f1e9980cc1bd2a78c07a0aba52d0a48a5059"),
             ("ValidationResponse", "0xafddf629e874ccc3963b6a888c477bd464a6c8525024fc88759ea3b2326349ae"),
+            ("ValidationResponse", "0xf224d3d5ad74301be48e4d51ca5f1b24c7946875887327585becc59165297dcf"),
+            ("ValidationResponse", "0xcc61e07d65464186112fdaddb4b11ccef1928644b11f17e2864b38b451195671"),
             ("Initialized", "0xc7f505b2f371ae2175ee4913f4499e1f2633a7b5936321eed1cdaeb6115181d2"),
             ("Upgraded", "0xbc7cd75a20ee27fd9adebab32041f755214dbc6bffa90cc0225b39da2e5c2d3b"),
             ("OwnershipTransferred", "0x8be0079c531659141344cd1fd0a4f28419497f9722a3daafe3b4186f6b6457e0"),
@@ -370,6 +380,34 @@ mod tests {
             assert_eq!((&*kind.name, kind.event.topic_0()), (name, Some(topic.parse().unwrap())));
             assert_eq!(kind.indexed.len() + kind.body.len(), known.1.len());
         }
+    }
+
+    #[test]
+    fn logs_of_the_2025_registries_are_decoded() {
+        let chain = crate::config::ChainConfig { chain_id: 84_532, ..Default::default() };
+        let decode = |address: &str, signature: &str, indexed: usize, body: Vec<DynSolValue>| {
+            let mut topics = vec![alloy_primitives::keccak256(signature)];
+            topics.resize(1 + indexed, B256::with_last_byte(7));
+            let data = alloy_primitives::Bytes::from(DynSolValue::Tuple(body).abi_encode_params());
+            let log = serde_json::json!({
+                "address": address, "topics": topics, "data": data, "blockHash": B256::ZERO, "blockNumber": "0x1",
+            });
+            chain.decoder().unwrap().decode(&serde_json::from_value(log).unwrap()).unwrap().1.unwrap()
+        };
+        let uri = DynSolValue::String("ipfs://x".to_owned());
+        let tag = DynSolValue::FixedBytes(B256::right_padding_from(b"audit"), 32);
+        let Decoded { event_type, values } = decode(
+            "0x8004C269D0A5647E51E121FeB226200ECE932d55",
+            "ValidationResponse(address,uint256,bytes32,uint8,string,bytes32,bytes32)",
+            3,
+            vec![40_u8.into(), uri.clone(), DynSolValue::FixedBytes(B256::ZERO, 32), tag],
+        );
+        assert_eq!(&*event_type, "ValidationResponse");
+        assert_eq!((values["response"].as_u64(), values["tag"].as_str()), (Some(40), Some("audit")));
+        let identity = "0x8004AA63c570c570eBF15376c0dB199918BFe9Fb";
+        let Decoded { event_type, values } =
+            decode(identity, "UriUpdated(uint256,string,address)", 2, vec![uri]);
+        assert_eq!((&*event_type, values["token_uri"].as_str()), ("UriUpdated", Some("ipfs://x")));
     }
 
     #[test]

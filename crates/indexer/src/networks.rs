@@ -45,13 +45,13 @@ impl Network {
 const MAINNETS: Addresses = Addresses {
     identity: Some("0x8004A169FB4a3325136EB29fA0ceB6D2e539a432"),
     reputation: Some("0x8004BAa17C55a88189AE136b182e5fdA19dE9b63"),
-    validation: None,
+    validation: Some("0x8004Cc8439f36fd5F9F049D9fF86523Df6dAAB58"),
 };
 
 const TESTNETS: Addresses = Addresses {
     identity: Some("0x8004A818BFB912233c491871b3d84c89A494BD9e"),
     reputation: Some("0x8004B663056A597Dffe9eCcC1965A193B7388713"),
-    validation: None,
+    validation: Some("0x8004Cb1BF31DAf7788923b405b754f57acEB4272"),
 };
 
 /// Two epochs of Ethereum's validators.
