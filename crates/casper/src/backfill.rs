@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use bowline_store::{ChangeKind, ReadQuery, StoreError};
 use bowline_types::{StreamId, source_stream};
-use casper_binary_port::{InformationRequest, TransactionWithExecutionInfo};
-use casper_types::execution::ExecutionResult;
+use casper_binary_port::InformationRequest;
 use casper_types::{
-    Block, BlockHash, BlockIdentifier, BlockWithSignatures, FinalitySignature, InitiatorAddr,
-    ProtocolVersion, TimeDiff, Timestamp, Transaction, TransactionHash,
+    Block, BlockHash, BlockIdentifier, BlockWithSignatures, FinalitySignature, ProtocolVersion,
+    TransactionHash,
 };
+use casper_types_7::execution::ExecutionResult;
+use casper_types_7::{InitiatorAddr, TimeDiff, Timestamp, Transaction};
 use metrics::counter;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -27,6 +28,7 @@ use crate::event::{BLOCK_ADDED, NodeEvent, named_type};
 use crate::expansion::check_transaction;
 use crate::metrics::BACKFILLED;
 use crate::network::{LIST_MAX, stored};
+use crate::port::payloads::TransactionRecord;
 use crate::port::{Port, PortError};
 use crate::service::Service;
 use crate::tables::{self, Gap, Heights};
@@ -283,8 +285,10 @@ impl<'s> Backfill<'s> {
         let (mut accepted, mut processed) = (Vec::new(), Vec::new());
         for hash in block.all_transaction_hashes() {
             let request = InformationRequest::Transaction { hash, with_finalized_approvals: false };
-            let found = self.port.information(request).await?.map(TransactionWithExecutionInfo::into_inner);
-            let Some((transaction, Some(info))) = found else { return Ok(None) };
+            let found = self.port.information(request).await?;
+            let Some(TransactionRecord { transaction, execution_info: Some(info) }) = found else {
+                return Ok(None);
+            };
             let Some(execution_result) = info.execution_result else { return Ok(None) };
             check_transaction(&transaction, Some(&execution_result))?;
             processed.push(Event::TransactionProcessed(Processed {

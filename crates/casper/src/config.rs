@@ -112,7 +112,7 @@ impl Default for Config {
             gap_secs_min: 30,
             port_connections_max: 4,
             port_requests_per_sec: 110,
-            port_message_mib_max: 4,
+            port_message_mib_max: 128,
             payloads_keep_days: 0,
         }
     }
@@ -122,6 +122,12 @@ impl Config {
     /// The network as a source of the line.
     pub(crate) fn source(&self) -> Option<SourceName> {
         format!("casper/{}", self.network.as_ref()?).parse().ok()
+    }
+
+    /// Whether JSON-RPC is served, but neither REST nor the event stream. `casper-sidecar` then needs no store.
+    pub fn is_rpc_only(&self) -> bool {
+        self.rpc_address.or(self.speculative_address).is_some()
+            && self.rest_address.or(self.sse_address).is_none()
     }
 
     /// The faults of the settings, each with the name of its setting.

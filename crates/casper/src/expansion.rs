@@ -3,11 +3,9 @@
 //! Casper's library expands each such value into a tree before it writes it, and believes the lengths in it: a list of `Unit` can claim
 //! four billion items in four bytes. Any funded account can write such a value, so this file checks its type and size first.
 
-use casper_binary_port::SpeculativeExecutionResult;
-use casper_types::bytesrepr::{FromBytes, ToBytes};
-use casper_types::execution::execution_result_v1::{ExecutionResultV1, TransformKindV1};
-use casper_types::execution::{Effects, ExecutionResult, TransformKindV2};
-use casper_types::{CLType, CLValue, Gas, RuntimeArgs, StoredValue, Transaction, TransactionArgs, Transfer};
+use casper_types_7::execution::execution_result_v1::{ExecutionResultV1, TransformKindV1};
+use casper_types_7::execution::{Effects, ExecutionResult, TransformKindV2};
+use casper_types_7::{CLType, CLValue, RuntimeArgs, StoredValue, Transaction, TransactionArgs};
 
 use crate::port::PortError;
 
@@ -51,20 +49,13 @@ pub(crate) fn check_transaction(
     }
 }
 
-/// Checks what an execution would write.
-pub(crate) fn check_speculation(result: &SpeculativeExecutionResult) -> Result<(), PortError> {
-    // The library shows no field of it. Its encoding begins with these.
-    let bytes = result.to_bytes()?;
-    let ((_, _, _, effects), _) = <(Vec<Transfer>, Gas, Gas, Effects)>::from_bytes(&bytes)?;
-    check_effects(&effects)
-}
-
 /// Checks a value of the global state.
 pub(crate) fn check_stored(value: &StoredValue) -> Result<(), PortError> {
     value.as_cl_value().map_or(Ok(()), check)
 }
 
-fn check_effects(effects: &Effects) -> Result<(), PortError> {
+/// Checks what an execution writes.
+pub(crate) fn check_effects(effects: &Effects) -> Result<(), PortError> {
     effects.transforms().iter().try_for_each(|change| match change.kind() {
         TransformKindV2::Write(value) => check_stored(value),
         _ => Ok(()),
@@ -154,8 +145,8 @@ impl Cost {
 mod tests {
     use std::collections::BTreeMap;
 
-    use casper_types::execution::TransformV2;
-    use casper_types::{BlockHash, CLTyped, Key, U512};
+    use casper_types_7::execution::TransformV2;
+    use casper_types_7::{CLTyped, Key, U512};
 
     use super::*;
 
@@ -192,10 +183,7 @@ mod tests {
         for (value, is_taken) in [(CLValue::unit(), true), (endless::<Vec<()>>(), false)] {
             let mut effects = Effects::new();
             effects.push(TransformV2::new(Key::EraSummary, TransformKindV2::Write(value.into())));
-            let (block, gas) = (BlockHash::default(), Gas::zero());
-            let result =
-                SpeculativeExecutionResult::new(block, Vec::new(), gas, gas, effects, Vec::new(), None);
-            assert_eq!(check_speculation(&result).is_ok(), is_taken);
+            assert_eq!(check_effects(&effects).is_ok(), is_taken);
         }
     }
 }

@@ -225,13 +225,14 @@ impl Original {
                 .map_or(defaults.port_message_mib_max, |bytes| bytes.div_ceil(1 << 20)),
             ..defaults
         };
+        let stores_events = !config.is_rpc_only();
         Ok(Self {
             config,
             storage_folder: storage.storage_folder,
             postgres: storage.postgresql_config.filter(|postgres| postgres.enabled),
             remarks: remarks
                 .into_iter()
-                .filter(|(applies, _)| *applies)
+                .filter(|(applies, _)| *applies && stores_events)
                 .map(|(_, remark)| remark.to_owned())
                 .chain(unknown.into_iter().map(|key| format!("{key} is an unknown key and has no effect")))
                 .collect(),

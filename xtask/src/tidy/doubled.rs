@@ -18,6 +18,7 @@ const DOUBLED: &[(&str, &str)] = &[
     ("bitflags", "comes with casper-types"),
     ("blake2", "the hashes of passwords are newer than casper-types"),
     ("block-buffer", "comes with sha2"),
+    ("casper-types", "casper-binary-port requires version 6, and protocol 2.2 needs version 7"),
     ("const-oid", "comes with digest"),
     ("convert_case", "at compile time only"),
     ("cpufeatures", "comes with sha2"),

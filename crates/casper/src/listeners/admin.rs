@@ -8,11 +8,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bowline_runtime::MetricsHandle;
+use casper_binary_port::InformationRequest;
 use serde_json::json;
 
 use super::open_to_all;
 use crate::metrics::OWN_PREFIXES;
 use crate::network::Network;
+use crate::port::Port;
 
 /// Seconds after the last event from which on the network counts as lost: blocks come every few seconds.
 const SILENCE_SECS_MAX: i64 = 120;
@@ -23,19 +25,37 @@ const HEAD_TIME_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 struct Admin {
     network: Network,
-    metrics: MetricsHandle,
 }
 
 pub(super) fn router(network: Network, metrics: MetricsHandle) -> Router {
     let routes = Router::new()
-        .route("/metrics", get(render))
+        .route("/metrics", get(render).with_state(metrics))
         .route("/health", get(health))
         .route("/ready", get(ready));
-    open_to_all(routes.with_state(Admin { network, metrics }))
+    open_to_all(routes.with_state(Admin { network }))
 }
 
-async fn render(State(admin): State<Admin>) -> Response {
-    let text = own_metrics(&admin.metrics.render());
+/// The same paths for a sidecar without a store, which is ready while a binary port responds.
+pub(super) fn rpc_only_router(port: Port, metrics: MetricsHandle) -> Router {
+    let routes = Router::new()
+        .route("/metrics", get(render).with_state(metrics))
+        .route("/health", get(async || Json(json!({ "status": "healthy", "last_event_secs": null }))))
+        .route("/ready", get(port_ready));
+    open_to_all(routes.with_state(port))
+}
+
+async fn port_ready(State(port): State<Port>) -> Response {
+    match port.information_of_any_type(InformationRequest::ProtocolVersion).await {
+        Ok(_) => Json(json!({ "status": "ready", "last_event_secs": null })).into_response(),
+        Err(error) => {
+            let body = json!({ "status": "not_ready", "problem": error.to_string() });
+            (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
+        }
+    }
+}
+
+async fn render(State(metrics): State<MetricsHandle>) -> Response {
+    let text = own_metrics(&metrics.render());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 

@@ -67,7 +67,26 @@ impl Listeners {
             let router = admin::router(network.clone(), metrics.clone());
             bound.push(("casper admin", server.serving(framed(limited(router, config.requests_per_sec)))));
         }
-        let rpc = Rpc::new(port.clone(), network.clone(), config.rpc_calls_per_sec);
+        Self(bound).with_rpc(config, port, Some(network.clone())).await
+    }
+
+    /// Binds the listeners that need no store: JSON-RPC, metrics and health.
+    pub(crate) async fn bind_rpc_only(
+        config: &Config,
+        port: &Port,
+        metrics: MetricsHandle,
+    ) -> Result<Self, Error> {
+        let mut bound = Vec::new();
+        if let Some(server) = bind("casper admin", config.admin_address, 64).await? {
+            let router = admin::rpc_only_router(port.clone(), metrics);
+            bound.push(("casper admin", server.serving(framed(limited(router, config.requests_per_sec)))));
+        }
+        Self(bound).with_rpc(config, port, None).await
+    }
+
+    async fn with_rpc(self, config: &Config, port: &Port, network: Option<Network>) -> Result<Self, Error> {
+        let Self(mut bound) = self;
+        let rpc = Rpc::new(port.clone(), network, config.rpc_calls_per_sec);
         let routes = |rpc| framed(open_to_pages(rpc::router(rpc), config.rpc_cors_origins.clone()));
         if let Some(server) = bind("casper rpc", config.rpc_address, 1_024).await? {
             bound.push(("casper rpc", server.serving(routes(rpc.clone()))));

@@ -5,17 +5,25 @@
 use std::sync::Arc;
 
 use casper_binary_port::{
-    BinaryResponse, BinaryResponseAndRequest, Command, CommandHeader, ErrorCode, PayloadEntity,
+    BinaryResponse, BinaryResponseAndRequest, Command, CommandHeader, CommandTag, ErrorCode,
 };
+use casper_types::GlobalStateIdentifier;
 use casper_types::bytesrepr::{self, FromBytes, ToBytes};
+use casper_types_7::Key;
 use tokio_util::codec::LengthDelimitedCodec;
 
 use super::PortError;
+use super::payloads::Payload;
 
 /// The place of the id in a request: behind the header's version and the command's tag.
 const ID_BYTES: std::ops::Range<usize> = 3..5;
 /// The place of the id in the request that an answer repeats, which begins with the length of its frame.
 const REPEATED_ID_BYTES: std::ops::Range<usize> = 7..9;
+/// The tags of `GetRequest::State` and `GlobalStateEntityQualifier::Item`.
+const STATE_TAG: u8 = 2;
+const ITEM_TAG: u8 = 0;
+/// The largest undecodable payload that is passed on. A full batch of them, in hex, stays within the batch size limit.
+const UNDECODED_BYTES_MAX: usize = 64 << 10;
 
 /// The frames of the port; a longer one than `bytes_max` ends the connection.
 pub(super) fn frames(bytes_max: usize) -> LengthDelimitedCodec {
@@ -34,6 +42,18 @@ impl Request {
     pub(super) fn new(command: &Command) -> Result<Self, bytesrepr::Error> {
         let mut bytes = CommandHeader::new(command.tag(), 0).to_bytes()?;
         command.write_bytes(&mut bytes)?;
+        Ok(Self(bytes.into()))
+    }
+
+    /// A query for a global state item. `Command` cannot express the keys that protocol 2.2 added.
+    pub(super) fn item(
+        at: Option<GlobalStateIdentifier>,
+        key: Key,
+        path: Vec<String>,
+    ) -> Result<Self, PortError> {
+        let mut bytes = (CommandHeader::new(CommandTag::Get, 0), STATE_TAG, at, ITEM_TAG).to_bytes()?;
+        let item = casper_types_7::bytesrepr::serialize((key, path));
+        bytes.extend(item.map_err(|error| PortError::Request(error.to_string()))?);
         Ok(Self(bytes.into()))
     }
 
@@ -72,22 +92,23 @@ impl Answer {
     }
 
     /// Whether its value is of that type.
-    pub(crate) fn is<A: PayloadEntity>(&self) -> bool {
-        self.0.returned_data_type_tag() == Some(A::RESPONSE_TYPE as u8)
+    pub(crate) fn is<A: Payload>(&self) -> bool {
+        self.0.returned_data_type_tag() == Some(A::TYPE as u8)
     }
 
     /// Its value; none if the node has none.
-    pub(crate) fn value<A: PayloadEntity + FromBytes>(&self) -> Result<Option<A>, PortError> {
-        match self.0.returned_data_type_tag() {
-            None => Ok(None),
-            Some(_) if self.is::<A>() => {
-                let value = bytesrepr::deserialize_from_slice(self.0.payload());
-                Ok(Some(value.map_err(|error| PortError::Unreadable(error.to_string()))?))
-            }
-            Some(tag) => {
-                Err(PortError::Unreadable(format!("it has the type {tag}, not {}", A::RESPONSE_TYPE)))
-            }
+    pub(crate) fn value<A: Payload>(&self) -> Result<Option<A>, PortError> {
+        let Some(tag) = self.0.returned_data_type_tag() else { return Ok(None) };
+        if !self.is::<A>() {
+            return Err(self.undecodable(format!("it has the type {tag}, not {}", A::TYPE)));
         }
+        A::decode(self.payload()).map(Some).map_err(|cause| self.undecodable(cause))
+    }
+
+    /// The error for a payload that this version cannot decode.
+    pub(crate) fn undecodable(&self, cause: String) -> PortError {
+        let payload = (self.payload().len() <= UNDECODED_BYTES_MAX).then(|| hex::encode(self.payload()));
+        PortError::Undecodable { cause, response_type: self.0.returned_data_type_tag(), payload }
     }
 
     /// The bytes of its value.

@@ -6,6 +6,7 @@
 
 mod message;
 mod node;
+pub(crate) mod payloads;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -15,10 +16,11 @@ use std::time::Duration;
 use bowline_runtime::{BreakerPolicy, CircuitBreaker, Clock};
 use casper_binary_port::{
     Command, ErrorCode, GetRequest, GlobalStateEntityQualifier, GlobalStateRequest, InformationRequest,
-    PayloadEntity, RecordId, TransactionWithExecutionInfo,
+    RecordId,
 };
-use casper_types::bytesrepr::{self, FromBytes};
+use casper_types::bytesrepr;
 use casper_types::{GlobalStateIdentifier, Transaction, TransactionHash};
+use casper_types_7::Key;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, WeakShared};
 use metrics::counter;
@@ -26,6 +28,7 @@ use metrics::counter;
 pub(crate) use message::Answer;
 use message::{Request, describe};
 use node::{Node, NodeLimits, Unanswered};
+use payloads::{Payload, StateItem};
 
 use crate::config::{Config, NodeConfig};
 use crate::metrics::original::Fault;
@@ -58,6 +61,9 @@ pub(crate) enum PortError {
     /// The answer has another form than this version expects.
     #[error("cannot decode the node's response: {0}")]
     Unreadable(String),
+    /// The payload, given in hex unless it is large, may contain a variant from a later protocol version.
+    #[error("cannot decode the node's response: {cause}")]
+    Undecodable { cause: String, response_type: Option<u8>, payload: Option<String> },
     /// The request can't be written.
     #[error("cannot encode the request: {0}")]
     Request(String),
@@ -122,7 +128,7 @@ impl Port {
     /// Information of a node; none if no node has it.
     pub(crate) async fn information<A>(&self, request: InformationRequest) -> Result<Option<A>, PortError>
     where
-        A: PayloadEntity + FromBytes,
+        A: Payload,
     {
         self.information_of_any_type(request).await?.value()
     }
@@ -142,9 +148,19 @@ impl Port {
         qualifier: GlobalStateEntityQualifier,
     ) -> Result<Option<A>, PortError>
     where
-        A: PayloadEntity + FromBytes,
+        A: Payload,
     {
         self.get(GetRequest::State(Box::new(GlobalStateRequest::new(at, qualifier)))).await?.value()
+    }
+
+    /// The value under a key, or at the end of a path of named keys from there.
+    pub(crate) async fn item(
+        &self,
+        at: Option<GlobalStateIdentifier>,
+        key: Key,
+        path: Vec<String>,
+    ) -> Result<Option<StateItem>, PortError> {
+        self.ask(Request::item(at, key, path)?).await?.value()
     }
 
     /// A record of a node's storage.
@@ -154,19 +170,18 @@ impl Port {
 
     /// The answer of the first node that has a value, or else the first refusal.
     pub(crate) async fn get(&self, request: GetRequest) -> Result<Answer, PortError> {
-        self.ask(&Command::Get(request)).await
+        self.ask(Request::new(&Command::Get(request))?).await
     }
 
     /// The outcome of a transaction that no block gets.
     pub(crate) async fn execute<A>(&self, transaction: Transaction) -> Result<Option<A>, PortError>
     where
-        A: PayloadEntity + FromBytes,
+        A: Payload,
     {
-        self.ask(&Command::TrySpeculativeExec { transaction }).await?.value()
+        self.ask(Request::new(&Command::TrySpeculativeExec { transaction })?).await?.value()
     }
 
-    async fn ask(&self, command: &Command) -> Result<Answer, PortError> {
-        let request = Request::new(command)?;
+    async fn ask(&self, request: Request) -> Result<Answer, PortError> {
         let under_way = {
             let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
             asked.retain(|_, under_way| under_way.upgrade().is_some());
@@ -239,7 +254,7 @@ impl Port {
         for pause in LOOK_UP_PAUSES {
             tokio::time::sleep(pause).await;
             let request = InformationRequest::Transaction { hash, with_finalized_approvals: false };
-            if let Ok(Some(_)) = self.information::<TransactionWithExecutionInfo>(request).await {
+            if self.information_of_any_type(request).await.is_ok_and(|answer| answer.has_value()) {
                 return Ok(());
             }
         }
@@ -294,7 +309,8 @@ async fn read_once(nodes: &[Node], request: &Request) -> Result<Answer, PortErro
                     _ => first = Some(answer),
                 }
             }
-            Err(Unanswered::Busy) => causes.add(node, Unanswered::Busy),
+            // Neither is the node's fault, so neither counts towards its circuit breaker.
+            Err(cause @ (Unanswered::Busy | Unanswered::TooLarge)) => causes.add(node, cause),
             Err(unanswered) => {
                 pass.fail();
                 note(node, Err(&unanswered));

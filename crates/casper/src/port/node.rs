@@ -34,6 +34,8 @@ const OPEN_MIN: Duration = Duration::from_secs(3);
 const UNUSED: Duration = Duration::from_secs(10);
 /// Answers to given-up requests that may precede the one to ours.
 const LATE_ANSWERS_MAX: usize = 100;
+/// A read buffer that grew beyond this is freed before its connection becomes idle.
+const IDLE_BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// Why a node gave no answer.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +49,9 @@ pub(super) enum Unanswered {
     /// The node closed the connection instead of an answer.
     #[error("it closed the connection without responding; it may have reached its max_connections")]
     Closed,
+    /// The response is longer than the configured limit.
+    #[error("the response exceeds casper.port_message_mib_max (max_message_size_bytes in a sidecar file)")]
+    TooLarge,
     /// The node may have got it.
     #[error("{0}")]
     Unclear(String),
@@ -113,8 +118,9 @@ impl Node {
             let read = async {
                 if let Some(idle) = self.idle_connection().await {
                     // The node may have ended all connections meanwhile, such as by a new start.
-                    if let Ok(answer) = self.exchange(idle, request).await {
-                        return Ok(answer);
+                    if let outcome @ (Ok(_) | Err(Unanswered::TooLarge)) = self.exchange(idle, request).await
+                    {
+                        return outcome;
                     }
                     self.idle().clear();
                 }
@@ -155,7 +161,7 @@ impl Node {
         let answer = timeout(ANSWER_TIME_MAX, exchange).await.unwrap_or_else(|_| Err(late()));
         answer.map_err(|error| match error {
             // The connection was good before, so the request may have arrived.
-            Unanswered::Closed => Unanswered::Unclear(error.to_string()),
+            Unanswered::Closed | Unanswered::TooLarge => Unanswered::Unclear(error.to_string()),
             error => error,
         })
     }
@@ -183,6 +189,10 @@ impl Node {
     async fn exchange(&self, mut connection: Connection, request: &Request) -> Result<Answer, Unanswered> {
         self.throttle.acquire().await;
         let answer = connection.ask(request).await?;
+        if answer.payload().len() > IDLE_BUFFER_BYTES_MAX {
+            let buffer = connection.frames.read_buffer_mut();
+            *buffer = bytes::BytesMut::from(&buffer[..]);
+        }
         self.idle().push(connection);
         Ok(answer)
     }
@@ -273,6 +283,8 @@ fn closed() -> Unanswered {
 fn broken(error: std::io::Error) -> Unanswered {
     match error.kind() {
         ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted | ErrorKind::BrokenPipe => closed(),
+        // Only the codec reports this kind.
+        ErrorKind::InvalidData => Unanswered::TooLarge,
         _ => Unanswered::Unclear(format!("the connection was lost: {error}")),
     }
 }

@@ -10,9 +10,10 @@ use casper_binary_port::{
     AccountInformation, BalanceResponse, BinaryResponseAndRequest, CommandHeader, CommandTag,
     ConsensusStatus, ConsensusValidatorChanges, ContractInformation, DictionaryQueryResult,
     GetTrieFullResult, GlobalStateQueryResult, LastProgress, NetworkName, NodeStatus, ReactorStateName,
-    ResponseType, RewardResponse, SpeculativeExecutionResult, Uptime, ValueWithProof,
+    ResponseType, RewardResponse, SpeculativeExecutionResult, TransactionWithExecutionInfo, Uptime,
+    ValueWithProof,
 };
-use casper_types::bytesrepr::ToBytes;
+use casper_types::bytesrepr::{FromBytes, ToBytes};
 use casper_types::contracts::ContractPackage;
 use casper_types::execution::ExecutionResult;
 use casper_types::global_state::TrieMerkleProof;

@@ -6,25 +6,27 @@
 
 use std::collections::BTreeMap;
 
-use casper_binary_port::{GlobalStateEntityQualifier, GlobalStateQueryResult};
-use casper_types::system::AUCTION;
-use casper_types::system::auction::{
+use casper_binary_port::GlobalStateEntityQualifier;
+use casper_types::{GlobalStateIdentifier, KeyTag};
+use casper_types_7::system::AUCTION;
+use casper_types_7::system::auction::{
     BidKind, EraValidators, SEIGNIORAGE_RECIPIENTS_SNAPSHOT_KEY, SeigniorageRecipientsSnapshotV1,
     SeigniorageRecipientsSnapshotV2, ValidatorWeights,
 };
-use casper_types::{
-    AuctionState, CLValue, Digest, EntityAddr, EraId, GlobalStateIdentifier, Key, KeyTag, PublicKey,
-    StoredValue, SystemHashRegistry, U512,
+use casper_types_7::{
+    AuctionState, CLValue, Digest, EntityAddr, EraId, Key, PublicKey, StoredValue, SystemHashRegistry, U512,
 };
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::chain::{OfBlock, header};
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply};
 use super::state::query;
+use crate::port::payloads::{StateItem, StateItems};
 use crate::port::{Port, PortError};
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Auction<S> {
     auction_state: S,
 }
@@ -45,7 +47,7 @@ pub(super) async fn auction(port: Port, params: OfBlock) -> Answered<Auction<Auc
     Ok(Reply::of_state(Auction { auction_state }, at))
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct AuctionStateV2 {
     state_root_hash: Digest,
     block_height: u64,
@@ -53,19 +55,22 @@ pub(super) struct AuctionStateV2 {
     bids: Vec<Bid>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "EraValidatorsV2")]
 struct EraWeights {
     era_id: EraId,
     validator_weights: Vec<Weight>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "JsonValidatorWeight")]
 struct Weight {
     public_key: PublicKey,
     weight: U512,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "BidKindWrapper")]
 struct Bid {
     public_key: PublicKey,
     bid: BidKind,
@@ -92,15 +97,14 @@ async fn state(port: &Port, params: &OfBlock) -> Result<(Option<GlobalStateIdent
     let header = header(port, params.block_identifier).await?;
     let at = Some(GlobalStateIdentifier::StateRootHash(*header.state_root_hash()));
     let key_tag = if header.protocol_version().value().major < 2 { KeyTag::Bid } else { KeyTag::BidAddr };
-    let stored: Vec<StoredValue> =
-        port.state(at, GlobalStateEntityQualifier::AllItems { key_tag }).await?.unwrap_or_default();
-    let bids = stored.into_iter().filter_map(|value| match value {
+    let stored = port.state(at, GlobalStateEntityQualifier::AllItems { key_tag }).await?;
+    let bids = stored.into_iter().flat_map(|StateItems { values }| values).filter_map(|value| match value {
         StoredValue::Bid(bid) => Some(BidKind::Unified(bid)),
         StoredValue::BidKind(bid) => Some(bid),
         _ => None,
     });
     let state = State {
-        state_root_hash: *header.state_root_hash(),
+        state_root_hash: Digest::from(header.state_root_hash().value()),
         block_height: header.height(),
         era_validators: era_validators(port, at).await?,
         bids: bids.collect(),
@@ -111,7 +115,13 @@ async fn state(port: &Port, params: &OfBlock) -> Result<(Option<GlobalStateIdent
 
 /// The stakes of the coming eras, which the auction's contract keeps.
 async fn era_validators(port: &Port, at: Option<GlobalStateIdentifier>) -> Result<EraValidators, Refusal> {
-    let registry = query(port, at, Key::SystemEntityRegistry, Vec::new()).await?;
+    let registry = match query(port, at, Key::SystemEntityRegistry, Vec::new()).await {
+        // Early blocks have no registry, and the auction contract keeps its address.
+        Err(refusal) if refusal.code == Code::QueryFailed => {
+            query(port, None, Key::SystemEntityRegistry, Vec::new()).await?
+        }
+        found => found?,
+    };
     let registry: SystemHashRegistry = typed(value_of(registry)?)?;
     let Some(auction) = registry.get(AUCTION).copied() else {
         return Err(Refusal::new(Code::QueryFailed, "the state has no auction contract"));
@@ -146,12 +156,12 @@ fn stakes<R>(
     eras.into_iter().map(|(era, recipients)| Some((era, weights(recipients)?))).collect()
 }
 
-fn value_of(found: GlobalStateQueryResult) -> Result<CLValue, Refusal> {
-    let value = found.into_inner().0.into_cl_value();
+fn value_of(found: StateItem) -> Result<CLValue, Refusal> {
+    let value = found.value.into_cl_value();
     value.ok_or_else(|| Refusal::new(Code::QueryFailed, "the state has another kind of value there"))
 }
 
-fn typed<T: casper_types::CLTyped + casper_types::bytesrepr::FromBytes>(
+fn typed<T: casper_types_7::CLTyped + casper_types_7::bytesrepr::FromBytes>(
     value: CLValue,
 ) -> Result<T, Refusal> {
     value.into_t().map_err(|error| PortError::Unreadable(error.to_string()).into())

@@ -2,27 +2,29 @@
 //!
 //! A missing block is an error that says which blocks the node has.
 
-use casper_binary_port::{GlobalStateEntityQualifier, GlobalStateQueryResult, InformationRequest, RecordId};
+use casper_binary_port::{InformationRequest, RecordId};
 use casper_types::bytesrepr::ToBytes as _;
 use casper_types::{
     AvailableBlockRange, BlockHash, BlockHeader, BlockIdentifier, BlockWithSignatures, Digest, EraId,
-    GlobalStateIdentifier, JsonBlockWithSignatures, Key, StoredValue, Transfer,
+    GlobalStateIdentifier, JsonBlockWithSignatures, Transfer,
 };
+use casper_types_7::{Key, StoredValue};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::refusal::{Code, Refusal};
-use super::reply::{Answered, Reply, proof};
+use super::reply::{Answered, Reply};
 use crate::port::{Port, PortError};
 
 /// A block by hash or height, or the latest.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct OfBlock {
     pub(super) block_identifier: Option<BlockIdentifier>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Block {
     block_with_signatures: JsonBlockWithSignatures,
 }
@@ -55,7 +57,7 @@ async fn no_block(port: &Port) -> Refusal {
     Refusal::new(Code::NoSuchBlock, data)
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Transfers {
     block_hash: BlockHash,
     transfers: Vec<Transfer>,
@@ -71,11 +73,11 @@ pub(super) async fn transfers(port: Port, OfBlock { block_identifier }: OfBlock)
     }
     // Transfers are the only value that a node writes by bincode.
     let transfers = bincode::deserialize(record.payload())
-        .map_err(|error| PortError::Unreadable(format!("transfers: {error}")))?;
+        .map_err(|error| record.undecodable(format!("transfers: {error}")))?;
     Ok(Reply::of_block(Transfers { block_hash, transfers }, block_identifier, header.timestamp()))
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct StateRootHash {
     state_root_hash: Digest,
 }
@@ -89,13 +91,13 @@ pub(super) async fn state_root_hash(
     Ok(Reply::of_block(StateRootHash { state_root_hash }, block_identifier, header.timestamp()))
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Era {
-    /// None if the block does not end an era.
+    /// Null if the block does not end an era.
     era_summary: Option<EraSummary>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 struct EraSummary {
     block_hash: BlockHash,
     era_id: EraId,
@@ -106,7 +108,7 @@ struct EraSummary {
 
 /// The summary of the era that a switch block ends.
 pub(super) async fn era_info_by_switch_block(port: Port, params: OfBlock) -> Answered<Era> {
-    let header = header(&port, params.block_identifier).await?;
+    let header = era_header(&port, params.block_identifier).await?;
     if !header.is_switch_block() {
         return Ok(Reply::of_block(Era { era_summary: None }, params.block_identifier, header.timestamp()));
     }
@@ -115,30 +117,40 @@ pub(super) async fn era_info_by_switch_block(port: Port, params: OfBlock) -> Ans
 
 /// The summary of the era that was the last to end at a block.
 pub(super) async fn era_summary(port: Port, params: OfBlock) -> Answered<Era> {
-    let header = header(&port, params.block_identifier).await?;
+    let header = era_header(&port, params.block_identifier).await?;
     era_summary_at(&port, params.block_identifier, &header).await
+}
+
+/// The header of the given block, or of the latest switch block.
+async fn era_header(port: &Port, id: Option<BlockIdentifier>) -> Result<BlockHeader, Refusal> {
+    if id.is_some() {
+        return header(port, id).await;
+    }
+    match port.information(InformationRequest::LatestSwitchBlockHeader).await? {
+        Some(header) => Ok(header),
+        None => Err(no_block(port).await),
+    }
 }
 
 async fn era_summary_at(port: &Port, id: Option<BlockIdentifier>, header: &BlockHeader) -> Answered<Era> {
     let at = Some(GlobalStateIdentifier::StateRootHash(*header.state_root_hash()));
-    let item = |base_key| GlobalStateEntityQualifier::Item { base_key, path: Vec::new() };
-    let newer = port.state::<GlobalStateQueryResult>(at, item(Key::EraSummary)).await;
-    let found = match newer {
+    let found = match port.item(at, Key::EraSummary, Vec::new()).await {
         Ok(Some(found)) => Some(found),
         // Networks before 1.4.14 have a key for each era.
-        Ok(None) | Err(PortError::Refused(_)) => port.state(at, item(Key::EraInfo(header.era_id()))).await?,
+        Ok(None) | Err(PortError::Refused(_)) => {
+            port.item(at, Key::EraInfo(header.era_id().value().into()), Vec::new()).await?
+        }
         Err(error) => return Err(error.into()),
     };
     let Some(found) = found else {
         return Err(Refusal::new(Code::QueryFailed, "the state has no era summary"));
     };
-    let (stored_value, merkle_proof) = found.into_inner();
     let era_summary = EraSummary {
         block_hash: header.block_hash(),
         era_id: header.era_id(),
-        stored_value,
+        stored_value: found.value,
         state_root_hash: *header.state_root_hash(),
-        merkle_proof: proof(&merkle_proof)?,
+        merkle_proof: found.proofs.0,
     };
     Ok(Reply::of_block(Era { era_summary: Some(era_summary) }, id, header.timestamp()))
 }

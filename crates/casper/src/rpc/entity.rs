@@ -2,24 +2,30 @@
 //!
 //! Whether a network has moved its accounts and contracts to entities is the node's answer, not a setting.
 
+use std::collections::BTreeMap;
+
 use casper_binary_port::{
-    AccountInformation, AddressableEntityInformation, ContractInformation, EntityIdentifier, ErrorCode,
-    GlobalStateEntityQualifier, InformationRequest, KeyPrefix, ValueWithProof,
+    AddressableEntityInformation, EntityIdentifier, ErrorCode, GlobalStateEntityQualifier,
+    InformationRequest, KeyPrefix, ValueWithProof,
 };
-use casper_types::account::{Account, AccountHash};
-use casper_types::contracts::{Contract, ContractHash, NamedKeys};
+use casper_types::account::AccountHash;
+use casper_types::contracts::ContractHash;
 use casper_types::{
-    AddressableEntity, BlockIdentifier, ByteCode, ContractWasm, EntityAddr, EntryPointValue,
-    GlobalStateIdentifier, PublicKey, StoredValue,
+    AddressableEntity, BlockIdentifier, ByteCode, EntityAddr, GlobalStateIdentifier, PublicKey,
 };
+use casper_types_7::account::Account;
+use casper_types_7::contracts::{Contract, ContractPackageHash, EntryPoint, NamedKeys};
+use casper_types_7::{ContractWasm, ContractWasmHash, EntryPointValue, ProtocolVersion, StoredValue};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply, proof};
 use super::state::after;
+use crate::port::payloads::{AccountRecord, ContractRecord, StateItems};
 use crate::port::{Port, PortError};
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfEntity {
     entity_identifier: EntityId,
@@ -29,7 +35,8 @@ pub(super) struct OfEntity {
     include_bytecode: Option<bool>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
+#[schemars(rename = "EntityIdentifier")]
 enum EntityId {
     ContractHash(ContractHash),
     PublicKey(PublicKey),
@@ -48,39 +55,52 @@ impl From<EntityId> for EntityIdentifier {
     }
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct EntityFound {
     entity: StoredEntity,
     merkle_proof: String,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "EntityWithBackwardCompat")]
 enum StoredEntity {
     AddressableEntity {
         entity: AddressableEntity,
         named_keys: NamedKeys,
         entry_points: Vec<EntryPointValue>,
-        #[serde(skip_serializing_if = "Option::is_none")]
         bytecode: Option<CodeWithProof>,
     },
     Account(Account),
     Contract {
+        #[schemars(with = "EntityContract")]
         contract: Contract,
-        #[serde(skip_serializing_if = "Option::is_none")]
         wasm: Option<WasmWithProof>,
     },
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ByteCodeWithProof")]
 struct CodeWithProof {
     code: ByteCode,
     merkle_proof: String,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ContractWasmWithProof")]
 struct WasmWithProof {
     wasm: ContractWasm,
     merkle_proof: String,
+}
+
+/// A contract whose entry points are keyed by name. In a stored value they are a list.
+#[derive(JsonSchema)]
+#[allow(dead_code, reason = "only its schema is used")]
+struct EntityContract {
+    contract_package_hash: ContractPackageHash,
+    contract_wasm_hash: ContractWasmHash,
+    named_keys: NamedKeys,
+    entry_points: BTreeMap<String, EntryPoint>,
+    protocol_version: ProtocolVersion,
 }
 
 pub(super) async fn entity(port: Port, params: OfEntity) -> Answered<EntityFound> {
@@ -95,16 +115,13 @@ pub(super) async fn entity(port: Port, params: OfEntity) -> Answered<EntityFound
         .await
         .map_err(|error| Refusal::of(error, &[(ErrorCode::NotFound, Code::NoSuchAddressableEntity)]))?;
     let none = || Refusal::new(Code::NoSuchAddressableEntity, "the state has no such entity");
-    let (entity, merkle_proof) = if answer.is::<AccountInformation>() {
-        let (account, merkle_proof) = answer.value::<AccountInformation>()?.ok_or_else(none)?.into_inner();
-        (StoredEntity::Account(account), merkle_proof)
-    } else if answer.is::<ContractInformation>() {
-        let (_, contract, wasm) = answer.value::<ContractInformation>()?.ok_or_else(none)?.into_inner();
-        let (contract, merkle_proof) = contract.into_inner();
-        let wasm = wasm.map(ValueWithProof::into_inner).map(|(wasm, merkle_proof)| {
-            Ok::<_, Refusal>(WasmWithProof { wasm, merkle_proof: proof(&merkle_proof)? })
-        });
-        (StoredEntity::Contract { contract, wasm: wasm.transpose()? }, merkle_proof)
+    let (entity, merkle_proof) = if answer.is::<AccountRecord>() {
+        let AccountRecord { account, proofs } = answer.value()?.ok_or_else(none)?;
+        (StoredEntity::Account(account), proofs.0)
+    } else if answer.is::<ContractRecord>() {
+        let ContractRecord { contract, proofs, wasm, .. } = answer.value()?.ok_or_else(none)?;
+        let wasm = wasm.map(|(wasm, proofs)| WasmWithProof { wasm, merkle_proof: proofs.0 });
+        (StoredEntity::Contract { contract, wasm }, proofs.0)
     } else {
         let found = answer.value::<AddressableEntityInformation>()?.ok_or_else(none)?;
         let (address, entity, bytecode) = found.into_inner();
@@ -121,10 +138,10 @@ pub(super) async fn entity(port: Port, params: OfEntity) -> Answered<EntityFound
                 entry_points,
                 bytecode: bytecode.transpose()?,
             },
-            merkle_proof,
+            proof(&merkle_proof)?,
         )
     };
-    Ok(Reply::of_state(EntityFound { entity, merkle_proof: proof(&merkle_proof)? }, at))
+    Ok(Reply::of_state(EntityFound { entity, merkle_proof }, at))
 }
 
 async fn items(
@@ -133,7 +150,7 @@ async fn items(
     key_prefix: KeyPrefix,
 ) -> Result<Vec<StoredValue>, PortError> {
     let found = port.state(at, GlobalStateEntityQualifier::ItemsByPrefix { key_prefix }).await?;
-    Ok(found.unwrap_or_default())
+    Ok(found.map(|StateItems { values }| values).unwrap_or_default())
 }
 
 async fn named_keys(
@@ -142,7 +159,7 @@ async fn named_keys(
     of: EntityAddr,
 ) -> Result<NamedKeys, Refusal> {
     let unreadable =
-        |error: casper_types::CLValueError| PortError::Unreadable(format!("a named key: {error}"));
+        |error: casper_types_7::CLValueError| PortError::Unreadable(format!("a named key: {error}"));
     let mut named_keys = NamedKeys::new();
     for value in items(port, at, KeyPrefix::NamedKeysByEntity(of)).await? {
         if let StoredValue::NamedKey(named) = value {

@@ -3,27 +3,30 @@
 //! Nothing here is made up: a member that a node leaves out is null.
 
 use casper_binary_port::{
-    ConsensusValidatorChanges, EraIdentifier, ErrorCode, InformationRequest, NodeStatus, RewardResponse,
-    TransactionWithExecutionInfo,
+    ConsensusValidatorChanges, EraIdentifier, ErrorCode, InformationRequest, RewardResponse,
 };
 use casper_types::system::auction::DelegatorKind;
 use casper_types::{
-    BlockHash, BlockIdentifier, ChainspecRawBytes, Deploy, DeployHash, EraId, ExecutionInfo, Peers,
-    PublicKey, Transaction, TransactionHash, U512, ValidatorChange,
+    BlockHash, BlockIdentifier, ChainspecRawBytes, DeployHash, EraId, Peers, PublicKey, TransactionHash,
+    U512, ValidatorChange,
 };
+use casper_types_7::{Deploy, ExecutionInfo, Transaction};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply};
 use crate::expansion::check_transaction;
 use crate::port::Port;
+use crate::port::payloads::TransactionRecord;
 
 /// A method without parameters.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Nothing {}
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfDeploy {
     pub(super) deploy_hash: DeployHash,
@@ -31,7 +34,7 @@ pub(super) struct OfDeploy {
     finalized_approvals: bool,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct DeployFound {
     deploy: Deploy,
     execution_info: Option<ExecutionInfo>,
@@ -52,7 +55,7 @@ pub(super) async fn deploy(port: Port, params: OfDeploy) -> Answered<DeployFound
     Ok(Reply { result: DeployFound { deploy, execution_info }, is_settled })
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfTransaction {
     pub(super) transaction_hash: TransactionHash,
@@ -60,7 +63,7 @@ pub(super) struct OfTransaction {
     finalized_approvals: bool,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct TransactionFound {
     transaction: Transaction,
     execution_info: Option<ExecutionInfo>,
@@ -86,14 +89,17 @@ async fn find(
     with_finalized_approvals: bool,
 ) -> Result<Option<(Transaction, Option<ExecutionInfo>)>, Refusal> {
     let request = InformationRequest::Transaction { hash, with_finalized_approvals };
-    let found = port.information(request).await?.map(TransactionWithExecutionInfo::into_inner);
+    let found = port
+        .information(request)
+        .await?
+        .map(|TransactionRecord { transaction, execution_info }| (transaction, execution_info));
     if let Some((transaction, info)) = &found {
         check_transaction(transaction, info.as_ref().and_then(|info| info.execution_result.as_ref()))?;
     }
     Ok(found)
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct PeersFound {
     peers: Peers,
 }
@@ -102,22 +108,20 @@ pub(super) async fn peers(port: Port, _: Nothing) -> Answered<PeersFound> {
     Ok(Reply::now(PeersFound { peers: needed(port.information(InformationRequest::Peers).await?)? }))
 }
 
-pub(super) async fn status(port: Port, _: Nothing) -> Answered<NodeStatus> {
-    Ok(Reply::now(needed(port.information(InformationRequest::NodeStatus).await?)?))
-}
-
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Changes {
     changes: Vec<ValidatorChanges>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "JsonValidatorChanges")]
 struct ValidatorChanges {
     public_key: PublicKey,
     status_changes: Vec<StatusChange>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "JsonValidatorStatusChange")]
 struct StatusChange {
     era_id: EraId,
     validator_change: ValidatorChange,
@@ -134,7 +138,7 @@ pub(super) async fn validator_changes(port: Port, _: Nothing) -> Answered<Change
     Ok(Reply::now(Changes { changes: changes.collect() }))
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Chainspec {
     chainspec_bytes: ChainspecRawBytes,
 }
@@ -144,36 +148,50 @@ pub(super) async fn chainspec(port: Port, _: Nothing) -> Answered<Chainspec> {
     Ok(Reply::now(Chainspec { chainspec_bytes }))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfReward {
-    validator: PublicKey,
     #[serde(default)]
     era_identifier: Option<Era>,
+    validator: PublicKey,
     #[serde(default)]
     delegator: Option<Delegator>,
 }
 
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
+#[schemars(rename = "EraIdentifier")]
 enum Era {
     Era(EraId),
     Block(BlockIdentifier),
 }
 
-/// Clients of the first protocol know only keys.
-#[derive(Debug, Deserialize)]
+/// A public key, or a delegator of any kind.
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(untagged)]
+#[schemars(rename = "DelegatorIdentifier")]
 enum Delegator {
     Key(PublicKey),
     Kind(DelegatorKind),
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Reward {
     reward_amount: U512,
     era_id: EraId,
     delegation_rate: u8,
     switch_block_hash: BlockHash,
+}
+
+/// Moves the era to the front of positional parameters that start with the validator, an order that released clients may use.
+pub(super) fn reorder_reward(params: &RawValue) -> Option<Box<RawValue>> {
+    bowline_types::check_json(params.get().as_bytes()).ok()?;
+    let mut values: Vec<&RawValue> = serde_json::from_str(params.get()).ok()?;
+    if !values.first()?.get().starts_with('"') {
+        return None;
+    }
+    values.resize(values.len().max(2), RawValue::NULL);
+    values.swap(0, 1);
+    serde_json::value::to_raw_value(&values).ok()
 }
 
 pub(super) async fn reward(port: Port, params: OfReward) -> Answered<Reward> {
@@ -206,6 +224,6 @@ pub(super) async fn reward(port: Port, params: OfReward) -> Answered<Reward> {
 }
 
 /// Refuses an empty answer: every node has this data.
-fn needed<T>(found: Option<T>) -> Result<T, Refusal> {
+pub(super) fn needed<T>(found: Option<T>) -> Result<T, Refusal> {
     found.ok_or_else(|| Refusal::new(Code::NodeRequestFailed, "the node's response is empty"))
 }

@@ -89,12 +89,29 @@ struct ExecutionInfo {
     execution_result: Option<Box<RawValue>>,
 }
 
+/// What may be served from stored events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fallback {
+    /// No node responds, so even outdated data is useful.
+    Anything,
+    /// A node's response contains an unknown variant. Its events have the same data as JSON, but must not be outdated.
+    ExecutedTransactions,
+}
+
 /// The method's result as the line has it; none if it has none, or the method is another one.
 pub(super) async fn answer(
     network: &Network,
     method: Method,
     params: Option<&RawValue>,
+    fallback: Fallback,
 ) -> Result<Option<Vec<u8>>, StoreError> {
+    let allows_outdated = fallback == Fallback::Anything;
+    if !allows_outdated && !matches!(method, Method::InfoGetDeploy | Method::InfoGetTransaction) {
+        return Ok(None);
+    }
+    let is_usable = |(_, info): &(Stored, Option<ExecutionInfo>)| {
+        allows_outdated || info.as_ref().is_some_and(|info| info.block_height.is_some())
+    };
     let json = match method {
         Method::ChainGetBlock => {
             let Some(stored) = block(network, params).await? else { return Ok(None) };
@@ -115,14 +132,14 @@ pub(super) async fn answer(
         Method::InfoGetDeploy => {
             let Ok(OfDeploy { deploy_hash, .. }) = parameters(params) else { return Ok(None) };
             let found = transaction(network, TransactionHash::Deploy(deploy_hash)).await?;
-            found.and_then(|(accepted, execution_info)| {
+            found.filter(is_usable).and_then(|(accepted, execution_info)| {
                 versioned(DeployFound { deploy: accepted.member("Deploy")?, execution_info }).ok()
             })
         }
         Method::InfoGetTransaction => {
             let Ok(OfTransaction { transaction_hash, .. }) = parameters(params) else { return Ok(None) };
             let found = transaction(network, transaction_hash).await?;
-            found.and_then(|(accepted, execution_info)| {
+            found.filter(is_usable).and_then(|(accepted, execution_info)| {
                 versioned(TransactionFound { transaction: accepted.value()?, execution_info }).ok()
             })
         }

@@ -1,6 +1,6 @@
 //! The methods by their names, and what each asks of the nodes.
 //!
-//! This is the only list of the methods. It knows neither HTTP nor the envelopes around calls.
+//! `description` documents the same methods. This file knows neither HTTP nor the envelopes around calls.
 
 use axum::body::Bytes;
 use bowline_types::check_json;
@@ -11,11 +11,11 @@ use serde_json::value::RawValue;
 
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply};
-use super::{auction, chain, description, entity, info, state, transactions};
+use super::{auction, chain, description, entity, info, state, status, transactions};
 use crate::port::Port;
 
 /// The version of the interface that results name.
-const API_VERSION: &str = "2.0.0";
+pub(super) const API_VERSION: &str = "2.0.0";
 
 /// A method of one of the two interfaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
@@ -77,10 +77,13 @@ impl Method {
             Self::InfoGetDeploy => run(port, params, info::deploy).await,
             Self::InfoGetTransaction => run(port, params, info::transaction).await,
             Self::InfoGetPeers => run(port, params, info::peers).await,
-            Self::InfoGetStatus => run(port, params, info::status).await,
+            Self::InfoGetStatus => run(port, params, status::status).await,
             Self::InfoGetValidatorChanges => run(port, params, info::validator_changes).await,
             Self::InfoGetChainspec => run(port, params, info::chainspec).await,
-            Self::InfoGetReward => run(port, params, info::reward).await,
+            Self::InfoGetReward => {
+                let reordered = params.and_then(info::reorder_reward);
+                run(port, reordered.as_deref().or(params), info::reward).await
+            }
             Self::ChainGetBlock => run(port, params, chain::block).await,
             Self::ChainGetBlockTransfers => run(port, params, chain::transfers).await,
             Self::ChainGetStateRootHash => run(port, params, chain::state_root_hash).await,

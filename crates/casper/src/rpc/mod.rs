@@ -13,6 +13,7 @@ mod method;
 mod refusal;
 mod reply;
 mod state;
+mod status;
 mod transactions;
 
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 pub(crate) use self::description::method_names;
+use self::line::Fallback;
 use self::method::Method;
 use self::refusal::{Code, Refusal};
 use crate::limits::Limits;
@@ -100,7 +102,8 @@ impl Weighter<Question, Answered> for ByBytes {
 #[derive(Clone)]
 pub(crate) struct Rpc {
     port: Port,
-    network: Network,
+    /// The stored events; `None` in an RPC-only sidecar.
+    network: Option<Network>,
     limits: Arc<Limits<Method>>,
     kept: Arc<Cache<Question, Answered, ByBytes>>,
     is_speculative: bool,
@@ -108,7 +111,7 @@ pub(crate) struct Rpc {
 
 impl Rpc {
     /// The interface for everything but execution without a block.
-    pub(crate) fn new(port: Port, network: Network, requests_per_sec: u32) -> Self {
+    pub(crate) fn new(port: Port, network: Option<Network>, requests_per_sec: u32) -> Self {
         Self {
             port,
             network,
@@ -299,7 +302,10 @@ impl Rpc {
         counter!(RPC_CALLS, "method" => name.to_owned(), "outcome" => outcome).increment(1);
         let reply = match reply {
             Err(refusal) if refusal.is_away => {
-                return self.line_answer(method, params).await.ok_or(refusal);
+                return self.line_answer(method, params, Fallback::Anything).await.ok_or(refusal);
+            }
+            Err(refusal) if refusal.is_undecodable => {
+                return self.line_answer(method, params, Fallback::ExecutedTransactions).await.ok_or(refusal);
             }
             reply => reply?,
         };
@@ -312,12 +318,20 @@ impl Rpc {
     }
 
     /// The line's answer, which is as old as its last event.
-    async fn line_answer(&self, method: Method, params: Option<&RawValue>) -> Option<Answered> {
-        let Network { line, stream, .. } = &self.network;
+    async fn line_answer(
+        &self,
+        method: Method,
+        params: Option<&RawValue>,
+        fallback: Fallback,
+    ) -> Option<Answered> {
+        let network = self.network.as_ref()?;
+        let Network { line, stream, .. } = network;
         let found = async {
-            let Some(result) = line::answer(&self.network, method, params).await? else { return Ok(None) };
+            let Some(result) = line::answer(network, method, params, fallback).await? else {
+                return Ok(None);
+            };
             let head = line.reader.head(*stream).await?;
-            let age = head.map_or(0, |head| self.network.silence_secs(&head).unsigned_abs());
+            let age = head.map_or(0, |head| network.silence_secs(&head).unsigned_abs());
             let at = Instant::now().checked_sub(Duration::from_secs(age));
             let at = at.unwrap_or_else(Instant::now);
             Ok::<_, StoreError>(Some(Answered { result: result.into(), at, source: Source::Line }))

@@ -4,7 +4,7 @@
 
 use casper_binary_port::ErrorCode;
 use serde::{Serialize, Serializer};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::port::PortError;
 
@@ -89,11 +89,14 @@ impl Serialize for Code {
 pub(super) struct Refusal {
     pub(super) code: Code,
     message: &'static str,
-    /// The reason: a text, or an object for a missing block.
+    /// The reason: a text, or an object for a missing block or an undecodable response.
     data: Value,
     /// Whether no node answered.
     #[serde(skip)]
     pub(super) is_away: bool,
+    /// Whether a node responded with a value that this version cannot decode.
+    #[serde(skip)]
+    pub(super) is_undecodable: bool,
 }
 
 impl Refusal {
@@ -103,7 +106,7 @@ impl Refusal {
             Value::String(reason) => Value::String(shortened(reason)),
             data => data,
         };
-        Self { code, message: code.message(), data, is_away: false }
+        Self { code, message: code.message(), data, is_away: false, is_undecodable: false }
     }
 
     /// The error for an answer that the node refused with a code that says something else for each method.
@@ -135,6 +138,10 @@ impl From<PortError> for Refusal {
                 Ok(ErrorCode::UnsupportedRewardsV1Request) => Code::UnsupportedRewardsV1Request,
                 _ => Code::NodeRequestFailed,
             },
+            PortError::Undecodable { response_type, payload, .. } => {
+                let data = json!({ "message": error.to_string(), "response_type": response_type, "payload": payload });
+                return Self { is_undecodable: true, ..Self::new(Code::NodeRequestFailed, data) };
+            }
             PortError::Request(_) => Code::InvalidParams,
             PortError::Away { .. } | PortError::Lost { .. } | PortError::Unreadable(_) => {
                 Code::NodeRequestFailed

@@ -3,18 +3,20 @@
 //! Values and proofs are the node's. A query without a state or block is one of the newest block.
 
 use casper_binary_port::{
-    BalanceResponse, DictionaryItemIdentifier, DictionaryQueryResult, ErrorCode, GetRequest,
-    GetTrieFullResult, GlobalStateEntityQualifier, GlobalStateQueryResult, InformationRequest,
-    PackageIdentifier, PurseIdentifier, ValueWithProof,
+    BalanceResponse, DictionaryItemIdentifier, ErrorCode, GetRequest, GetTrieFullResult,
+    GlobalStateEntityQualifier, InformationRequest, PackageIdentifier, PurseIdentifier, ValueWithProof,
 };
-use casper_types::account::{Account, AccountHash};
+use casper_types::account::AccountHash;
 use casper_types::bytesrepr::Bytes;
 use casper_types::contracts::{ContractPackage, ContractPackageHash};
 use casper_types::system::mint::BalanceHoldAddrTag;
 use casper_types::{
-    BlockHeader, BlockIdentifier, BlockTime, Digest, EntityAddr, GlobalStateIdentifier, Key, Package,
-    PackageAddr, PublicKey, StoredValue, U512, URef,
+    BlockHeader, BlockIdentifier, BlockTime, Digest, EntityAddr, GlobalStateIdentifier, Package, PackageAddr,
+    PackageHash, PublicKey, U512, URef,
 };
+use casper_types_7::account::Account;
+use casper_types_7::{Key, StoredValue};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::chain::header;
@@ -22,6 +24,7 @@ use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply, proof};
 use crate::expansion::check_stored;
 use crate::port::Port;
+use crate::port::payloads::{DictionaryEntry, StateItem};
 
 /// The state after a block.
 pub(super) fn after(block: Option<BlockIdentifier>) -> Option<GlobalStateIdentifier> {
@@ -37,8 +40,8 @@ pub(super) async fn query(
     at: Option<GlobalStateIdentifier>,
     base_key: Key,
     path: Vec<String>,
-) -> Result<GlobalStateQueryResult, Refusal> {
-    let found = port.state(at, GlobalStateEntityQualifier::Item { base_key, path }).await?;
+) -> Result<StateItem, Refusal> {
+    let found = port.item(at, base_key, path).await?;
     found.ok_or_else(|| Refusal::new(Code::QueryFailed, "the state has no such value"))
 }
 
@@ -55,16 +58,17 @@ pub(super) fn key(text: &str) -> Result<Key, Refusal> {
     Key::from_formatted_str(text).map_err(|error| refuse(error.to_string()))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfItem {
     state_root_hash: Digest,
+    #[schemars(with = "Key")]
     key: String,
     #[serde(default)]
     path: Vec<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Item {
     stored_value: StoredValue,
     merkle_proof: String,
@@ -72,24 +76,25 @@ pub(super) struct Item {
 
 pub(super) async fn item(port: Port, params: OfItem) -> Answered<Item> {
     let at = Some(GlobalStateIdentifier::StateRootHash(params.state_root_hash));
-    let (stored_value, merkle_proof) = query(&port, at, key(&params.key)?, params.path).await?.into_inner();
+    let StateItem { value: stored_value, proofs } = query(&port, at, key(&params.key)?, params.path).await?;
     check_stored(&stored_value)?;
-    Ok(Reply::of_state(Item { stored_value, merkle_proof: proof(&merkle_proof)? }, at))
+    Ok(Reply::of_state(Item { stored_value, merkle_proof: proofs.0 }, at))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfGlobalState {
     #[serde(default)]
     state_identifier: Option<GlobalStateIdentifier>,
+    #[schemars(with = "Key")]
     key: String,
     #[serde(default)]
     path: Vec<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct GlobalStateItem {
-    /// None unless a block was named.
+    /// Null unless the request identifies a block.
     block_header: Option<BlockHeader>,
     stored_value: StoredValue,
     merkle_proof: String,
@@ -106,20 +111,20 @@ pub(super) async fn global_state(port: Port, params: OfGlobalState) -> Answered<
         Some(block) => Some(header(&port, Some(block)).await?),
         None => None,
     };
-    let (stored_value, merkle_proof) = query(&port, at, key, params.path).await?.into_inner();
+    let StateItem { value: stored_value, proofs } = query(&port, at, key, params.path).await?;
     check_stored(&stored_value)?;
-    let result = GlobalStateItem { block_header, stored_value, merkle_proof: proof(&merkle_proof)? };
+    let result = GlobalStateItem { block_header, stored_value, merkle_proof: proofs.0 };
     Ok(Reply::of_state(result, at))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfPurseAtRoot {
     state_root_hash: Digest,
     purse_uref: String,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct PurseBalance {
     balance_value: U512,
     merkle_proof: String,
@@ -134,7 +139,7 @@ pub(super) async fn purse_balance(port: Port, params: OfPurseAtRoot) -> Answered
     Ok(Reply::of_state(PurseBalance { balance_value: found.available_balance, merkle_proof }, at))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfPurse {
     #[serde(default)]
@@ -142,8 +147,9 @@ pub(super) struct OfPurse {
     purse_identifier: PurseId,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "PurseIdentifier")]
 enum PurseId {
     MainPurseUnderPublicKey(PublicKey),
     MainPurseUnderAccountHash(AccountHash),
@@ -171,7 +177,7 @@ async fn balance_of(
     found.ok_or_else(|| Refusal::new(Code::PurseNotFound, "the state has no such purse"))
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Balance {
     balance: U512,
 }
@@ -182,7 +188,7 @@ pub(super) async fn balance(port: Port, params: OfPurse) -> Answered<Balance> {
     Ok(Reply::of_state(Balance { balance: found.available_balance }, at))
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct BalanceDetails {
     total_balance: U512,
     available_balance: U512,
@@ -190,8 +196,9 @@ pub(super) struct BalanceDetails {
     holds: Vec<Hold>,
 }
 
-/// A sum that is held back since a block's time.
-#[derive(Debug, Serialize)]
+/// An amount on hold since a block time.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "BalanceHoldWithProof")]
 struct Hold {
     time: BlockTime,
     amount: U512,
@@ -218,7 +225,7 @@ pub(super) async fn balance_details(port: Port, params: OfPurse) -> Answered<Bal
 }
 
 /// An account by its public key, which is also this parameter's older name, or by its hash.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfAccount {
     #[serde(alias = "public_key")]
@@ -227,14 +234,15 @@ pub(super) struct OfAccount {
     block_identifier: Option<BlockIdentifier>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(untagged)]
+#[schemars(rename = "AccountIdentifier")]
 enum AccountId {
     PublicKey(PublicKey),
     AccountHash(AccountHash),
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct AccountInfo {
     account: Account,
     merkle_proof: String,
@@ -246,22 +254,21 @@ pub(super) async fn account(port: Port, params: OfAccount) -> Answered<AccountIn
         AccountId::AccountHash(hash) => hash,
     };
     let at = after(params.block_identifier);
-    let item = GlobalStateEntityQualifier::Item { base_key: Key::Account(hash), path: Vec::new() };
-    let found: Option<GlobalStateQueryResult> = port
-        .state(at, item)
+    let key = Key::Account(casper_types_7::account::AccountHash::new(hash.value()));
+    let found = port
+        .item(at, key, Vec::new())
         .await
         .map_err(|error| Refusal::of(error, &[(ErrorCode::NotFound, Code::NoSuchAccount)]))?;
     let Some(found) = found else {
         return Err(Refusal::new(Code::NoSuchAccount, "the state has no such account"));
     };
-    let (stored_value, merkle_proof) = found.into_inner();
-    let Some(account) = stored_value.into_account() else {
+    let Some(account) = found.value.into_account() else {
         return Err(Refusal::new(Code::AccountMigratedToEntity, "use state_get_entity"));
     };
-    Ok(Reply::of_state(AccountInfo { account, merkle_proof: proof(&merkle_proof)? }, at))
+    Ok(Reply::of_state(AccountInfo { account, merkle_proof: found.proofs.0 }, at))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfPackage {
     package_identifier: PackageId,
@@ -269,19 +276,29 @@ pub(super) struct OfPackage {
     block_identifier: Option<BlockIdentifier>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
+#[schemars(rename = "PackageIdentifier")]
 enum PackageId {
-    PackageAddr(PackageAddr),
+    PackageAddr(PackageAddress),
     ContractPackageHash(ContractPackageHash),
 }
 
-#[derive(Debug, Serialize)]
+/// A package address, as `package-…` or as an array of 32 bytes.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(untagged)]
+enum PackageAddress {
+    Formatted(PackageHash),
+    Bytes(PackageAddr),
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct PackageFound {
     package: AnyPackage,
     merkle_proof: String,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "PackageWithBackwardCompat")]
 enum AnyPackage {
     Package(Package),
     ContractPackage(ContractPackage),
@@ -290,7 +307,10 @@ enum AnyPackage {
 pub(super) async fn package(port: Port, params: OfPackage) -> Answered<PackageFound> {
     let state_identifier = after(params.block_identifier);
     let identifier = match params.package_identifier {
-        PackageId::PackageAddr(address) => PackageIdentifier::PackageAddr(address),
+        PackageId::PackageAddr(PackageAddress::Formatted(hash)) => {
+            PackageIdentifier::PackageAddr(hash.value())
+        }
+        PackageId::PackageAddr(PackageAddress::Bytes(address)) => PackageIdentifier::PackageAddr(address),
         PackageId::ContractPackageHash(hash) => PackageIdentifier::ContractPackageHash(hash),
     };
     let request = InformationRequest::Package { state_identifier, identifier };
@@ -309,14 +329,15 @@ pub(super) async fn package(port: Port, params: OfPackage) -> Answered<PackageFo
     Ok(Reply::of_state(PackageFound { package, merkle_proof: proof(&merkle_proof)? }, state_identifier))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfDictionary {
     state_root_hash: Digest,
     dictionary_identifier: DictionaryId,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
+#[schemars(rename = "DictionaryIdentifier")]
 enum DictionaryId {
     AccountNamedKey(NamedDictionary),
     ContractNamedKey(NamedDictionary),
@@ -325,8 +346,8 @@ enum DictionaryId {
     Dictionary(String),
 }
 
-/// A dictionary that a key's owner knows by a name.
-#[derive(Debug, Deserialize)]
+/// A dictionary among the named keys of an account, contract or entity.
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NamedDictionary {
     key: String,
@@ -345,6 +366,7 @@ impl DictionaryId {
         match self {
             Self::AccountNamedKey(NamedDictionary { key: text, dictionary_name, dictionary_item_key }) => {
                 let Key::Account(hash) = key(&text)? else { return Err(other("account", &text)) };
+                let hash = AccountHash::new(hash.value());
                 Ok(DictionaryItemIdentifier::AccountNamedKey { hash, dictionary_name, dictionary_item_key })
             }
             Self::ContractNamedKey(NamedDictionary { key: text, dictionary_name, dictionary_item_key }) => {
@@ -353,6 +375,8 @@ impl DictionaryId {
             }
             Self::EntityNamedKey(NamedDictionary { key: text, dictionary_name, dictionary_item_key }) => {
                 let Key::AddressableEntity(addr) = key(&text)? else { return Err(other("entity", &text)) };
+                let addr = EntityAddr::from_formatted_str(&addr.to_formatted_string())
+                    .map_err(|_| other("entity", &text))?;
                 Ok(DictionaryItemIdentifier::EntityNamedKey { addr, dictionary_name, dictionary_item_key })
             }
             Self::URef { seed_uref, dictionary_item_key } => {
@@ -368,7 +392,7 @@ impl DictionaryId {
     }
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct DictionaryItem {
     dictionary_key: String,
     stored_value: StoredValue,
@@ -379,25 +403,21 @@ pub(super) async fn dictionary_item(port: Port, params: OfDictionary) -> Answere
     let at = Some(GlobalStateIdentifier::StateRootHash(params.state_root_hash));
     let identifier = params.dictionary_identifier.parse()?;
     let found = port.state(at, GlobalStateEntityQualifier::DictionaryItem { identifier }).await?;
-    let Some(found) = found.map(DictionaryQueryResult::into_inner) else {
+    let Some(DictionaryEntry { key, value: stored_value, proofs }) = found else {
         return Err(Refusal::new(Code::QueryFailed, "the dictionary has no such item"));
     };
-    let (key, (stored_value, merkle_proof)) = (found.0, found.1.into_inner());
     check_stored(&stored_value)?;
     let dictionary_key = key.to_formatted_string();
-    Ok(Reply::of_state(
-        DictionaryItem { dictionary_key, stored_value, merkle_proof: proof(&merkle_proof)? },
-        at,
-    ))
+    Ok(Reply::of_state(DictionaryItem { dictionary_key, stored_value, merkle_proof: proofs.0 }, at))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OfTrie {
     trie_key: Digest,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Trie {
     maybe_trie_bytes: Option<Bytes>,
 }

@@ -4,9 +4,10 @@
 
 #[cfg(feature = "instrumented")]
 mod instrumented;
+mod upstream;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use bowline_neighbours::{CasperPort, casper_events, casper_exchanges};
 use bowline_runtime::{Clock, SystemClock};
@@ -25,6 +26,7 @@ use casper_types::{
     AccessRights, BlockIdentifier, CLValue, Digest, EraId, GlobalStateIdentifier, Key, KeyTag, PublicKey,
     SecretKey, StoredValue, SystemHashRegistry, Transfer, U512, URef,
 };
+use jsonschema::Validator;
 use serde_json::{Value, json};
 
 use super::method::Method;
@@ -35,23 +37,28 @@ async fn ask(port: &Port, method: Method, params: &Value) -> Result<Value, Refus
     let params = RawValue::from_string(params.to_string()).unwrap();
     let reply = method.call(port.clone(), Some(&params)).await?;
     let result: Value = serde_json::from_slice(&reply.result).unwrap();
-    has_described_members(method, &result);
+    assert_matches_schema(method, &result);
     Ok(result)
 }
 
+static DOCUMENT: LazyLock<Value> = LazyLock::new(description::document);
+
 /// The methods as `rpc.discover` describes them.
-fn described() -> Vec<Value> {
-    let document: Value = serde_json::from_str(description::DOCUMENT).unwrap();
-    document["methods"].as_array().unwrap().clone()
+fn described() -> &'static [Value] {
+    DOCUMENT["methods"].as_array().unwrap()
 }
 
-fn has_described_members(method: Method, result: &Value) {
-    let is_it = |described: &Value| Method::named(described["name"].as_str().unwrap()) == Some(method);
-    let described = described().into_iter().find(is_it).unwrap();
-    let required = described["result"]["schema"]["required"].as_array().unwrap().clone();
-    for name in required {
-        assert!(result.get(name.as_str().unwrap()).is_some(), "{method:?} has no {name}: {result}");
-    }
+fn assert_matches_schema(method: Method, result: &Value) {
+    static VALIDATORS: LazyLock<Mutex<HashMap<Method, Validator>>> = LazyLock::new(Mutex::default);
+    let is_it = |described: &&Value| Method::named(described["name"].as_str().unwrap()) == Some(method);
+    let mut validators = VALIDATORS.lock().unwrap();
+    let validator = validators.entry(method).or_insert_with(|| {
+        let mut schema = described().iter().find(is_it).unwrap()["result"]["schema"].clone();
+        schema["components"] = DOCUMENT["components"].clone();
+        schema["additionalProperties"] = json!(false);
+        jsonschema::draft7::new(&schema).unwrap()
+    });
+    validator.validate(result).unwrap_or_else(|error| panic!("{method:?}: {error}"));
 }
 
 #[test]
@@ -307,6 +314,16 @@ async fn the_auction_has_the_stakes_and_the_bids_in_both_shapes() {
             (bids, &json!(root))
         );
     }
+
+    // The registry of a block without one comes from the latest state, which is the recorded one.
+    let node = CasperPort::start().await;
+    let port = self::port(&node);
+    let registry =
+        port.item(None, casper_types_7::Key::SystemEntityRegistry, Vec::new()).await.unwrap().unwrap();
+    let registry: BTreeMap<String, [u8; 32]> = registry.value.into_cl_value().unwrap().into_t().unwrap();
+    let snapshot = CLValue::from_t(SeigniorageRecipientsSnapshotV2::new()).unwrap();
+    add_state(&node, root, item(Key::Hash(registry[AUCTION]), &path), &value(snapshot));
+    ask(&port, Method::StateGetAuctionInfo, &json!({})).await.unwrap();
 }
 
 #[test]
@@ -343,6 +360,7 @@ fn keys_of_every_kind_and_length_are_read_or_refused() {
         "entry-point-v1-entity-contract-",
         "entry-point-v2-entity-contract-",
         "state-entity-contract-",
+        "rewards-handling-",
     ];
     let mut read = 0;
     for kind in kinds {

@@ -2,28 +2,29 @@
 //!
 //! A transaction is taken as it was signed: its members are not serialized again.
 
-use casper_binary_port::SpeculativeExecutionResult;
 use casper_types::{Deploy, DeployHash, Transaction, TransactionHash};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply};
-use crate::expansion::check_speculation;
+use crate::expansion::check_effects;
+use crate::port::payloads::SpeculativeExecutionResult;
 use crate::port::{Port, PortError};
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WithDeploy {
     deploy: Deploy,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WithTransaction {
     transaction: Transaction,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct DeploySent {
     deploy_hash: DeployHash,
 }
@@ -34,7 +35,7 @@ pub(super) async fn put_deploy(port: Port, WithDeploy { deploy }: WithDeploy) ->
     Ok(Reply::now(DeploySent { deploy_hash }))
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct TransactionSent {
     transaction_hash: TransactionHash,
 }
@@ -52,7 +53,7 @@ async fn send(port: &Port, transaction: Transaction, invalid: Code) -> Result<()
     })
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Executed {
     execution_result: SpeculativeExecutionResult,
 }
@@ -66,7 +67,7 @@ pub(super) async fn execute_transaction(port: Port, params: WithTransaction) -> 
 }
 
 async fn execute(port: &Port, transaction: Transaction, invalid: Code) -> Answered<Executed> {
-    let executed = port.execute(transaction).await.map_err(|error| {
+    let executed = port.execute::<SpeculativeExecutionResult>(transaction).await.map_err(|error| {
         let refusal = Refusal::from(error.clone());
         match (refusal.code, &error) {
             (Code::NodeRequestFailed, PortError::Refused(_)) => Refusal::new(invalid, error.to_string()),
@@ -76,6 +77,6 @@ async fn execute(port: &Port, transaction: Transaction, invalid: Code) -> Answer
     let Some(execution_result) = executed else {
         return Err(Refusal::new(Code::NodeRequestFailed, "the node's response is empty"));
     };
-    check_speculation(&execution_result)?;
+    check_effects(&execution_result.effects)?;
     Ok(Reply::now(Executed { execution_result }))
 }
