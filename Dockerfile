@@ -16,9 +16,9 @@ ARG VERSION=0.3.0
 LABEL org.opencontainers.image.title="bowline" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"
-# curl is what the health checks ask with.
+# Health checks use curl; the Casper sidecar's runbook uses ping and nc.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates curl \
+    && apt-get install --yes --no-install-recommends ca-certificates curl iputils-ping netcat-openbsd \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --system --gid 10001 bowline \
     && useradd --system --uid 10001 --gid bowline --no-create-home --home-dir /var/lib/bowline bowline \
@@ -26,6 +26,8 @@ RUN apt-get update \
 COPY --from=build /built/bowline /usr/local/bin/bowline
 RUN for name in stateset-sequencer-admin accumen accucli accustress caxton; do ln -s bowline "/usr/local/bin/$name"; done \
     && ln -s /usr/local/bin/bowline /usr/bin/casper-sidecar
+# Commands follow this link to the store of a Casper sidecar, if its settings file is mounted.
+RUN ln -s /etc/casper-sidecar/config.toml /var/lib/bowline/casper-sidecar.toml
 COPY config/runbook.yaml /etc/bowline/runbook.yaml
 ENV BOWLINE_DATA=/var/lib/bowline
 USER bowline

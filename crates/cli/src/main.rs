@@ -163,6 +163,10 @@ fn main() -> ExitCode {
         Some(chain::accustress::NAME) => chain::accustress::run(),
         #[cfg(feature = "agents")]
         Some(agents::caxton::NAME) => agents::caxton::run(),
+        #[cfg(feature = "casper")]
+        _ if std::env::args_os().nth(1).is_some_and(|first| casper::sidecar::is_own_flag(&first)) => {
+            casper::sidecar::run()
+        }
         _ => run(parse_serve(std::env::args_os()).unwrap_or_else(parse)),
     };
     outcome.unwrap_or_else(|failure| failure.report()).into()
@@ -170,6 +174,11 @@ fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Outcome {
     let context = Context::new(cli.global);
+    #[cfg(feature = "casper")]
+    let context = match cli.command {
+        Command::Operate(operate::Command::Serve(_)) => context,
+        _ => casper::sidecar::find_store(context)?,
+    };
     match cli.command {
         Command::Operate(command) => operate::run(&context, command),
         #[cfg(feature = "demo")]

@@ -119,6 +119,7 @@ fn product(source: &Source<'_>) -> Result<Tree> {
     for folder in ["var/lib/bowline", "data/sidecar"] {
         tree.folder(folder, 0o700, USER);
     }
+    tree.link("var/lib/bowline/casper-sidecar.toml", "/etc/casper-sidecar/config.toml");
     Ok(tree)
 }
 
@@ -253,6 +254,7 @@ mod tests {
         }
         assert_eq!(fs::read(root.join(CERTIFICATES)).unwrap(), b"certificates");
         assert_eq!(fs::read(root.join("lib64/ld-linux-x86-64.so.2")).unwrap(), b"loader");
+        assert!(root.join("var/lib/bowline/casper-sidecar.toml").is_symlink());
         assert!(root.join("var/lib/bowline").is_dir() && root.join("etc/bowline/runbook.yaml").is_file());
     }
 
@@ -270,6 +272,7 @@ mod tests {
             "/usr/local/bin/bowline".to_owned(),
             " accumen accucli accustress caxton; do ln -s bowline ".to_owned(),
             "BOWLINE_DATA=/var/lib/bowline".to_owned(),
+            "ln -s /etc/casper-sidecar/config.toml /var/lib/bowline/casper-sidecar.toml".to_owned(),
             "EXPOSE 7946 8080 42069".to_owned(),
             "ENTRYPOINT [\"bowline\"]".to_owned(),
             "CMD [\"serve\", \"--config\", \"/etc/bowline/runbook.yaml\"]".to_owned(),

@@ -1,19 +1,23 @@
 //! The binary under the name `casper-sidecar`: the original sidecar's command line and settings file.
 //!
-//! It runs a node like `bowline serve`; only where the settings come from differs.
+//! It runs a node like `bowline serve`; only where the settings come from differs. An RPC-only file needs no node.
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use bowline_node::Config;
+use bowline_node::{Config, DataFolder};
 use clap::Parser;
 
 use crate::operate::refusals::start_failed;
 use crate::operate::serve;
-use crate::terminal::context::block_on;
+use crate::terminal::context::{Context, block_on};
 use crate::terminal::exit::{EXIT_CODES_HELP, Exit, Failure, Outcome};
 
 /// The program's name.
 pub(crate) const NAME: &str = "casper-sidecar";
+
+/// A sidecar's settings file, or a link to it, in a data folder. The container image has such a link.
+const SETTINGS_LINK: &str = "casper-sidecar.toml";
 
 /// Serves a Casper network's events and state
 #[derive(Debug, Parser)]
@@ -22,6 +26,24 @@ pub(crate) struct Cli {
     /// The settings file, in the original sidecar's format
     #[arg(short, long, value_name = "FILE")]
     path_to_config: PathBuf,
+}
+
+/// Whether a first argument selects the sidecar. The container image passes upstream's arguments to `bowline`.
+pub(crate) fn is_own_flag(argument: &OsStr) -> bool {
+    matches!(argument.to_string_lossy().split('=').next(), Some("--path-to-config" | "-p"))
+}
+
+/// Points commands at a sidecar's store if the data folder has that sidecar's settings and no database of its own.
+pub(crate) fn find_store(context: Context) -> Result<Context, Failure> {
+    let file = context.data().join(SETTINGS_LINK);
+    if !file.is_file() || DataFolder::database_in(context.data()).exists() {
+        return Ok(context);
+    }
+    let (config, _) = Config::load_sidecar(&file).map_err(|error| {
+        Failure::usage(error.to_string())
+            .next(format!("correct {}, or name the store's folder with --data", file.display()))
+    })?;
+    Ok(context.with_store(config.data, config.store.url))
 }
 
 /// Runs as the sidecar.
@@ -35,6 +57,12 @@ pub(crate) fn run() -> Outcome {
             tracing::warn!(component = "casper", remark, "Setting has another effect here");
         }
         let stop = serve::stop_signal()?;
+        if config.casper.is_rpc_only() {
+            Box::pin(config.serve_casper_rpc(stop))
+                .await
+                .map_err(|error| Failure::usage(error.to_string()))?;
+            return Ok(Exit::Done);
+        }
         tokio::select! {
             found = config.find_network() => found.map_err(|error| Failure::usage(error.to_string()))?,
             () = stop => return Ok(Exit::Done),

@@ -144,6 +144,8 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     cli.database.json |= context.is_json();
     if cli.database.data.is_none() {
         cli.database.data = context.given_data().map(Path::to_owned);
+        cli.database.database_url =
+            cli.database.database_url.or_else(|| Some(context.database_url()?.reveal().to_owned()));
     }
     work(cli)
 }

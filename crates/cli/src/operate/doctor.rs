@@ -122,11 +122,12 @@ fn check_name(name: &str) -> Result<String, String> {
     }
 }
 
-pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
+pub(crate) async fn run(context: &Context, mut options: Options) -> Outcome {
     context.refuse_curl()?;
     if options.list {
         return list(context);
     }
+    options.database_url = options.database_url.or_else(|| Some(context.database_url()?.reveal().to_owned()));
     let checked = examine(context, &options).await?;
     let severity = |Checked { finding, .. }: &Checked| match finding.status {
         // The caller asked for this result, and an exit code of 0 would be taken for it.

@@ -67,6 +67,7 @@ impl SettingsArgs {
         if let Some(data) = context.given_data() {
             config.data = data.to_owned();
         }
+        config.store.url = config.store.url.or_else(|| context.database_url().cloned());
         Ok(config)
     }
 }

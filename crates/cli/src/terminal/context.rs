@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bowline_client::{ApiError, ApiKey, Call, Client, Url, is_loopback, quoted};
-use bowline_types::{StreamId, TenantId};
+use bowline_types::{Secret, StreamId, TenantId};
 
 use crate::terminal::args::{GlobalArgs, StreamArgs};
 use crate::terminal::exit::{Exit, Failure};
@@ -26,12 +26,24 @@ const START_POLL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Context {
     global: GlobalArgs,
+    database_url: Option<Secret>,
 }
 
 impl Context {
     pub(crate) fn new(global: GlobalArgs) -> Self {
         output::choose(global.output);
-        Self { global }
+        Self { global, database_url: None }
+    }
+
+    /// Uses a Casper sidecar's folder and database in place of the data folder.
+    #[cfg(feature = "casper")]
+    pub(crate) fn with_store(self, data: std::path::PathBuf, database_url: Option<Secret>) -> Self {
+        Self { global: GlobalArgs { data: Some(data), ..self.global }, database_url }
+    }
+
+    /// That sidecar's PostgreSQL database, for commands that were given no other.
+    pub(crate) fn database_url(&self) -> Option<&Secret> {
+        self.database_url.as_ref()
     }
 
     pub(crate) fn is_json(&self) -> bool {

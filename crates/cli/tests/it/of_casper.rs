@@ -42,6 +42,11 @@ tests! { Sqlite:
         rpc_outlives_a_nodes_limits_and_has_its_own,
         many_readers_get_each_casper_event_once,
     }
+    casper_upstream {
+        an_rpc_only_sidecar_stores_nothing_and_opens_only_its_ports,
+        the_images_entry_point_runs_a_sidecar_whose_store_commands_find,
+        unknown_variants_are_served_from_the_nodes_events,
+    }
     casper_real_node {
         a_sidecar_says_what_its_casper_node_says,
     }

@@ -337,6 +337,7 @@ pub(crate) async fn the_casper_sidecars_files_start_what_there_is(_: Arc<TestSit
     let settings = text("config/casper-sidecar.toml");
     assert_eq!(text("infrastructure/sidecar/sidecar-config.toml"), settings);
     assert!(text("Dockerfile").contains(COMMAND[0]));
+    assert!(text("Dockerfile").contains(" iputils-ping netcat-openbsd "));
 
     let compose = yaml("docker-compose.sidecar.yml");
     let service = &compose["services"]["casper-sidecar"];

@@ -1,8 +1,10 @@
 //! A settings file of the original Casper sidecar as settings of a node.
 //!
-//! The node runs the sidecar and the gateway, on an embedded store in the file's folder or in the file's database.
+//! The node runs the sidecar and the gateway, on an embedded store in the file's folder or in the file's database. An
+//! RPC-only file runs without a node.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bowline_casper::{Original, Postgres};
 use bowline_types::Secret;
@@ -10,6 +12,10 @@ use bowline_types::Secret;
 use super::environment::Process;
 use super::load::{Source, expand_within, parse};
 use super::{Config, ConfigError, Roles};
+use crate::process::ProcessMetrics;
+
+/// Time between updates of an RPC-only sidecar's process metrics.
+const METRICS_PERIOD: Duration = Duration::from_secs(3);
 
 /// The file in the data folder that keeps the network's name, so that a later start needs no node.
 const NETWORK_FILE: &str = "casper-network";
@@ -38,6 +44,25 @@ impl Config {
         config.roles =
             Roles::parse(["gateway", "sidecar"]).map_err(|problem| ConfigError::Problems(vec![problem]))?;
         Ok((config, original.remarks))
+    }
+
+    /// Serves only the sidecar's JSON-RPC, without a store or the main address, until `stop` resolves.
+    ///
+    /// # Errors
+    /// A setting is invalid, an address cannot be bound, or a listener fails.
+    pub async fn serve_casper_rpc(&self, stop: impl Future<Output = ()>) -> std::io::Result<()> {
+        bowline_runtime::install_metrics(&[]).map_err(std::io::Error::other)?;
+        let process = ProcessMetrics::start(self.data.clone());
+        let measure = async {
+            loop {
+                tokio::time::sleep(METRICS_PERIOD).await;
+                process.look();
+            }
+        };
+        tokio::select! {
+            outcome = bowline_casper::serve_rpc_only(&self.casper, stop) => outcome,
+            never = measure => never,
+        }
     }
 
     /// Names the network if the file does not: the one that the folder's events are of, or else the one that a node names. It
