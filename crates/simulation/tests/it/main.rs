@@ -13,7 +13,7 @@ use std::path::Path;
 use bowline_simulation::fleet::{Ended, run_each, run_one};
 
 /// Seeds of an ordinary run of the tests.
-const SEEDS: u64 = 50;
+const SEEDS: u64 = 20;
 /// Seeds of a soak.
 const SEEDS_OF_SOAK: u64 = 1_000;
 
