@@ -43,6 +43,22 @@ class Vectors(unittest.TestCase):
             with self.assertRaises(ves.VerificationError):
                 ves.verify_event(signed, bytes([1]) + bytes(31))
 
+    def test_version_2_signs_the_controls(self):
+        event = AGENT.sign(STREAM, "order.paid", "order", "1", {}, base_version=0, signing_version=2)
+        ves.verify_event(event, AGENT_KEY)
+        for changed in ({"base_version": None}, {"base_version": 1}, {"command_id": STREAM.store_id}, {"ves_version": 1}):
+            with self.assertRaises(ves.VerificationError):
+                ves.verify_event({**event, **changed}, AGENT_KEY)
+
+    def test_stateset_events_verify(self):
+        vectors = json.loads((Path(__file__).parents[2] / "stateset-vectors.json").read_text("utf-8"))
+        key = bytes.fromhex(vectors["registration"]["public_key"])
+        for event in vectors["events"]:
+            ves.verify_event(event, key)
+            for changed in vectors["invalid_members"]:
+                with self.assertRaises(ves.VerificationError, msg=changed):
+                    ves.verify_event({**event, "payload_encrypted": {**event["payload_encrypted"], **changed}}, key)
+
     def test_receipts_bind_number_and_time(self):
         for event in VECTORS["events"]:
             signed = ves.parse(event["envelope"])

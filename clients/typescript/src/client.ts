@@ -79,6 +79,9 @@ export class Rejected extends Error {
   }
 }
 
+/** A node with `api.stateset_responses` renames two members, and a browser cannot opt out through `User-Agent`. */
+type WireRejection = Rejection & { readonly eventId?: string; readonly detail?: string };
+
 /** The outcome of an append: each event has a receipt or a rejection. */
 export class Appended {
   constructor(
@@ -153,12 +156,15 @@ export class Client {
     for (let start = 0; start < events.length; start += BATCH_EVENTS_MAX) {
       const batch = events.slice(start, start + BATCH_EVENTS_MAX);
       const body = { agentId: batch[0]?.source_agent_id, events: batch };
-      const answer = await this.#json<{ receipts?: Receipt[]; rejections?: Rejection[] }>("ves/events/ingest", {
+      const answer = await this.#json<{ receipts?: Receipt[]; rejections?: WireRejection[] }>("ves/events/ingest", {
         method: "POST",
         body,
       });
       for (const receipt of answer.receipts ?? []) receipts.set(receipt.eventId, receipt);
-      for (const rejection of answer.rejections ?? []) rejections.push({ ...rejection, index: start + rejection.index });
+      for (const { eventId, detail, ...rejection } of answer.rejections ?? []) {
+        const renamed = { event_id: eventId ?? rejection.event_id, message: detail ?? rejection.message };
+        rejections.push({ ...rejection, ...renamed, index: start + rejection.index });
+      }
     }
     return new Appended(receipts, rejections);
   }

@@ -27,6 +27,7 @@ const EVENT = members(
     "payload_kind payload payload_encrypted payload_plain_hash payload_cipher_hash agent_signature agent_signature_scheme " +
     "sequence_number sequenced_at command_id base_version payload_removed",
 );
+const HYBRID_EVENT: ReadonlySet<string> = new Set([...EVENT, "agent_signature_bundle"]);
 const RECEIPT = members(
   "sequencerId eventId sequenceNumber sequencedAt receiptHash signatureAlg sequencerSignature sequencerKeyVersion " +
     "receiptSignatureScheme tenantId storeId attestation",
@@ -211,9 +212,9 @@ class Verifier {
   next: number;
 
   constructor(header: Header, known: KnownKeys) {
-    checkFormat("export", header.bowline_export, 1);
-    if (header.bowline_export !== 1 || stranger(header, HEADER) !== undefined) {
-      throw new VerificationError("not the header of an export of version 1");
+    checkFormat("export", header.bowline_export, 2);
+    if (![1, 2].includes(header.bowline_export) || stranger(header, HEADER) !== undefined) {
+      throw new VerificationError("not the header of an export of version 1 or 2");
     }
     const { sequence_start: start, sequence_end: end, event_count: count } = header;
     if (!(start >= 1 && count >= 0 && end - start + 1 === count)) {
@@ -264,7 +265,7 @@ class Verifier {
     const end = this.#header.sequence_end;
     if (found > due && due <= end) throw new ExportError(`is missing; ${found} stands in its place`, line, due);
     if (found !== due || due > end) throw new ExportError(`stands where ${due} is due`, line, found);
-    const unknown = stranger(event, EVENT) ?? stranger(receipt, RECEIPT);
+    const unknown = stranger(event, event.agent_signature_scheme === 3 ? HYBRID_EVENT : EVENT) ?? stranger(receipt, RECEIPT);
     if (unknown !== undefined) throw new VerificationError(`it has a member \`${unknown}\`, which no signature covers`);
     this.#isOfStream(event);
     const name = `${event.source_agent_id}:${event.agent_key_id}`;
@@ -276,7 +277,8 @@ class Verifier {
     if (receipt.sequenceNumber !== found || receipt.sequencedAt !== event.sequenced_at) {
       throw new VerificationError("event and receipt differ in number or time");
     }
-    this.#noteUnproven("event", event, ["command_id", "base_version", "payload_removed"]);
+    const controls = event.ves_version === 2 ? [] : ["command_id", "base_version"];
+    this.#noteUnproven("event", event, [...controls, "payload_removed", "agent_signature_bundle"]);
     this.#leaves.push(leafHash(event, due));
     this.next += 1;
   }

@@ -7,6 +7,7 @@ import * as ed25519 from "@noble/ed25519";
 import { sha256 as digest, sha512 } from "@noble/hashes/sha2.js";
 
 import { type Json, canonical } from "./canonical.js";
+import { isStateSetPayload } from "./stateset-payload.js";
 
 export type Bytes = Uint8Array<ArrayBuffer>;
 
@@ -27,8 +28,8 @@ export function checkFormat(name: string, found: unknown, supported: number): vo
 
 /** Checks the version markers of an event, and of its receipt if one is given. */
 export function checkEventFormat(event: SignedEvent, receipt?: { readonly attestation?: { readonly version: number } }): void {
-  checkFormat("VES", event.ves_version, 1);
-  checkFormat("encrypted payload", event.payload_encrypted?.enc_version, 1);
+  checkFormat("VES", event.ves_version, 2);
+  checkFormat("encrypted payload", event.payload_encrypted?.enc_version, 3);
   checkFormat("attestation", receipt?.attestation?.version, 3);
 }
 
@@ -63,9 +64,9 @@ export interface SignedEvent extends Stream {
   readonly payload_cipher_hash?: string;
   readonly agent_signature: string;
   readonly agent_signature_scheme?: number;
-  /** Not signed. */
+  /** Signed only in version 2. */
   readonly command_id?: string;
-  /** Not signed. */
+  /** Signed only in version 2. */
   readonly base_version?: number;
 }
 
@@ -90,10 +91,12 @@ export interface Draft {
   readonly eventId?: string;
   /** RFC 3339; now if absent. */
   readonly createdAt?: string;
-  /** The intent, a UUID; not signed. */
+  /** The intent, a UUID; signed only in version 2. */
   readonly commandId?: string;
-  /** The entity's version that the client saw; not signed. */
+  /** The entity's version that the client saw; signed only in version 2. */
   readonly baseVersion?: number;
+  /** 1 if absent. */
+  readonly signingVersion?: 1 | 2;
 }
 
 const ZERO_HEX = "00".repeat(32);
@@ -150,7 +153,7 @@ export class Agent {
     label("entityId", draft.entityId, 512);
     label("eventType", draft.eventType, 256);
     const unsigned = {
-      ves_version: 1,
+      ves_version: draft.signingVersion ?? 1,
       event_id: draft.eventId ?? crypto.randomUUID(),
       tenant_id: stream.tenant_id,
       store_id: stream.store_id,
@@ -164,13 +167,10 @@ export class Agent {
       payload: draft.payload,
       payload_plain_hash: `0x${hex(plainHash(draft.payload))}`,
       payload_cipher_hash: `0x${ZERO_HEX}`,
-    };
-    return {
-      ...unsigned,
-      agent_signature: `0x${hex(await this.signBytes(signingHash(unsigned)))}`,
       ...(draft.commandId === undefined ? {} : { command_id: draft.commandId }),
       ...(draft.baseVersion === undefined ? {} : { base_version: draft.baseVersion }),
     };
+    return { ...unsigned, agent_signature: `0x${hex(await this.signBytes(signingHash(unsigned)))}` };
   }
 
   #key(): Promise<CryptoKey> {
@@ -181,7 +181,7 @@ export class Agent {
 
 /** The 32 bytes that the agent signs. */
 export function signingHash(event: Omit<SignedEvent, "agent_signature">): Bytes {
-  return sha256(
+  const inner = sha256(
     "VES_EVENTSIG_V1",
     u32(event.ves_version),
     ...identity(event),
@@ -189,11 +189,15 @@ export function signingHash(event: Omit<SignedEvent, "agent_signature">): Bytes 
     unhex(event.payload_plain_hash, 32),
     unhex(event.payload_cipher_hash ?? ZERO_HEX, 32),
   );
+  if (event.ves_version !== 2) return inner;
+  const command = event.command_id == null ? Uint8Array.of(0) : concat(Uint8Array.of(1), uuid(event.command_id));
+  const base = event.base_version == null ? Uint8Array.of(0) : concat(Uint8Array.of(1), u64(event.base_version));
+  return sha256("VES_EVENTSIG_V2", inner, command, base);
 }
 
 /**
  * Checks payload, hashes and signature of an event; returns its signing hash. An event of the API has to be read with
- * `parse`, so that no number and no name is lost on the way.
+ * `parse`, so that no number and no name is lost on the way. Of a hybrid signature, only the Ed25519 half is checked.
  */
 export async function verifyEvent(event: SignedEvent, publicKey: Bytes): Promise<Bytes> {
   verifyPayload(event);
@@ -315,12 +319,13 @@ function plainHash(payload: Json): Bytes {
 /** Checks that the hashes of an event are those of its payload. It needs no key, and says nothing of the author. */
 export function verifyPayload(event: SignedEvent): void {
   checkEventFormat(event);
-  if (event.ves_version !== 1 || ![0, 1].includes(event.agent_signature_scheme ?? 0)) {
+  if (![1, 2].includes(event.ves_version) || ![0, 1, 3].includes(event.agent_signature_scheme ?? 0)) {
     throw new VerificationError("the event is of another version, or signed with another scheme than Ed25519");
   }
   const cipher = hex(unhex(event.payload_cipher_hash ?? ZERO_HEX, 32));
   if (event.payload_kind === 1 && event.payload_encrypted) {
-    if (hex(cipherHash(event, event.payload_encrypted)) !== cipher) {
+    if (stateSetCipherHash(event, event.payload_encrypted) === cipher) return;
+    if (event.payload_encrypted.enc_version !== 1 || hex(cipherHash(event, event.payload_encrypted)) !== cipher) {
       throw new VerificationError("payload_cipher_hash is not the hash of the encrypted payload");
     }
     return;
@@ -337,6 +342,19 @@ export function verifyPayload(event: SignedEvent): void {
   if (hex(plainHash(event.payload)) !== hex(unhex(event.payload_plain_hash, 32))) {
     throw new VerificationError("payload_plain_hash is not the hash of the payload");
   }
+}
+
+function stateSetCipherHash(event: SignedEvent, encrypted: EncryptedPayload): string | undefined {
+  if (!isStateSetPayload({ ...encrypted })) return undefined;
+  const hash = sha256(
+    "VES_PAYLOAD_CIPHER_V1",
+    base64url(encrypted.nonce_b64u, 12),
+    sha256("VES_PAYLOAD_AAD_V1", u32(event.ves_version), ...identity(event), unhex(event.payload_plain_hash, 32)),
+    base64url(encrypted.ciphertext_b64u),
+    base64url(encrypted.tag_b64u, 16),
+    sha256("VES_RECIPIENTS_V1", utf8(canonical(encrypted.recipients))),
+  );
+  return hex(hash);
 }
 
 function cipherHash(event: SignedEvent, encrypted: EncryptedPayload): Bytes {

@@ -107,6 +107,27 @@ test("a webhook is believed if it is signed and fresh", () => {
   }
 });
 
+test("version 2 signs the controls", async () => {
+  const draft = { eventType: "order.paid", entityType: "order", entityId: "1", payload: {}, baseVersion: 0, signingVersion: 2 };
+  const event = await agent.sign({ tenant_id, store_id }, draft);
+  await ves.verifyEvent(event, agentKey);
+  for (const changed of [{ base_version: null }, { base_version: 1 }, { command_id: store_id }, { ves_version: 1 }]) {
+    await assert.rejects(ves.verifyEvent({ ...event, ...changed }, agentKey), ves.VerificationError);
+  }
+});
+
+test("StateSet's events verify", async () => {
+  const given = JSON.parse(readFileSync(new URL("stateset-vectors.json", file instanceof URL ? file : pathToFileURL(file)), "utf8"));
+  const key = bytes(given.registration.public_key);
+  for (const event of given.events) {
+    await ves.verifyEvent(event, key);
+    for (const changed of given.invalid_members) {
+      const payload_encrypted = { ...event.payload_encrypted, ...changed };
+      await assert.rejects(ves.verifyEvent({ ...event, payload_encrypted }, key), ves.VerificationError);
+    }
+  }
+});
+
 test("a newer format asks for an upgrade", async () => {
   for (const marker of ['"bowline_export":', '"ves_version":', '"version":']) {
     const newer = Buffer.from(vectors.exports.valid.replaceAll(marker, `"added":0,${marker}9`));

@@ -126,7 +126,7 @@ async function checkEvent(event: IncludedEvent["event"], listed: ManifestStep, m
     "the spelling of an ID was changed",
   );
   ensure([PUBLIC_TENANT, manifest.tenant_id].includes(event.tenant_id), "it belongs to another organization");
-  ensureOnly(event, EVENT_MEMBERS);
+  ensureOnly(event, event.ves_version === 2 ? `${EVENT_MEMBERS} command_id base_version` : EVENT_MEMBERS);
   ensure(event.payload_kind === 0 || event.payload == null, "it has a plain payload, which no signature covers");
   await verifyEvent(event, unhex(listed.public_key, 32));
   const isOfNode = Object.values(manifest.sequencer_keys).map(bare).includes(bare(listed.public_key));

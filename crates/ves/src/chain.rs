@@ -10,9 +10,9 @@ use std::collections::HashMap;
 use bowline_types::BatchId;
 
 use crate::commitment::Commitment;
+use crate::export_error::ExportError;
 use crate::hash::Hash;
 use crate::merkle;
-use crate::verify_export::ExportError;
 
 /// A commitment of an export that a later one of the same export corrects.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -15,6 +15,7 @@ use crate::keys::AgentPublicKey;
 use crate::preimage::{event_signing_hash, payload_aad, payload_plain_hash};
 use crate::prepared::{PreparedKey, Verification};
 use crate::rejection::{KeyObjection, Rejection};
+use crate::stateset_payload::StateSetPayload;
 
 /// A key that can verify an Ed25519 signature; all implementations decide alike.
 pub trait VerifyKey {
@@ -24,6 +25,12 @@ pub trait VerifyKey {
     /// The same decision, whose last step may be shared with others.
     fn begin(&self, message: &[u8], signature: &Signature) -> Verification {
         Verification::decided(self.verify(message, signature))
+    }
+
+    /// Whether this is the Ed25519 half of a hybrid key. [`verify`] accepts only hybrid events under such a key, and none
+    /// under any other. The caller MUST then verify the [`crate::MlDsaSignature`].
+    fn is_hybrid(&self) -> bool {
+        false
     }
 }
 
@@ -105,6 +112,14 @@ fn begin<K: VerifyKey + ?Sized>(
     check_scheme(envelope)?;
     check_hashes(envelope)?;
     let key = key.map_err(Rejection::AgentKeyInvalid)?;
+    if key.is_hybrid() != envelope.is_hybrid() {
+        let (kind, scheme) = if key.is_hybrid() { ("a hybrid", 3) } else { ("an Ed25519", 1) };
+        let problem = format!(
+            "key {} is {kind} key, which requires agent_signature_scheme {scheme}",
+            envelope.agent_key_id
+        );
+        return Err(Rejection::AgentKeyInvalid(KeyObjection::Invalid(problem)));
+    }
     let signing_hash = event_signing_hash(envelope);
     let verification = key.begin(signing_hash.as_bytes(), &envelope.agent_signature);
     Ok(PendingSignature { signing_hash, created_at, verification })
@@ -124,7 +139,7 @@ fn conclude(
     }
 }
 
-/// Whether the envelope's signature scheme is Ed25519.
+/// Whether the envelope's signature scheme is Ed25519 or hybrid.
 pub fn check_scheme(envelope: &Envelope) -> Result<(), Rejection> {
     envelope::check_scheme(envelope.agent_signature_scheme)
 }
@@ -149,12 +164,17 @@ pub(crate) fn check_hashes_by(envelope: &Envelope, rules: Rules) -> Result<(), R
             Ok(())
         }
         Payload::Encrypted(text) => {
-            let encrypted = EncryptedPayload::parse_by(text, rules)
-                .map_err(|problem| malformed("payload_encrypted", problem.to_string()))?;
-            if encrypted.cipher_hash(&payload_aad(envelope)) != envelope.payload_cipher_hash {
-                return Err(Rejection::InvalidCipherHash);
+            // The two forms can have the same JSON, so only the hash distinguishes them.
+            let hash = EncryptedPayload::parse_by(text, rules)
+                .map(|payload| payload.cipher_hash(&payload_aad(envelope)));
+            if hash == Ok(envelope.payload_cipher_hash) {
+                return Ok(());
             }
-            Ok(())
+            match StateSetPayload::parse(text) {
+                Ok(payload) if payload.cipher_hash(envelope) == envelope.payload_cipher_hash => Ok(()),
+                Err(problem) if hash.is_err() => Err(malformed("payload_encrypted", problem.to_string())),
+                Ok(_) | Err(_) => Err(Rejection::InvalidCipherHash),
+            }
         }
         Payload::Removed if envelope.stream.tenant_id != public_tenant() => {
             Err(malformed(PAYLOAD_REMOVED, "only a chain event may omit its payload"))

@@ -1,8 +1,8 @@
 //! VES-ENC-1: the structure of an encrypted payload, and the hash that binds it to its event.
 //!
 //! A sequencer holds no decryption key, so this file checks the structure and computes `payload_cipher_hash`; it
-//! refuses to encrypt or decrypt, and it refuses members beyond the format, which the hash would not bind. Only version 1 is
-//! accepted: versions 2 and 3 name key encapsulations whose ciphertexts do not fit the 32 bytes of the format.
+//! refuses to encrypt or decrypt, and it refuses members beyond the format, which the hash would not bind. This form has
+//! only version 1; `stateset_payload` has the form of StateSet's clients, with versions 1 to 3.
 
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
@@ -34,7 +34,7 @@ pub enum EncryptedError {
     },
     /// `enc_version` is not 1.
     #[error(
-        "enc_version {found} is not supported; this sequencer accepts 1 (X25519, HKDF-SHA256, AES-256-GCM)"
+        "enc_version {found} is not supported; this form has only version 1 (X25519, HKDF-SHA256, AES-256-GCM)"
     )]
     Version {
         /// The version that was sent.
@@ -229,13 +229,16 @@ fn recipients(wire: &[WireRecipient]) -> Result<Vec<Recipient>, EncryptedError> 
         .collect()
 }
 
-fn decode(field: &'static str, text: &str) -> Result<Vec<u8>, EncryptedError> {
+pub(crate) fn decode(field: &'static str, text: &str) -> Result<Vec<u8>, EncryptedError> {
     BASE64URL
         .decode(text)
         .map_err(|e| EncryptedError::Bytes { field, problem: format!("not base64url: {e}") })
 }
 
-fn decode_exact<const N: usize>(field: &'static str, text: &str) -> Result<[u8; N], EncryptedError> {
+pub(crate) fn decode_exact<const N: usize>(
+    field: &'static str,
+    text: &str,
+) -> Result<[u8; N], EncryptedError> {
     let bytes = decode(field, text)?;
     <[u8; N]>::try_from(bytes.as_slice()).map_err(|_| EncryptedError::Bytes {
         field,

@@ -1,6 +1,6 @@
 //! The event envelope: the JSON that an agent signs and sends, parsed with one error per field and written back.
 //!
-//! A parsed envelope has the right structure: version 1, ids, lengths, a payload that fits its kind, a time. The
+//! A parsed envelope has the right structure: version, ids, lengths, a payload that fits its kind, a time. The
 //! payload and `created_at` keep the bytes that were sent, since hashes and signatures cover those. This file refuses
 //! to check hashes and signatures (`check.rs` does) and to give an event its number.
 
@@ -14,7 +14,9 @@ use crate::canonical::Rules;
 use crate::encrypted::EncryptedPayload;
 use crate::fields::{self, Field, malformed, shown};
 use crate::hash::{Hash, Signature};
+use crate::hybrid::HYBRID_SCHEME;
 use crate::rejection::Rejection;
+use crate::stateset_payload::StateSetPayload;
 use crate::wire::{ObjectWriter, into_text};
 
 /// Bytes that `entity_type` may have.
@@ -47,7 +49,7 @@ pub(crate) const PROVEN_MEMBERS: [&str; 19] = [
     "sequenced_at",
 ];
 
-/// The members of an envelope that no signature binds.
+/// The members of an envelope that no signature binds in version 1.
 pub(crate) const UNPROVEN_MEMBERS: [&str; 2] = ["command_id", "base_version"];
 
 /// The member that says that a payload was removed. No signature binds it.
@@ -56,7 +58,7 @@ pub(crate) const PAYLOAD_REMOVED: &str = "payload_removed";
 /// One signed event as the agent sent it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Envelope {
-    /// The version of the byte rules; 1.
+    /// The version of the byte rules: 1, or 2, which also signs `command_id` and `base_version`.
     pub ves_version: u32,
     /// Chosen by the client; names the event within its stream.
     pub event_id: EventId,
@@ -82,11 +84,11 @@ pub struct Envelope {
     pub payload_cipher_hash: Hash,
     /// Over the event signing hash.
     pub agent_signature: Signature,
-    /// Absent, 0 or 1: Ed25519.
+    /// Absent, 0 or 1: Ed25519. 3: hybrid, whose other half is an [`crate::MlDsaSignature`].
     pub agent_signature_scheme: Option<u32>,
-    /// The client's intent; not signed.
+    /// The client's intent; signed only in version 2.
     pub command_id: Option<CommandId>,
-    /// The entity version that the client saw; not signed.
+    /// The entity version that the client saw; signed only in version 2.
     pub base_version: Option<u64>,
 }
 
@@ -196,9 +198,23 @@ impl Envelope {
     }
 
     /// The members of an event's JSON that neither the agent's signature nor the sequencer's covers, whatever else stands in
-    /// the object: `command_id`, `base_version`, and names that are no part of an event.
+    /// the object: `command_id` and `base_version` in version 1, and names that are no part of an event.
     pub fn unproven_members(json: &str) -> Vec<String> {
-        fields::unknown_members(json, &PROVEN_MEMBERS).unwrap_or_default()
+        let mut names = fields::unknown_members(json, &PROVEN_MEMBERS).unwrap_or_default();
+        if serde_json::from_str::<RawEnvelope<'_>>(json).is_ok_and(|raw| raw.version() == Ok(2)) {
+            names.retain(|name| !UNPROVEN_MEMBERS.contains(&name.as_str()));
+        }
+        names
+    }
+
+    /// Whether the signature covers `command_id` and `base_version`.
+    pub fn signs_controls(&self) -> bool {
+        self.ves_version == 2
+    }
+
+    /// Whether the event is signed with ML-DSA-65 as well as Ed25519.
+    pub fn is_hybrid(&self) -> bool {
+        self.agent_signature_scheme == Some(HYBRID_SCHEME)
     }
 
     /// When the agent says that the event was made.
@@ -275,10 +291,10 @@ impl Envelope {
     }
 }
 
-/// Whether `scheme` stands for Ed25519: absent, 0 or 1.
+/// Whether `scheme` has an Ed25519 signature: absent, 0, 1 or hybrid.
 pub(crate) fn check_scheme(scheme: Option<u32>) -> Result<(), Rejection> {
     match scheme {
-        None | Some(0 | 1) => Ok(()),
+        None | Some(0 | 1 | HYBRID_SCHEME) => Ok(()),
         Some(scheme) => Err(Rejection::UnsupportedScheme { scheme }),
     }
 }
@@ -326,8 +342,9 @@ impl RawEnvelope<'_> {
     }
 
     fn version(&self) -> Result<u32, Rejection> {
-        match fields::integer::<u64>("ves_version", "the integer 1", self.ves_version)? {
+        match fields::integer::<u64>("ves_version", "the integer 1 or 2", self.ves_version)? {
             1 => Ok(1),
+            2 => Ok(2),
             found => Err(Rejection::UnsupportedVersion { found }),
         }
     }
@@ -351,6 +368,8 @@ impl RawEnvelope<'_> {
             (1, _, None) => Err(malformed("payload_encrypted", "must be present if payload_kind is 1")),
             (1, _, Some(encrypted)) => {
                 EncryptedPayload::parse_by(encrypted.get(), rules)
+                    .map(drop)
+                    .or_else(|_| StateSetPayload::parse(encrypted.get()).map(drop))
                     .map_err(|problem| malformed("payload_encrypted", problem.to_string()))?;
                 Ok(Payload::Encrypted(encrypted.get().into()))
             }

@@ -10,6 +10,8 @@
 //!    after the commitment that is before it in the chain
 //! 5. `{"end":{event_count, head_sequence, content_hash}}`, the hash being SHA-256 over all bytes before
 //!
+//! Version 2 is for hybrid signatures: a key may have `ml_dsa_65_public_key`, and its events have `agent_signature_bundle`.
+//!
 //! The writer refuses lines that would make the file unverifiable: a gap, a repeated number, a commitment out
 //! of place, an end before the last event.
 
@@ -23,11 +25,14 @@ use uuid::Uuid;
 use crate::commitment::Commitment;
 use crate::envelope::Envelope;
 use crate::hash::Hash;
+use crate::hybrid::{MlDsaPublicKey, MlDsaSignature};
 use crate::keys::AgentPublicKey;
 use crate::receipt::Receipt;
 
-/// The version of the file format.
+/// The version of a file without hybrid signatures.
 pub const EXPORT_VERSION: u32 = 1;
+
+pub(crate) const HYBRID_EXPORT_VERSION: u32 = 2;
 
 /// One of the sequencer's public keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +56,21 @@ pub struct AgentKeyRecord {
     pub agent_key_id: u32,
     /// 32 bytes; on the wire `0x` and hex.
     pub public_key: AgentPublicKey,
+}
+
+/// An `agent_key` line of either version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExportedKey {
+    /// The agent that has the key.
+    pub agent_id: AgentId,
+    /// The key's ID.
+    pub agent_key_id: u32,
+    /// The Ed25519 key.
+    pub public_key: AgentPublicKey,
+    /// The other half of a hybrid key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ml_dsa_65_public_key: Option<MlDsaPublicKey>,
 }
 
 /// The first line of a file.
@@ -102,6 +122,7 @@ pub(crate) struct WireEnd {
 /// Writes an export line by line. Errors of the sink are passed on; a misuse is `InvalidInput` and writes nothing.
 pub struct ExportWriter<W> {
     sink: W,
+    version: u32,
     content: Sha256,
     stream: StreamId,
     sequence_start: u64,
@@ -116,9 +137,19 @@ pub struct ExportWriter<W> {
 impl<W: Write> ExportWriter<W> {
     /// Starts a file: writes the header.
     pub fn new(sink: W, header: &ExportHeader) -> io::Result<Self> {
+        Self::start(sink, header, EXPORT_VERSION)
+    }
+
+    /// Starts a file of version 2, which can contain hybrid signatures.
+    pub fn new_hybrid(sink: W, header: &ExportHeader) -> io::Result<Self> {
+        Self::start(sink, header, HYBRID_EXPORT_VERSION)
+    }
+
+    fn start(sink: W, header: &ExportHeader, version: u32) -> io::Result<Self> {
         let event_count = header.event_count().ok_or_else(|| misuse("the header's range is invalid"))?;
         let mut writer = Self {
             sink,
+            version,
             content: Sha256::new(),
             stream: header.stream,
             sequence_start: header.sequence_start,
@@ -130,7 +161,7 @@ impl<W: Write> ExportWriter<W> {
         serde_json::to_writer(
             &mut writer.line,
             &WireHeader {
-                bowline_export: EXPORT_VERSION,
+                bowline_export: version,
                 tenant_id: header.stream.tenant_id,
                 store_id: header.stream.store_id,
                 sequence_start: header.sequence_start,
@@ -146,6 +177,15 @@ impl<W: Write> ExportWriter<W> {
 
     /// Writes an agent's key; must come before the first event that names it.
     pub fn agent_key(&mut self, key: &AgentKeyRecord) -> io::Result<()> {
+        let AgentKeyRecord { agent_id, agent_key_id, public_key } = *key;
+        self.exported_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key: None })
+    }
+
+    /// [`Self::agent_key`] for a key that may be hybrid.
+    pub fn exported_key(&mut self, key: &ExportedKey) -> io::Result<()> {
+        if key.ml_dsa_65_public_key.is_some() && self.version < HYBRID_EXPORT_VERSION {
+            return Err(misuse("a hybrid key requires an export of version 2"));
+        }
         self.line.extend_from_slice(b"{\"agent_key\":");
         serde_json::to_writer(&mut self.line, key)?;
         self.line.push(b'}');
@@ -154,6 +194,19 @@ impl<W: Write> ExportWriter<W> {
 
     /// Writes the next event with its receipt.
     pub fn event(&mut self, envelope: &Envelope, receipt: &Receipt) -> io::Result<()> {
+        self.event_with(envelope, receipt, None)
+    }
+
+    /// [`Self::event`] for an event that may be hybrid.
+    pub fn event_with(
+        &mut self,
+        envelope: &Envelope,
+        receipt: &Receipt,
+        ml_dsa: Option<&MlDsaSignature>,
+    ) -> io::Result<()> {
+        if envelope.is_hybrid() != ml_dsa.is_some() {
+            return Err(misuse("exactly the hybrid events have an ML-DSA signature"));
+        }
         if receipt.sequence_number != self.next || self.next > self.sequence_end {
             return Err(misuse("the event is not the next one of the range"));
         }
@@ -161,7 +214,13 @@ impl<W: Write> ExportWriter<W> {
             return Err(misuse("the event and receipt do not match"));
         }
         self.line.extend_from_slice(b"{\"event\":");
-        envelope.write_sequenced_json(&mut self.line, receipt.sequence_number, receipt.sequenced_at);
+        if let Some(signature) = ml_dsa {
+            let mut json = envelope.sequenced_json(receipt.sequence_number, receipt.sequenced_at);
+            signature.attach(&mut json, envelope);
+            self.line.extend_from_slice(json.as_bytes());
+        } else {
+            envelope.write_sequenced_json(&mut self.line, receipt.sequence_number, receipt.sequenced_at);
+        }
         self.line.extend_from_slice(b",\"receipt\":");
         serde_json::to_writer(&mut self.line, receipt)?;
         self.line.push(b'}');

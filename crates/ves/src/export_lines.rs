@@ -6,8 +6,9 @@ use std::io::{self, BufRead};
 
 use sha2::{Digest, Sha256};
 
+use crate::export_error::ExportError;
 use crate::format::NewerFormat;
-use crate::verify_export::{EXPORT_LINE_BYTES_MAX, ExportError};
+use crate::verify_export::EXPORT_LINE_BYTES_MAX;
 
 /// Reads whole lines and hashes them.
 pub(crate) struct Lines<R> {

@@ -1,4 +1,4 @@
-//! The byte rules of VES v1 (Verifiable Event Sync): which bytes are hashed and signed, and how a third party
+//! The byte rules of VES (Verifiable Event Sync): which bytes are hashed and signed, and how a third party
 //! verifies them offline.
 //!
 //! Everything here is a function of its arguments: canonical JSON, envelopes, preimages, Ed25519 signatures, Merkle
@@ -17,12 +17,14 @@ mod curve;
 mod encrypted;
 mod envelope;
 mod export;
+mod export_error;
 mod export_lines;
 mod export_report;
 mod fields;
 mod format;
 mod hash;
 mod history;
+mod hybrid;
 mod keys;
 mod literal;
 mod merkle;
@@ -38,6 +40,7 @@ mod sha_lanes;
 mod sha_ni;
 mod sign;
 mod signing;
+mod stateset_payload;
 mod tiled;
 mod trust;
 mod verify_export;
@@ -54,24 +57,28 @@ pub use check::{
 pub use commitment::{Commitment, CommitmentError};
 pub use encrypted::{EncryptedError, EncryptedPayload, Recipient};
 pub use envelope::{EVENT_TYPE_BYTES_MAX, Envelope, Malformed, Payload};
-pub use export::{AgentKeyRecord, EXPORT_VERSION, ExportHeader, ExportWriter, SequencerKeyRecord};
+pub use export::{
+    AgentKeyRecord, EXPORT_VERSION, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord,
+};
+pub use export_error::ExportError;
 pub use export_report::{AMBIGUOUS_PAYLOAD, ExportReport, UNPROVEN};
 pub use format::NewerFormat;
 pub use hash::{Hash, HexError, Signature};
 pub use history::check_stored_hashes;
+pub use hybrid::{HYBRID_SCHEME, MlDsaPublicKey, MlDsaSignature};
 pub use keys::{AgentPublicKey, KeyError, SecretKey};
 pub use merkle::{Tree, padded_leaf_count, root, tree_depth};
 pub use preimage::{
     PossessionClaim, PossessionPurpose, attestation_hash, attestation_node_hash, bound_possession_hash,
-    event_signing_hash, key_possession_hash, leaf_hash, node_hash, pad_leaf, payload_aad, payload_plain_hash,
-    receipt_hash, state_root, stream_hash,
+    event_signing_hash, key_directory_hash, key_possession_hash, leaf_hash, node_hash, pad_leaf, payload_aad,
+    payload_plain_hash, receipt_hash, state_root, stream_hash,
 };
 pub use prepared::{PreparedKey, Verification};
 pub use proof::{InclusionProof, PROOF_PATH_MAX, ProofError, Tile, verify_proofs};
 pub use receipt::{Placement, Receipt, ReceiptError, SequencerSigner};
 pub use rejection::{KeyObjection, Rejection};
 pub use sha256::sha256_all;
-pub use sign::{Draft, sign_envelope, sign_events, sign_objects};
+pub use sign::{Draft, sign_envelope, sign_envelope_v2, sign_events, sign_objects};
 pub use tiled::TiledTree;
 pub use trust::{AGENT_KEYS_MAX, TrustedKeys};
-pub use verify_export::{EXPORT_LINE_BYTES_MAX, ExportError, verify_export};
+pub use verify_export::{EXPORT_LINE_BYTES_MAX, verify_export};

@@ -89,6 +89,13 @@ impl<S: Sink> Preimage<S> {
         self.u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX)).bytes(bytes)
     }
 
+    fn optional(self, value: Option<impl AsRef<[u8]>>) -> Self {
+        match value {
+            Some(value) => self.bytes(&[1]).bytes(value.as_ref()),
+            None => self.bytes(&[0]),
+        }
+    }
+
     pub(crate) fn stream(self, stream: StreamId) -> Self {
         self.bytes(stream.tenant_id.as_bytes()).bytes(stream.store_id.as_bytes())
     }
@@ -116,12 +123,20 @@ fn plain_payload<S: Sink>(sink: S, canonical: &[u8], salt: Option<&[u8; 16]>) ->
     Preimage::begin(sink, "VES_PAYLOAD_PLAIN_V1").bytes(salt.map_or(&[], |salt| salt)).bytes(canonical)
 }
 
-/// The 32 bytes that an agent signs. `command_id` and `base_version` are not part of it.
+/// The 32 bytes that an agent signs. They cover `command_id` and `base_version` only in version 2.
 pub fn event_signing_hash(envelope: &Envelope) -> Hash {
-    signed_event(Sha256::new(), envelope).finish()
+    let inner = signed_event(Sha256::new(), envelope).finish();
+    if !envelope.signs_controls() {
+        return inner;
+    }
+    Preimage::new("VES_EVENTSIG_V2")
+        .hash(&inner)
+        .optional(envelope.command_id.as_ref().map(|id| id.as_bytes()))
+        .optional(envelope.base_version.map(u64::to_be_bytes))
+        .finish()
 }
 
-/// The [`event_signing_hash`] of each envelope.
+/// The [`event_signing_hash`] of each envelope, all of version 1.
 pub(crate) fn event_signing_hashes<'e>(envelopes: impl Iterator<Item = &'e Envelope>) -> Vec<Hash> {
     sha256_all(envelopes, |envelope, buffer| _ = signed_event(buffer, envelope))
 }
@@ -136,6 +151,12 @@ fn signed_event<S: Sink>(sink: S, envelope: &Envelope) -> Preimage<S> {
 /// The associated data of an encrypted payload: like the signing hash, without version, kind and cipher hash.
 pub fn payload_aad(envelope: &Envelope) -> Hash {
     identity(Preimage::new("VES_PAYLOAD_AAD_V1"), envelope).hash(&envelope.payload_plain_hash).finish()
+}
+
+/// The associated data as StateSet's clients compute it: [`payload_aad`] with the version after the domain.
+pub(crate) fn versioned_payload_aad(envelope: &Envelope) -> Hash {
+    let preimage = Preimage::new("VES_PAYLOAD_AAD_V1").u32(envelope.ves_version);
+    identity(preimage, envelope).hash(&envelope.payload_plain_hash).finish()
 }
 
 /// The parts that name an event, in the order that the signing hash and the associated data share.
@@ -335,6 +356,11 @@ pub fn bound_possession_hash(claim: &PossessionClaim<'_>, public_key: &AgentPubl
 /// The hash that proves possession of a key in VES v1, for whatever use: its owner signs it with that key.
 pub fn key_possession_hash(public_key: &[u8]) -> Hash {
     Preimage::new("VES_POP_V1").bytes(public_key).finish()
+}
+
+/// The hash that the sequencer signs for an agent's key directory, given as canonical JSON without its signature.
+pub fn key_directory_hash(canonical: &[u8]) -> Hash {
+    Preimage::new("VES_KEYDIR_V1").bytes(canonical).finish()
 }
 
 #[cfg(test)]

@@ -28,12 +28,12 @@ pub enum Rejection {
         /// The expected and the found value.
         problem: String,
     },
-    /// `ves_version` is not 1.
+    /// `ves_version` is unknown, or is 1 where the sequencer requires 2.
     UnsupportedVersion {
         /// The version that was sent.
         found: u64,
     },
-    /// `agent_signature_scheme` is not Ed25519.
+    /// `agent_signature_scheme` is neither Ed25519 nor hybrid.
     UnsupportedScheme {
         /// The scheme that was sent.
         scheme: u32,
@@ -88,6 +88,9 @@ pub enum Rejection {
     },
 }
 
+/// Marks a policy violation. Released programs match [`Rejection`] exhaustively, so it cannot have a variant of its own.
+const POLICY: &str = "policy";
+
 impl Rejection {
     /// Every label that `kind` can return: the bounded set for metrics.
     pub const KINDS: &'static [&'static str] = &[
@@ -106,11 +109,23 @@ impl Rejection {
         "duplicate_command_id",
         "version_conflict",
         "schema_validation",
+        "policy_violation",
     ];
+
+    /// The agent's policy does not allow the event.
+    pub fn policy_violation(problem: String) -> Self {
+        Self::MalformedEvent { field: POLICY, problem }
+    }
+
+    /// Whether a valid event was rejected by an agent's policy or by the requirement of signing version 2.
+    pub fn is_by_policy(&self) -> bool {
+        matches!(self, Self::MalformedEvent { field: POLICY, .. } | Self::UnsupportedVersion { found: 1 })
+    }
 
     /// The label without any detail, one of `KINDS`.
     pub fn kind(&self) -> &'static str {
         match self {
+            Self::MalformedEvent { field: POLICY, .. } => "policy_violation",
             Self::MalformedEvent { .. } => "malformed_event",
             Self::UnsupportedVersion { .. } => "unsupported_version",
             Self::UnsupportedScheme { .. } => "unsupported_signature_scheme",
@@ -146,10 +161,11 @@ impl Rejection {
         match self {
             Self::MalformedEvent { field: "", problem } => format!("the event is malformed: {problem}"),
             Self::MalformedEvent { field, problem } => format!("{field}: {problem}"),
-            Self::UnsupportedVersion { found } => format!("ves_version {found} is not supported; send 1"),
+            Self::UnsupportedVersion { found: 1 } => "this sequencer requires signing version 2, which also covers command_id and base_version".to_owned(),
+Self::UnsupportedVersion { found } => format!("ves_version {found} is not supported; send 1 or 2"),
             Self::UnsupportedScheme { scheme } => {
                 format!(
-                    "signature scheme {scheme} is not supported; this sequencer accepts Ed25519 (scheme 1)"
+                    "signature scheme {scheme} is not supported; this sequencer accepts Ed25519 (scheme 1) and Ed25519 with ML-DSA-65 (scheme 3)"
                 )
             }
             Self::InexactNumber { literal } => format!(
@@ -173,7 +189,7 @@ impl Rejection {
             }
             Self::AgentKeyInvalid(problem) => format!("the agent's key is not valid: {problem}"),
             Self::InvalidSignature => {
-                "signature verification failed: agent_signature is not that key's signature over this event"
+                "signature verification failed: agent_signature, or the ML-DSA half of a hybrid signature, is not that key's signature over this event"
                     .to_owned()
             }
             Self::DuplicateEventId => "the stream has another event with this event_id".to_owned(),
@@ -188,7 +204,7 @@ impl Rejection {
     /// The faulty field of the envelope, if it is one.
     pub fn field(&self) -> Option<&str> {
         match self {
-            Self::MalformedEvent { field: "", .. } => None,
+            Self::MalformedEvent { field: "" | POLICY, .. } => None,
             Self::MalformedEvent { field, .. } => Some(field),
             Self::UnsupportedVersion { .. } => Some("ves_version"),
             Self::UnsupportedScheme { .. } => Some("agent_signature_scheme"),

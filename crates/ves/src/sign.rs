@@ -42,15 +42,25 @@ pub struct Draft<P = Box<str>> {
     pub created_at: String,
     /// One JSON value: any text of it, or a [`CanonicalObject`].
     pub payload: P,
-    /// The intent; not signed.
+    /// The intent; signed only in version 2.
     pub command_id: Option<CommandId>,
-    /// The entity's version that the client saw; not signed.
+    /// The entity's version that the client saw; signed only in version 2.
     pub base_version: Option<u64>,
 }
 
 /// Hashes and signs a draft. An error is the rejection that a sequencer would give.
 pub fn sign_envelope(draft: Draft, key: &SecretKey) -> Result<Envelope, Rejection> {
+    sign_as(1, draft, key)
+}
+
+/// [`sign_envelope`] with signing version 2, which also covers `command_id` and `base_version`.
+pub fn sign_envelope_v2(draft: Draft, key: &SecretKey) -> Result<Envelope, Rejection> {
+    sign_as(2, draft, key)
+}
+
+fn sign_as(version: u32, draft: Draft, key: &SecretKey) -> Result<Envelope, Rejection> {
     let (VerifiedEvent { mut envelope, .. }, canonical) = blank(draft)?;
+    envelope.ves_version = version;
     envelope.payload_plain_hash = payload_plain_hash(&canonical, None);
     envelope.agent_signature = key.sign(event_signing_hash(&envelope).as_bytes());
     Ok(envelope)

@@ -8,10 +8,14 @@ use std::collections::HashMap;
 use bowline_types::AgentId;
 use uuid::Uuid;
 
-use crate::export::{AgentKeyRecord, SequencerKeyRecord};
-use crate::hash::Signature;
+use crate::check::check_signature;
+use crate::envelope::Envelope;
+use crate::export::{ExportedKey, SequencerKeyRecord};
+use crate::hash::{Hash, Signature};
+use crate::hybrid::{MlDsaPublicKey, MlDsaSignature};
 use crate::keys::AgentPublicKey;
 use crate::prepared::PreparedKey;
+use crate::rejection::Rejection;
 
 /// Agent keys that one export may bring; more is an error, because each is held in memory.
 pub const AGENT_KEYS_MAX: usize = 1 << 18;
@@ -59,10 +63,23 @@ impl SequencerKeys {
 /// One agent's key as an export uses it.
 pub(crate) struct AgentKey {
     key: AgentPublicKey,
+    ml_dsa: Option<MlDsaPublicKey>,
     table: Option<PreparedKey>,
     uses: u32,
     /// The line of the file that gave it; 0 for a pinned key that the file lacks.
     line: u64,
+}
+
+impl AgentKey {
+    /// Verifies every signature of an event, whose text is `json`.
+    pub(crate) fn check(&self, json: &str, envelope: &Envelope, hash: &Hash) -> Result<(), Rejection> {
+        check_signature(envelope, hash, self)?;
+        match (&self.ml_dsa, MlDsaSignature::of_event(json, envelope)?) {
+            (None, None) => Ok(()),
+            (Some(key), Some(signature)) if key.verify(hash, &signature) => Ok(()),
+            _ => Err(Rejection::InvalidSignature),
+        }
+    }
 }
 
 impl crate::check::VerifyKey for AgentKey {
@@ -91,7 +108,7 @@ impl<'p> AgentKeys<'p> {
     }
 
     /// Accepts a key of the file, or returns the reason against it.
-    pub(crate) fn accept(&mut self, record: &AgentKeyRecord, line: u64) -> Result<(), String> {
+    pub(crate) fn accept(&mut self, record: &ExportedKey, line: u64) -> Result<(), String> {
         let id = (record.agent_id, record.agent_key_id);
         let named = format!("key {} of agent {}", id.1, id.0);
         let key = record.public_key;
@@ -99,13 +116,13 @@ impl<'p> AgentKeys<'p> {
             return Err(format!("{named} is not the pinned key"));
         }
         match self.known.get(&id) {
-            Some(known) if known.key == key => Ok(()),
+            Some(known) if known.key == key && known.ml_dsa == record.ml_dsa_65_public_key => Ok(()),
             Some(_) => Err(format!("{named} is given twice with different keys")),
             None if self.known.len() >= AGENT_KEYS_MAX => {
                 Err(format!("more than {AGENT_KEYS_MAX} agent keys"))
             }
             None => {
-                self.add(id, key, line);
+                self.add(id, key, record.ml_dsa_65_public_key.clone(), line);
                 Ok(())
             }
         }
@@ -117,7 +134,7 @@ impl<'p> AgentKeys<'p> {
         if let Some(pin) = self.pinned.agent_keys.get(&id)
             && !self.known.contains_key(&id)
         {
-            self.add(id, *pin, 0);
+            self.add(id, *pin, None, 0);
         }
         let tables_left = self.tables < TABLES_MAX;
         let Some(known) = self.known.get_mut(&id) else {
@@ -137,12 +154,12 @@ impl<'p> AgentKeys<'p> {
         unused.map(|(id, key)| (*id, key.line)).min_by_key(|(_, line)| *line)
     }
 
-    fn add(&mut self, id: (AgentId, u32), key: AgentPublicKey, line: u64) {
+    fn add(&mut self, id: (AgentId, u32), key: AgentPublicKey, ml_dsa: Option<MlDsaPublicKey>, line: u64) {
         if self.pinned.agent_keys.contains_key(&id) {
             self.from_pins += 1;
         } else {
             self.from_file += 1;
         }
-        self.known.insert(id, AgentKey { key, table: None, uses: 0, line });
+        self.known.insert(id, AgentKey { key, ml_dsa, table: None, uses: 0, line });
     }
 }

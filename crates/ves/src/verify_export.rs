@@ -8,23 +8,24 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{self, BufRead};
+use std::io::BufRead;
 
-use bowline_types::{BatchId, StreamId};
+use bowline_types::StreamId;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::Digest;
 
 use crate::chain::{Chain, ReadPosition, bad};
-use crate::check::check_signature;
 use crate::commitment::{Commitment, MEMBERS};
 use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, Payload, UNPROVEN_MEMBERS};
-use crate::export::{AgentKeyRecord, EXPORT_VERSION, ExportHeader, WireEnd, WireHeader};
+use crate::export::{EXPORT_VERSION, ExportHeader, ExportedKey, HYBRID_EXPORT_VERSION, WireEnd, WireHeader};
+use crate::export_error::ExportError;
 use crate::export_lines::{Line, Lines};
 use crate::export_report::{AMBIGUOUS_PAYLOAD, ExportReport};
 use crate::fields::{shown, unknown_members};
 use crate::hash::Hash;
 use crate::history::check_stored_hashes;
+use crate::hybrid::BUNDLE_MEMBER;
 use crate::preimage::{event_signing_hash, leaf_hash};
 use crate::receipt::{LastAttestation, Receipt};
 use crate::rejection::{KeyObjection, Rejection};
@@ -32,96 +33,6 @@ use crate::trust::{AgentKeys, SequencerKeys, TrustedKeys};
 
 /// Bytes that one line of an export may have; a longer one is an error.
 pub const EXPORT_LINE_BYTES_MAX: usize = 64 << 20;
-
-/// The fault of an export. Lines count from 1.
-#[derive(Debug, thiserror::Error)]
-pub enum ExportError {
-    /// The reader failed.
-    #[error("reading the export failed at line {line}")]
-    Io {
-        /// The line that was being read.
-        line: u64,
-        /// The reader's error.
-        #[source]
-        source: io::Error,
-    },
-    /// The first line is not the header of a version that this verifier knows.
-    #[error("line 1 is not an export header: {problem}")]
-    BadHeader {
-        /// The expected and the found value.
-        problem: String,
-    },
-    /// The file requires a newer verifier.
-    #[error("line {line}: {newer}")]
-    NewerFormat {
-        /// The line.
-        line: u64,
-        /// The format and its version.
-        newer: crate::NewerFormat,
-    },
-    /// A line is of no kind that is allowed there.
-    #[error("line {line}: {problem}")]
-    BadLine {
-        /// The line.
-        line: u64,
-        /// The expected and the found value.
-        problem: String,
-    },
-    /// A key of the file is unusable or contradicts a pinned one.
-    #[error("line {line}: {problem}")]
-    BadKey {
-        /// The line.
-        line: u64,
-        /// The key and the fault.
-        problem: String,
-    },
-    /// An event is missing, repeated, or differs from the signed one.
-    #[error("event {sequence_number} (line {line}): {problem}")]
-    BadEvent {
-        /// The event's number, or the missing number.
-        sequence_number: u64,
-        /// The line.
-        line: u64,
-        /// The fault.
-        problem: String,
-    },
-    /// A commitment is inconsistent, out of place, or not over the events of the file, and no later one of the
-    /// file corrects it.
-    #[error("commitment over {sequence_start} to {sequence_end} (line {line}): {problem}")]
-    BadCommitment {
-        /// The commitment's id.
-        batch_id: BatchId,
-        /// First number that it claims to cover.
-        sequence_start: u64,
-        /// Last number that it claims to cover.
-        sequence_end: u64,
-        /// The line.
-        line: u64,
-        /// The fault.
-        problem: String,
-    },
-    /// The file ends before its end line; everything up to the last event was right.
-    #[error(
-        "the file is truncated after line {line}: {}",
-        due(*last_sequence, *sequence_end)
-    )]
-    Truncated {
-        /// The last whole line.
-        line: u64,
-        /// The last event that was read; `sequence_start - 1` if there was none.
-        last_sequence: u64,
-        /// The last event that the header announces.
-        sequence_end: u64,
-    },
-    /// Every part is right, but the bytes are not the written ones.
-    #[error("the content hash is {computed}, but the end line has {expected}")]
-    ContentHash {
-        /// The hash over the bytes that were read.
-        computed: Hash,
-        /// The hash in the end line.
-        expected: Hash,
-    },
-}
 
 /// Verifies a whole export. `progress` is called after every event with its sequence number.
 pub fn verify_export<R: BufRead>(
@@ -188,6 +99,7 @@ struct WireSequenced {
 /// The state between two lines.
 struct Verifier<'p> {
     header: ExportHeader,
+    version: u32,
     sequencer_keys: SequencerKeys,
     pinned: &'p TrustedKeys,
     agents: AgentKeys<'p>,
@@ -204,7 +116,7 @@ impl<'p> Verifier<'p> {
     fn open<R: BufRead>(lines: &mut Lines<R>, pinned: &'p TrustedKeys) -> Result<Self, ExportError> {
         let bad = |problem: String| ExportError::BadHeader { problem };
         let line = lines.next()?.ok_or_else(|| bad("the file has no complete line".to_owned()))?;
-        let header = parse_header(line.text).map_err(bad)?;
+        let (version, header) = parse_header(line.text).map_err(bad)?;
         let sequencer_keys = SequencerKeys::accept(&header.sequencer_keys, pinned)
             .map_err(|problem| ExportError::BadKey { line: line.number, problem })?;
         Ok(Self {
@@ -213,6 +125,7 @@ impl<'p> Verifier<'p> {
             agents: AgentKeys::new(pinned),
             next: header.sequence_start,
             header,
+            version,
             leaves: Vec::new(),
             chain: Chain::default(),
             unproven: BTreeMap::from([("header.exported_at", 1), ("end.head_sequence", 1)]),
@@ -251,8 +164,17 @@ impl<'p> Verifier<'p> {
     }
 
     fn agent_key(&mut self, line: u64, key: &RawValue) -> Result<(), ExportError> {
-        let record: AgentKeyRecord = serde_json::from_str(key.get())
+        let record: ExportedKey = serde_json::from_str(key.get())
             .map_err(|e| ExportError::BadLine { line, problem: in_line(e) })?;
+        if record.ml_dsa_65_public_key.is_some() {
+            if self.version < HYBRID_EXPORT_VERSION {
+                return Err(ExportError::BadKey {
+                    line,
+                    problem: "a hybrid key requires format version 2".to_owned(),
+                });
+            }
+            *self.unproven.entry("agent_key.ml_dsa_65_public_key").or_default() += 1;
+        }
         self.agents.accept(&record, line).map_err(|problem| ExportError::BadKey { line, problem })
     }
 
@@ -287,7 +209,7 @@ impl<'p> Verifier<'p> {
     /// Everything about one event; returns its leaf.
     fn check_event(&mut self, event: &str, receipt: &str, sequenced: &WireSequenced) -> Result<Hash, String> {
         let envelope = Envelope::parse_stored(event).map_err(in_line)?;
-        self.check_members(event, envelope.payload == Payload::Removed)?;
+        self.check_members(event, &envelope)?;
         if envelope.stream != self.header.stream {
             return Err(format!("it belongs to stream {}", envelope.stream));
         }
@@ -299,7 +221,7 @@ impl<'p> Verifier<'p> {
         self.agents
             .get(envelope.source_agent_id, envelope.agent_key_id)
             .map_err(|problem| Rejection::AgentKeyInvalid(KeyObjection::Invalid(problem)))
-            .and_then(|key| check_signature(&envelope, &signing_hash, key))
+            .and_then(|key| key.check(event, &envelope, &signing_hash))
             .map_err(|e| e.to_string())?;
         if receipt.stream != envelope.stream
             || receipt.event_id != envelope.event_id
@@ -321,9 +243,14 @@ impl<'p> Verifier<'p> {
     }
 
     /// Refuses members that an event does not have, and counts those that nothing proves.
-    fn check_members(&mut self, event: &str, is_removed: bool) -> Result<(), String> {
+    fn check_members(&mut self, event: &str, envelope: &Envelope) -> Result<(), String> {
         for name in unknown_members(event, &PROVEN_MEMBERS).map_err(|e| e.to_string())? {
-            if is_removed && name == PAYLOAD_REMOVED {
+            if (envelope.is_hybrid() && name == BUNDLE_MEMBER)
+                || (envelope.signs_controls() && UNPROVEN_MEMBERS.contains(&name.as_str()))
+            {
+                continue;
+            }
+            if envelope.payload == Payload::Removed && name == PAYLOAD_REMOVED {
                 *self.unproven.entry("event.payload_removed").or_default() += 1;
                 continue;
             }
@@ -436,23 +363,15 @@ fn in_line(error: impl fmt::Display) -> String {
     error.to_string().replace(" at line 1 column ", " at column ")
 }
 
-/// The missing part of a file that breaks off.
-fn due(last_sequence: u64, sequence_end: u64) -> String {
-    match last_sequence == sequence_end {
-        true => "all events are present, but the end line is missing".to_owned(),
-        false => format!("{last_sequence} was the last event, expected {sequence_end}"),
-    }
-}
-
-fn parse_header(text: &str) -> Result<ExportHeader, String> {
+fn parse_header(text: &str) -> Result<(u32, ExportHeader), String> {
     /// The version alone, so that a later format is reported as such, whatever else it changes.
     #[derive(Deserialize)]
     struct Version {
         bowline_export: u32,
     }
     let Version { bowline_export } = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    if bowline_export != EXPORT_VERSION {
-        return Err(format!("format version {bowline_export}; this verifier supports {EXPORT_VERSION}"));
+    if !(EXPORT_VERSION..=HYBRID_EXPORT_VERSION).contains(&bowline_export) {
+        return Err(format!("format version {bowline_export}; this verifier supports 1 and 2"));
     }
     let wire: WireHeader = serde_json::from_str(text).map_err(|e| e.to_string())?;
     let header = ExportHeader {
@@ -468,5 +387,5 @@ fn parse_header(text: &str) -> Result<ExportHeader, String> {
             wire.event_count, wire.sequence_start, wire.sequence_end
         ));
     }
-    Ok(header)
+    Ok((bowline_export, header))
 }

@@ -149,9 +149,9 @@ class _Verifier:
     def __init__(
         self, header: Any, sequencer_keys: Collection[bytes], agent_keys: Mapping[tuple[str, int], bytes]
     ) -> None:
-        check_format("export", header["bowline_export"], 1)
-        if header["bowline_export"] != 1 or set(header) != _HEADER_MEMBERS:
-            raise VerificationError("not the header of an export of version 1")
+        check_format("export", header["bowline_export"], 2)
+        if header["bowline_export"] not in (1, 2) or set(header) != _HEADER_MEMBERS:
+            raise VerificationError("not the header of an export of version 1 or 2")
         self.stream = Stream(header["tenant_id"], header["store_id"])
         self.start, self.end = header["sequence_start"], header["sequence_end"]
         if self.start < 1 or self.end - self.start + 1 != header["event_count"] or header["event_count"] < 0:
@@ -199,6 +199,8 @@ class _Verifier:
         if found != due or due > self.end:
             raise ExportError(f"stands where {due} is due", line, found)
         unknown = (set(event) - _EVENT_MEMBERS) | (set(receipt) - _RECEIPT_MEMBERS)
+        if event.get("agent_signature_scheme") == 3:
+            unknown.discard("agent_signature_bundle")
         if unknown:
             raise ExportError(f"it has a member `{min(unknown)}`, which no signature covers", line, due)
         if Stream(event["tenant_id"], event["store_id"]) != self.stream:
@@ -212,7 +214,8 @@ class _Verifier:
         verify_receipt(receipt, event, self.sequencers)
         if (receipt["sequenceNumber"], receipt["sequencedAt"]) != (found, event["sequenced_at"]):
             raise ExportError("event and receipt differ in number or time", line, due)
-        unproven = ("command_id", "base_version", "payload_removed")
+        controls = () if event["ves_version"] == 2 else ("command_id", "base_version")
+        unproven = (*controls, "payload_removed", "agent_signature_bundle")
         self.unproven.update(f"event.{member}" for member in unproven if member in event)
         self.leaves.append(leaf_hash(event, due))
         self.next += 1

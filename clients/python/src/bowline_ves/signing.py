@@ -17,6 +17,7 @@ from uuid import UUID, uuid4
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
+from ._stateset_payload import is_stateset_payload
 from .canonical import Json, canonical
 
 #: An event as the API has it: a JSON object.
@@ -63,10 +64,10 @@ def check_format(name: str, found: object, supported: int) -> None:
 
 def check_event_format(event: Mapping[str, Any]) -> None:
     """Checks the version markers of an event or a commitment."""
-    check_format("VES", event.get("ves_version"), 1)
+    check_format("VES", event.get("ves_version"), 1 if "merkle_root" in event else 2)
     encrypted = event.get("payload_encrypted")
     if isinstance(encrypted, Mapping):
-        check_format("encrypted payload", encrypted.get("enc_version"), 1)
+        check_format("encrypted payload", encrypted.get("enc_version"), 3)
 
 
 def check_receipt_format(receipt: Mapping[str, Any]) -> None:
@@ -125,14 +126,17 @@ class Agent:
         created_at: str | None = None,
         command_id: str | None = None,
         base_version: int | None = None,
+        signing_version: int = 1,
     ) -> Event:
         """A signed event, ready to be appended.
 
         Keep the event until its receipt is there: the same event may be sent any number of times, a new one with the
-        same content is another event. `command_id` and `base_version` are not signed.
+        same content is another event. `command_id` and `base_version` are signed only with `signing_version=2`.
         """
+        if signing_version not in (1, 2):
+            raise ValueError("signing_version must be 1 or 2")
         event: Event = {
-            "ves_version": 1,
+            "ves_version": signing_version,
             "event_id": str(UUID(event_id)) if event_id else str(uuid4()),
             "tenant_id": stream.tenant_id,
             "store_id": stream.store_id,
@@ -150,11 +154,11 @@ class Agent:
         for name, limit in LABEL_BYTES_MAX.items():
             if not 1 <= len(event[name].encode()) <= limit or "\0" in event[name]:
                 raise ValueError(f"{name}: 1 to {limit} bytes without NUL")
-        event["agent_signature"] = "0x" + self.sign_bytes(signing_hash(event)).hex()
         if command_id is not None:
             event["command_id"] = str(UUID(command_id))
         if base_version is not None:
             event["base_version"] = base_version
+        event["agent_signature"] = "0x" + self.sign_bytes(signing_hash(event)).hex()
         return event
 
     def _key(self) -> Ed25519PrivateKey:
@@ -163,7 +167,7 @@ class Agent:
 
 def signing_hash(event: Mapping[str, Any]) -> bytes:
     """The 32 bytes that the agent signs."""
-    return sha256(
+    inner = sha256(
         "VES_EVENTSIG_V1",
         u32(event["ves_version"]),
         *_identity(event),
@@ -171,15 +175,25 @@ def signing_hash(event: Mapping[str, Any]) -> bytes:
         unhex(event["payload_plain_hash"], 32),
         unhex(event.get("payload_cipher_hash") or ZERO.hex(), 32),
     )
+    if event["ves_version"] != 2:
+        return inner
+    command, base = event.get("command_id"), event.get("base_version")
+    return sha256(
+        "VES_EVENTSIG_V2",
+        inner,
+        b"\0" if command is None else b"\1" + uuid_bytes(command),
+        b"\0" if base is None else b"\1" + u64(base),
+    )
 
 
 def verify_event(event: Mapping[str, Any], public_key: bytes) -> bytes:
     """Checks payload, hashes and signature of an event; returns its signing hash.
 
     An event of the API has to be read with `bowline_ves.parse`, so that no number and no name is lost on the way.
+    Of a hybrid signature, only the Ed25519 half is checked.
     """
     check_event_format(event)
-    if event["ves_version"] != 1 or (event.get("agent_signature_scheme") or 0) not in (0, 1):
+    if event["ves_version"] not in (1, 2) or (event.get("agent_signature_scheme") or 0) not in (0, 1, 3):
         raise VerificationError("the event is of another version, or signed with another scheme than Ed25519")
     _verify_payload(event)
     signed = signing_hash(event)
@@ -252,7 +266,7 @@ def _identity(event: Mapping[str, Any]) -> list[bytes]:
 def _verify_payload(event: Mapping[str, Any]) -> None:
     cipher_hash = unhex(event.get("payload_cipher_hash") or ZERO.hex(), 32)
     if event["payload_kind"] == 1:
-        if _cipher_hash(event) != cipher_hash:
+        if _stateset_cipher_hash(event) != cipher_hash and _cipher_hash(event) != cipher_hash:
             raise VerificationError("payload_cipher_hash is not the hash of the encrypted payload")
         return
     if event["payload_kind"] != 0 or cipher_hash != ZERO or event.get("payload_encrypted") is not None:
@@ -266,8 +280,25 @@ def _verify_payload(event: Mapping[str, Any]) -> None:
         raise VerificationError("payload_plain_hash is not the hash of the payload")
 
 
-def _cipher_hash(event: Mapping[str, Any]) -> bytes:
+def _stateset_cipher_hash(event: Mapping[str, Any]) -> bytes | None:
     encrypted = event["payload_encrypted"]
+    if not is_stateset_payload(encrypted):
+        return None
+    plain_hash = unhex(event["payload_plain_hash"], 32)
+    return sha256(
+        "VES_PAYLOAD_CIPHER_V1",
+        _b64(encrypted["nonce_b64u"], 12),
+        sha256("VES_PAYLOAD_AAD_V1", u32(event["ves_version"]), *_identity(event), plain_hash),
+        _b64(encrypted["ciphertext_b64u"]),
+        _b64(encrypted["tag_b64u"], 16),
+        sha256("VES_RECIPIENTS_V1", canonical(encrypted["recipients"])),
+    )
+
+
+def _cipher_hash(event: Mapping[str, Any]) -> bytes | None:
+    encrypted = event["payload_encrypted"]
+    if encrypted.get("enc_version") != 1 or any("enc_b64u" not in one for one in encrypted["recipients"]):
+        return None
     associated = sha256("VES_PAYLOAD_AAD_V1", *_identity(event), unhex(event["payload_plain_hash"], 32))
     recipients = [
         part

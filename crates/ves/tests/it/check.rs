@@ -149,6 +149,7 @@ fn reasons_are_the_words_that_clients_match_on() {
         (Rejection::DuplicateCommandId, "duplicate_command_id"),
         (Rejection::VersionConflict { expected: 1, actual: 2 }, "version_conflict: expected 1, actual 2"),
         (schema_validation(Some("delta")), "schema_validation: delta"),
+        (Rejection::policy_violation("x".to_owned()), "policy_violation"),
     ];
     assert_eq!(cases.len(), Rejection::KINDS.len());
     for ((rejection, reason), kind) in cases.iter().zip(Rejection::KINDS) {

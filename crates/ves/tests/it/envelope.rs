@@ -151,11 +151,11 @@ fn every_refusal_names_its_field() {
 
 #[test]
 fn version_and_scheme_come_before_what_other_versions_and_schemes_change() {
-    let version = json!({"ves_version": 2, "event_id": "abc", "payload_kind": "odd"}).to_string();
+    let version = json!({"ves_version": 3, "event_id": "abc", "payload_kind": "odd"}).to_string();
     let refused = Envelope::parse(&version).unwrap_err();
     assert_eq!(
         (refused.rejection, refused.event_id.as_deref()),
-        (Rejection::UnsupportedVersion { found: 2 }, Some("abc"))
+        (Rejection::UnsupportedVersion { found: 3 }, Some("abc"))
     );
     let mut scheme = without("agent_signature");
     scheme["agent_signature_scheme"] = json!(2);

@@ -126,6 +126,11 @@ pub(crate) fn envelope(bytes: &[u8]) {
             return;
         }
     };
+    if let Ok(Some(signature)) = bowline_ves::MlDsaSignature::of_event(text, &parsed) {
+        let mut json = parsed.to_json();
+        signature.attach(&mut json, &parsed);
+        assert_eq!(bowline_ves::MlDsaSignature::of_event(&json, &parsed), Ok(Some(signature)));
+    }
     let printed = parsed.to_json();
     assert!(!printed.contains(['\n', '\r']), "{printed}");
     let again = Envelope::parse(&printed).unwrap();

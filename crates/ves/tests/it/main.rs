@@ -20,4 +20,5 @@ mod removed;
 mod samples;
 mod seeds;
 mod shared_vectors;
+mod stateset;
 mod vectors;
