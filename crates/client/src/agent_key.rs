@@ -6,7 +6,8 @@ use std::time::UNIX_EPOCH;
 
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::{
-    AgentPublicKey, PossessionClaim, PossessionPurpose, SecretKey, Signature, bound_possession_hash,
+    AgentPublicKey, ExportedKey, PossessionClaim, PossessionPurpose, SecretKey, Signature,
+    bound_possession_hash,
 };
 use serde_json::json;
 
@@ -42,6 +43,21 @@ impl Call {
             "tenantId": tenant_id, "agentId": agent_id, "keyId": key_id, "publicKey": public_key,
             "proofOfPossession": proof.signature, "proofTime": proof.time,
         });
+        Self::post(&["api", "v1", "agents", "keys"], &body)
+    }
+
+    /// Registers a key from an export, which may be hybrid, without a proof of possession.
+    ///
+    /// # Errors
+    /// [`ApiError::Unwritable`], which these values can't cause.
+    pub fn register_exported_key(tenant_id: TenantId, key: &ExportedKey) -> Result<Self, ApiError> {
+        let mut body = json!({
+            "tenantId": tenant_id, "agentId": key.agent_id, "keyId": key.agent_key_id, "publicKey": key.public_key,
+        });
+        if let Some(ml_dsa) = &key.ml_dsa_65_public_key {
+            body["keyAlgorithm"] = json!(5);
+            body["publicKeyBundle"] = json!({ "mlDsa65PublicKey": ml_dsa });
+        }
         Self::post(&["api", "v1", "agents", "keys"], &body)
     }
 }

@@ -19,6 +19,28 @@ pub struct EventPage {
     pub next: Option<u64>,
     /// The stream's latest sequence number.
     pub head_sequence: u64,
+    /// The `from` of the next request, including after the last page.
+    pub next_sequence: u64,
+    /// The number of events on the page.
+    pub count: u64,
+    /// Whether more events match.
+    pub has_more: bool,
+}
+
+/// A page of a stream for StateSet's sync library and CLI.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SyncPage {
+    /// Objects with `sequenced_at`, `receipt_hash` and `envelope`, which is a sequenced event that also has `source_agent`.
+    #[schema(value_type = Vec<Object>)]
+    pub events: Vec<Value>,
+    /// The first sequence number of the next page; null on the last page.
+    pub next: Option<u64>,
+    /// The stream's latest sequence number.
+    pub head_sequence: u64,
+    /// The number of events on the page.
+    pub count: u64,
+    /// Whether more events follow.
+    pub has_more: bool,
 }
 
 /// A page of an entity's events, oldest first.
@@ -34,6 +56,12 @@ pub struct EntityHistory {
     pub count: u64,
     /// The first sequence number of the next page; null on the last page.
     pub next: Option<u64>,
+    /// The number of events in the whole history.
+    pub total: u64,
+    /// The `base_version` for the entity's next event; equal to `total`.
+    pub current_version: u64,
+    /// Whether more events follow.
+    pub has_more: bool,
 }
 
 /// The head of a stream.

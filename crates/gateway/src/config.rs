@@ -37,6 +37,9 @@ pub struct Config {
     pub trust_proxy_allowlist: Networks,
     /// Whether registering an agent key requires a signature by that key (proof of possession).
     pub require_proof_of_possession: bool,
+    /// Whether ingest, event pages and entity history respond as StateSet's clients expect, where the two APIs conflict. Requests
+    /// whose `User-Agent` starts with `bowline` are not affected.
+    pub stateset_responses: bool,
     /// Rate limits of tenants and API keys.
     pub rate_limits: RateLimitConfig,
     /// Whether to log each request with its ID, route, status and duration.
@@ -60,6 +63,7 @@ impl Default for Config {
             trust_proxy_headers: false,
             trust_proxy_allowlist: Networks::default(),
             require_proof_of_possession: false,
+            stateset_responses: false,
             rate_limits: RateLimitConfig::default(),
             log_requests: false,
             heartbeat_secs: 15,

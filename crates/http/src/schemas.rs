@@ -94,7 +94,7 @@ pub struct Endpoint {
 /// An event as signed by its agent. Other fields are accepted, but are neither stored nor signed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Envelope {
-    /// The encoding version: 1.
+    /// The signing version: 1, or 2, which also signs `command_id` and `base_version`.
     pub ves_version: u32,
     /// The event's id, chosen by its author.
     pub event_id: Uuid,
@@ -129,13 +129,17 @@ pub struct Envelope {
     pub payload_cipher_hash: String,
     /// The agent's signature, `0x` and 128 hex digits.
     pub agent_signature: String,
-    /// 0, 1 or absent: Ed25519.
+    /// 0, 1 or absent: Ed25519. 3: Ed25519 and ML-DSA-65.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agent_signature_scheme: Option<u32>,
-    /// The command that caused the event; not signed.
+    /// For scheme 3: `ed25519_signature`, which equals `agent_signature`, and `ml_dsa_65_signature`, in hex.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub agent_signature_bundle: Option<Value>,
+    /// The command that caused the event; signed only in version 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_id: Option<Uuid>,
-    /// The version of the entity that the author saw; not signed.
+    /// The version of the entity that the author saw; signed only in version 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_version: Option<u64>,
 }
@@ -143,7 +147,7 @@ pub struct Envelope {
 /// A sequenced event: the envelope with its sequence number and time.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SequencedEvent {
-    /// The encoding version: 1.
+    /// The signing version: 1, or 2, which also signs `command_id` and `base_version`.
     pub ves_version: u32,
     /// The event's id, chosen by its author.
     pub event_id: Uuid,
@@ -181,9 +185,13 @@ pub struct SequencedEvent {
     pub payload_cipher_hash: String,
     /// The agent's signature, `0x` and 128 hex digits.
     pub agent_signature: String,
-    /// 0, 1 or absent: Ed25519.
+    /// 0, 1 or absent: Ed25519. 3: Ed25519 and ML-DSA-65.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agent_signature_scheme: Option<u32>,
+    /// For scheme 3: `ed25519_signature`, which equals `agent_signature`, and `ml_dsa_65_signature`, in hex.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub agent_signature_bundle: Option<Value>,
     /// The command that caused the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_id: Option<Uuid>,

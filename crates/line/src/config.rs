@@ -27,6 +27,9 @@ pub struct Config {
     pub bulky_share_percent: u32,
     /// The newest attestation version in new receipts: 3, or 2 for verifiers that support only version 2. Version 2 costs one more signature per event.
     pub attestation_version: u32,
+    /// Whether clients' new events must use signing version 2, which also signs `command_id` and `base_version`. Replays of stored
+    /// events still get their receipts.
+    pub require_signed_execution_controls: bool,
     /// Limits of dead letters.
     pub dead_letters: DeadLetterConfig,
 }
@@ -42,6 +45,7 @@ impl Default for Config {
             agent_keys_cached_max: 4_096,
             bulky_share_percent: 5,
             attestation_version: 3,
+            require_signed_execution_controls: false,
             dead_letters: DeadLetterConfig::default(),
         }
     }

@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bowline_store::key_bundles::MlDsaSignatures;
 use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
 use bowline_types::StreamId;
 use bowline_ves::{Envelope, Rejected, VerifiedEvent};
@@ -17,7 +18,7 @@ use crate::appender::{AppendError, Appender};
 use crate::letter_box::LetterBox;
 use crate::letters::{self, letter_reason};
 use crate::metrics::count_rejection;
-use crate::verifier::{Examined, Verifier};
+use crate::verifier::{Examined, Origin, Verifier};
 
 /// A further condition on verified events, such as the schema of their payloads.
 #[async_trait]
@@ -66,10 +67,27 @@ impl Intake {
     /// # Errors
     /// See [`AppendError`]: no envelope has a known outcome then, and no letter was kept.
     pub async fn take(&self, envelopes: Vec<Envelope>) -> Result<Taken, AppendError> {
-        let (taken, refused) = self.judge(envelopes).await?;
+        self.take_from(envelopes, &Origin::Node).await
+    }
+
+    /// [`Self::take`] for events that a client signed: they may be hybrid, and policies apply to them.
+    ///
+    /// # Errors
+    /// See [`AppendError`].
+    pub async fn take_from_client(
+        &self,
+        envelopes: Vec<Envelope>,
+        signatures: MlDsaSignatures,
+    ) -> Result<Taken, AppendError> {
+        self.take_from(envelopes, &Origin::Client(Arc::new(signatures))).await
+    }
+
+    async fn take_from(&self, envelopes: Vec<Envelope>, origin: &Origin) -> Result<Taken, AppendError> {
+        let (taken, refused) = self.judge(envelopes, origin).await?;
         for (index, envelope) in refused {
             if let Some(AppendOutcome::Rejected(rejection)) = taken.outcomes.get(index) {
-                letters::keep(&self.letter_box, envelope, rejection);
+                let ml_dsa = origin.ml_dsa_signature(&envelope).cloned();
+                letters::keep(&self.letter_box, envelope, ml_dsa, rejection);
             }
         }
         Ok(taken)
@@ -79,8 +97,12 @@ impl Intake {
     ///
     /// # Errors
     /// See [`AppendError`].
-    pub(crate) async fn take_again(&self, envelopes: Vec<Envelope>) -> Result<Taken, AppendError> {
-        self.judge(envelopes).await.map(|(taken, _)| taken)
+    pub(crate) async fn take_again(
+        &self,
+        envelopes: Vec<Envelope>,
+        signatures: MlDsaSignatures,
+    ) -> Result<Taken, AppendError> {
+        self.judge(envelopes, &Origin::Client(Arc::new(signatures))).await.map(|(taken, _)| taken)
     }
 
     /// Rejects those verified events whose payloads break a rule.
@@ -110,8 +132,12 @@ impl Intake {
     }
 
     /// The outcomes, and the rejected envelopes that may be kept as letters, with their indexes.
-    async fn judge(&self, envelopes: Vec<Envelope>) -> Result<(Taken, Vec<(usize, Envelope)>), AppendError> {
-        let (judged, keys_epoch) = self.verifier.examine(envelopes).await?;
+    async fn judge(
+        &self,
+        envelopes: Vec<Envelope>,
+        origin: &Origin,
+    ) -> Result<(Taken, Vec<(usize, Envelope)>), AppendError> {
+        let (judged, keys_epoch) = self.verifier.examine(envelopes, origin).await?;
         let judged = self.check_payloads(judged).await?;
         let mut outcomes: Vec<Option<AppendOutcome>> = Vec::with_capacity(judged.len());
         let (mut verified, mut places) = (Vec::with_capacity(judged.len()), Vec::with_capacity(judged.len()));
@@ -137,6 +163,7 @@ impl Intake {
             places.iter().zip(&verified).filter_map(contestable).collect();
         let mut heads = HashMap::new();
         if !verified.is_empty() {
+            self.verifier.store_signatures(&verified, origin).await?;
             let report = self.appender.append(VerifiedBatch { events: verified, keys_epoch }).await?;
             heads = report.heads;
             for (place, outcome) in places.into_iter().zip(report.outcomes) {

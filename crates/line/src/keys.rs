@@ -11,9 +11,14 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bowline_runtime::evict_if_full;
-use bowline_store::{AgentKeyRecord, AgentKeyStatus, ChangeKind, LineStore, StoreError};
+use bowline_store::policies::{self, AgentPolicy};
+use bowline_store::{
+    AgentKeyName, AgentKeyRecord, AgentKeyStatus, ChangeKind, LineStore, StoreError, key_bundles,
+};
 use bowline_types::{AgentId, TenantId, Timestamp};
-use bowline_ves::{AgentPublicKey, KeyObjection, PreparedKey, Signature, Verification, VerifyKey};
+use bowline_ves::{
+    AgentPublicKey, KeyObjection, MlDsaPublicKey, PreparedKey, Signature, Verification, VerifyKey,
+};
 use metrics::{counter, gauge};
 
 use crate::metrics::{CACHE_ENTRIES, CACHE_ENTRIES_MAX, CACHE_HITS, CACHE_MISSES};
@@ -38,6 +43,10 @@ pub(crate) type KeyName = (TenantId, AgentId, u32);
 pub(crate) struct RingKey {
     record: AgentKeyRecord,
     public_key: AgentPublicKey,
+    /// The other half of a hybrid key.
+    pub(crate) ml_dsa: Option<MlDsaPublicKey>,
+    /// The policy of the key's agent.
+    pub(crate) policy: Option<AgentPolicy>,
     prepared: OnceLock<PreparedKey>,
     wide: OnceLock<PreparedKey>,
     uses: AtomicU32,
@@ -119,6 +128,10 @@ impl RingKey {
 }
 
 impl VerifyKey for RingKey {
+    fn is_hybrid(&self) -> bool {
+        self.ml_dsa.is_some()
+    }
+
     fn verify(&self, message: &[u8], signature: &Signature) -> bool {
         match self.table() {
             Some(table) => table.verify(message, signature),
@@ -148,7 +161,7 @@ impl Drop for RingKey {
 /// The cache of agent keys; cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRing {
-    store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn LineStore>,
     keys: Arc<Mutex<std::collections::HashMap<KeyName, Arc<RingKey>>>>,
     places: Arc<Places>,
     ttl: Duration,
@@ -168,12 +181,21 @@ impl KeyRing {
             return Ok(Some(key));
         }
         counter!(CACHE_MISSES, "cache" => "agent_keys").increment(1);
+        Box::pin(self.load(name)).await
+    }
+
+    async fn load(&self, name: KeyName) -> Result<Option<Arc<RingKey>>, StoreError> {
         let epoch = self.epoch();
         let Some(record) = self.store.agent_key(name.0, name.1, name.2).await? else { return Ok(None) };
         let public_key = AgentPublicKey::from_bytes(&record.public_key).map_err(|e| {
             StoreError::Internal(format!("the stored key {} of agent {}: {e}", name.2, name.1))
         })?;
+        let (engine, (tenant_id, agent_id, key_id)) = (self.store.engine(), name);
+        let ml_dsa = key_bundles::ml_dsa_key(&engine, AgentKeyName { tenant_id, agent_id, key_id }).await?;
+        let policy = policies::get(&engine, tenant_id, agent_id).await?;
         let key = Arc::new(RingKey {
+            ml_dsa,
+            policy,
             record,
             public_key,
             prepared: OnceLock::new(),
@@ -239,6 +261,8 @@ mod tests {
             uses: AtomicU32::new(0),
             loaded_at: Instant::now(),
             epoch: 0,
+            ml_dsa: None,
+            policy: None,
             places: Arc::clone(places),
         }
     }

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bowline_store::LetterReason;
+use bowline_store::{LetterReason, NewDeadLetter};
 use bowline_types::TenantId;
-use bowline_ves::Envelope;
+use bowline_ves::{Envelope, MlDsaSignature};
 use metrics::{counter, gauge};
 use tokio::sync::Notify;
 
@@ -18,14 +18,25 @@ use crate::metrics::{DLQ_DROPPED, LETTERS_WAITING};
 #[derive(Debug)]
 pub(crate) struct Refused {
     pub(crate) envelope: Envelope,
+    pub(crate) ml_dsa: Option<MlDsaSignature>,
     pub(crate) reason: LetterReason,
     pub(crate) problem: String,
 }
 
 impl Refused {
+    pub(crate) fn into_letter(self) -> NewDeadLetter {
+        let mut letter = NewDeadLetter::of(&self.envelope, self.reason, &self.problem);
+        if let Some(signature) = &self.ml_dsa {
+            signature.attach(&mut letter.payload, &self.envelope);
+        }
+        letter
+    }
+
     fn bytes(&self) -> usize {
         // The fixed fields take about 1 KiB.
-        self.envelope.payload.text().len() + 1024
+        self.envelope.payload.text().len()
+            + 1024
+            + self.ml_dsa.as_ref().map_or(0, |half| half.as_bytes().len())
     }
 }
 
@@ -138,7 +149,7 @@ mod tests {
             base_version: None,
         };
         let envelope = sign_envelope(draft, &SecretKey::from_seed([7; 32])).unwrap();
-        Refused { envelope, reason: LetterReason::SchemaValidation, problem: String::new() }
+        Refused { envelope, ml_dsa: None, reason: LetterReason::SchemaValidation, problem: String::new() }
     }
 
     fn counts(letter_box: &LetterBox, tenants: [TenantId; 2]) -> [usize; 2] {

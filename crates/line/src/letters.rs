@@ -13,7 +13,7 @@ use bowline_store::{
     LetterAges, LetterLimits, LetterReason, LetterStatus, LettersKept, LineStore, NewDeadLetter, StoreError,
 };
 use bowline_types::Timestamp;
-use bowline_ves::{Envelope, KeyObjection, Rejection};
+use bowline_ves::{Envelope, KeyObjection, MlDsaSignature, Rejection};
 use metrics::{counter, gauge};
 
 use crate::config::DeadLetterConfig;
@@ -60,9 +60,14 @@ pub(crate) fn letter_reason(rejection: &Rejection) -> Option<LetterReason> {
 }
 
 /// Drops a rejected event into the box, if it is one to keep.
-pub(crate) fn keep(letter_box: &LetterBox, envelope: Envelope, rejection: &Rejection) {
+pub(crate) fn keep(
+    letter_box: &LetterBox,
+    envelope: Envelope,
+    ml_dsa: Option<MlDsaSignature>,
+    rejection: &Rejection,
+) {
     if let Some(reason) = letter_reason(rejection) {
-        letter_box.put(Refused { envelope, reason, problem: rejection.message() });
+        letter_box.put(Refused { envelope, ml_dsa, reason, problem: rejection.message() });
     }
 }
 
@@ -117,12 +122,7 @@ impl LetterOffice {
     async fn write(&self, unwritten: Vec<NewDeadLetter>) -> Vec<NewDeadLetter> {
         let mut letters = unwritten;
         if letters.is_empty() {
-            letters = self
-                .letter_box
-                .take()
-                .into_iter()
-                .map(|r| NewDeadLetter::of(&r.envelope, r.reason, &r.problem))
-                .collect();
+            letters = self.letter_box.take().into_iter().map(Refused::into_letter).collect();
         }
         while !letters.is_empty() {
             let rest = letters.split_off(letters.len().min(WRITTEN_AT_ONCE_MAX));

@@ -8,17 +8,19 @@
 use std::sync::Arc;
 
 use bowline_runtime::Clock;
+use bowline_store::key_bundles::MlDsaSignatures;
 use bowline_store::{
     AppendOutcome, DeadLetter, LetterFilter, LetterOrder, LetterReason, LineStore, RetryEnd, StoreError,
 };
 use bowline_types::LetterId;
-use bowline_ves::{Envelope, Rejection};
+use bowline_ves::Rejection;
 use metrics::counter;
 
 use crate::appender::AppendError;
 use crate::intake::Intake;
 use crate::letters::{letter_reason, measure};
 use crate::metrics::{DLQ_REMOVED, DLQ_RETRIES};
+use crate::submission::parse_submitted;
 
 /// Letters that one call retries at most.
 pub const RETRIES_AT_ONCE_MAX: usize = 100;
@@ -137,8 +139,9 @@ impl Letters {
     async fn take(&self, letters: Vec<DeadLetter>) -> Result<Vec<Retried>, AppendError> {
         let mut retried: Vec<Option<RetryOutcome>> = Vec::with_capacity(letters.len());
         let (mut envelopes, mut places) = (Vec::new(), Vec::new());
+        let mut signatures = MlDsaSignatures::new();
         for (index, letter) in letters.iter().enumerate() {
-            match Envelope::parse(&letter.letter.payload) {
+            match parse_submitted(&letter.letter.payload, &mut signatures) {
                 Ok(envelope) => {
                     places.push(index);
                     envelopes.push(envelope);
@@ -148,7 +151,7 @@ impl Letters {
             }
         }
         if !envelopes.is_empty() {
-            let taken = self.intake.take_again(envelopes).await?;
+            let taken = self.intake.take_again(envelopes, signatures).await?;
             for (place, outcome) in places.into_iter().zip(taken.outcomes) {
                 if let Some(slot) = retried.get_mut(place) {
                     *slot = Some(match outcome {

@@ -107,8 +107,7 @@ impl Service {
         };
         let (letter_box, letter_office) =
             letters::build(&config.dead_letters, Arc::clone(&store), Arc::clone(&clock));
-        let grace = Duration::from_secs(config.agent_key_grace_secs);
-        let verifier = Verifier::new(keys, Arc::clone(&clock), grace);
+        let verifier = Verifier::new(keys, Arc::clone(&clock), config);
         let intake = Intake::new(verifier.clone(), payloads, appender.clone(), letter_box);
         let handle = Handle {
             verifier,

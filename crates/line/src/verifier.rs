@@ -11,14 +11,20 @@ use std::time::Duration;
 
 use bowline_runtime::{Clock, RecentTenants};
 use bowline_store::StoreError;
+use bowline_store::key_bundles::{self, MlDsaSignatures, SignatureRecord};
 use bowline_types::Timestamp;
-use bowline_ves::{Envelope, KeyObjection, Rejected, Rejection, VerifiedEvent, verify_all};
+use bowline_ves::{
+    Envelope, KeyObjection, MlDsaSignature, Rejected, Rejection, VerifiedEvent, event_signing_hash,
+    verify_all,
+};
 use metrics::counter;
 use rayon::prelude::*;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::config::Config;
 use crate::keys::{KeyName, KeyRing, RingKey};
 use crate::metrics::{EVENTS_VERIFIED, count_rejection};
+use crate::policy;
 use crate::turnstile::Turnstile;
 
 /// Largest batch that the calling thread verifies: about 150 µs.
@@ -50,12 +56,31 @@ pub struct Verdicts {
 /// The same, with a rejected envelope given back.
 pub(crate) type Examined = Result<VerifiedEvent, Box<Rejected>>;
 
+/// Who signed a batch.
+#[derive(Debug, Clone)]
+pub(crate) enum Origin {
+    /// The node itself, to which no policy applies.
+    Node,
+    /// A client, with the ML-DSA signatures of its hybrid events.
+    Client(Arc<MlDsaSignatures>),
+}
+
+impl Origin {
+    pub(crate) fn ml_dsa_signature(&self, envelope: &Envelope) -> Option<&MlDsaSignature> {
+        match self {
+            Self::Client(signatures) if envelope.is_hybrid() => signatures.get(&event_signing_hash(envelope)),
+            Self::Client(_) | Self::Node => None,
+        }
+    }
+}
+
 /// Verifies envelopes against the registered keys; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Verifier {
     keys: KeyRing,
     clock: Arc<dyn Clock>,
     grace: Duration,
+    requires_version_2: bool,
     turns: Turnstile,
     recent: Arc<Mutex<RecentTenants>>,
 }
@@ -65,13 +90,37 @@ struct Keys {
     found: HashMap<KeyName, Option<Arc<RingKey>>>,
     now: Timestamp,
     grace: Duration,
+    origin: Origin,
+    requires_version_2: bool,
+}
+
+impl Keys {
+    /// The checks that follow a valid Ed25519 signature.
+    fn admit(&self, VerifiedEvent { envelope, signing_hash, .. }: &VerifiedEvent) -> Result<(), Rejection> {
+        let Some(Some(key)) = self.found.get(&key_name(envelope)) else {
+            return Err(Rejection::InvalidSignature);
+        };
+        if let Some(ml_dsa) = &key.ml_dsa
+            && !self.origin.ml_dsa_signature(envelope).is_some_and(|half| ml_dsa.verify(signing_hash, half))
+        {
+            return Err(Rejection::InvalidSignature);
+        }
+        match self.origin {
+            Origin::Node => Ok(()),
+            Origin::Client(_) if self.requires_version_2 && !envelope.signs_controls() => {
+                Err(Rejection::UnsupportedVersion { found: 1 })
+            }
+            Origin::Client(_) => key.policy.as_ref().map_or(Ok(()), |rules| policy::check(rules, envelope)),
+        }
+    }
 }
 
 impl Verifier {
-    /// `grace` is the time after a key's last moment in which events that were made before it may arrive.
-    pub(crate) fn new(keys: KeyRing, clock: Arc<dyn Clock>, grace: Duration) -> Self {
+    pub(crate) fn new(keys: KeyRing, clock: Arc<dyn Clock>, config: &Config) -> Self {
+        let grace = Duration::from_secs(config.agent_key_grace_secs);
+        let requires_version_2 = config.require_signed_execution_controls;
         let turns = Turnstile::new(TURNS_PER_CORE * rayon::current_num_threads());
-        Self { keys, clock, grace, turns, recent: Arc::default() }
+        Self { keys, clock, grace, requires_version_2, turns, recent: Arc::default() }
     }
 
     /// The time after a key's last moment in which events that were made before it may arrive.
@@ -84,7 +133,7 @@ impl Verifier {
     /// # Errors
     /// A key look-up failed; no envelope is judged then.
     pub async fn verify(&self, envelopes: Vec<Envelope>) -> Result<Verdicts, StoreError> {
-        let (examined, keys_epoch) = self.examine(envelopes).await?;
+        let (examined, keys_epoch) = self.examine(envelopes, &Origin::Node).await?;
         let judged = examined.into_iter().map(|one| one.map_err(|rejected| rejected.rejection)).collect();
         Ok(Verdicts { judged, keys_epoch })
     }
@@ -93,13 +142,17 @@ impl Verifier {
     ///
     /// # Errors
     /// A key look-up failed; no envelope is judged then.
-    pub(crate) async fn examine(&self, envelopes: Vec<Envelope>) -> Result<(Vec<Examined>, u64), StoreError> {
+    pub(crate) async fn examine(
+        &self,
+        envelopes: Vec<Envelope>,
+        origin: &Origin,
+    ) -> Result<(Vec<Examined>, u64), StoreError> {
         if let Some(first) = envelopes.first() {
             self.recent().note(first.stream.tenant_id);
         }
         let keys_epoch = self.keys.epoch();
-        let keys = self.resolve(&envelopes).await?;
-        let judged = if envelopes.len() <= INLINE_EVENTS_MAX {
+        let keys = self.resolve(&envelopes, origin).await?;
+        let mut judged = if envelopes.len() <= INLINE_EVENTS_MAX {
             judge(envelopes, &keys)
         } else if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             // The answer of another thread would come at any moment; here the runtime decides the order.
@@ -107,6 +160,7 @@ impl Verifier {
         } else {
             self.judge_in_turns(envelopes, Arc::new(keys)).await?
         };
+        self.readmit_replays(&mut judged).await?;
         let verified = judged.iter().filter(|j| j.is_ok()).count();
         counter!(EVENTS_VERIFIED).increment(verified as u64);
         judged
@@ -114,6 +168,47 @@ impl Verifier {
             .filter_map(|j| j.as_ref().err())
             .for_each(|rejected| count_rejection(&rejected.rejection));
         Ok((judged, keys_epoch))
+    }
+
+    /// Stores the ML-DSA signatures of verified events. This precedes the append, so no stored event lacks its signature.
+    pub(crate) async fn store_signatures(
+        &self,
+        events: &[VerifiedEvent],
+        origin: &Origin,
+    ) -> Result<(), StoreError> {
+        let record = |event: &VerifiedEvent| {
+            let signature = origin.ml_dsa_signature(&event.envelope)?.clone();
+            Some(SignatureRecord {
+                stream: event.envelope.stream,
+                signing_hash: event.signing_hash,
+                signature,
+            })
+        };
+        let records: Vec<_> = events.iter().filter_map(record).collect();
+        if records.is_empty() {
+            return Ok(());
+        }
+        key_bundles::insert_signatures(&self.keys.store.engine(), records).await
+    }
+
+    /// A stored event keeps its receipt even if a later policy would reject it.
+    async fn readmit_replays(&self, judged: &mut [Examined]) -> Result<(), StoreError> {
+        for outcome in judged {
+            if let Err(rejected) = outcome
+                && rejected.rejection.is_by_policy()
+                && let envelope = &rejected.envelope
+                && let Some(stored) = self.keys.store.event(envelope.stream, envelope.event_id).await?
+                && stored.signing_hash == event_signing_hash(envelope)
+                && let Ok(created_at) = envelope.created_at_timestamp()
+            {
+                *outcome = Ok(VerifiedEvent {
+                    envelope: envelope.clone(),
+                    signing_hash: stored.signing_hash,
+                    created_at,
+                });
+            }
+        }
+        Ok(())
     }
 
     async fn judge_in_turns(
@@ -155,7 +250,7 @@ impl Verifier {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn resolve(&self, envelopes: &[Envelope]) -> Result<Keys, StoreError> {
+    async fn resolve(&self, envelopes: &[Envelope], origin: &Origin) -> Result<Keys, StoreError> {
         let mut found = HashMap::new();
         for envelope in envelopes {
             if let Entry::Vacant(entry) = found.entry(key_name(envelope)) {
@@ -163,7 +258,13 @@ impl Verifier {
                 entry.insert(key);
             }
         }
-        Ok(Keys { found, now: self.clock.now(), grace: self.grace })
+        Ok(Keys {
+            found,
+            now: self.clock.now(),
+            grace: self.grace,
+            origin: origin.clone(),
+            requires_version_2: self.requires_version_2,
+        })
     }
 }
 
@@ -193,5 +294,9 @@ fn judge(envelopes: Vec<Envelope>, keys: &Keys) -> Vec<Examined> {
             }
         }
     };
-    verify_all(envelopes, key)
+    let admit = |event: VerifiedEvent| match keys.admit(&event) {
+        Ok(()) => Ok(event),
+        Err(rejection) => Err(Box::new(Rejected { envelope: event.envelope, rejection })),
+    };
+    verify_all(envelopes, key).into_iter().map(|verified| verified.and_then(admit)).collect()
 }

@@ -107,7 +107,15 @@ pub use sqlite::execution::{DiskLatency, Execution};
 pub use sqlite::{SqliteConfig, SqliteStore};
 pub use tail::{GrownStreams, Listening, Tail};
 
+pub mod agent_cursors;
+pub mod entities;
+pub mod key_bundles;
+pub mod policies;
 pub mod tables;
+
+/// The maximum number of agent policies, of agent cursors and of encryption keys per tenant. Concurrent requests on PostgreSQL
+/// can exceed it by their number.
+pub const AGENT_RECORDS_MAX: i64 = 100_000;
 
 /// Height of the lowest tree level that is stored with a commitment: a proof reads the 2^10 leaves around
 /// its event and this level upwards, never the whole tree.

@@ -91,6 +91,9 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         69 "0069_event_id_levels",
         71 "0071_corrections_in_order",
         74 "0074_stream_statistics",
+        79 "0079_key_bundles_min_75",
+        80 "0080_agent_policies_min_75",
+        81 "0081_agent_cursors_min_75",
     ],
 };
 
@@ -99,6 +102,9 @@ pub(crate) const CORRECTIONS_SINCE: i64 = 8;
 
 /// From this version on an embedded store keeps older leaves in tiles.
 pub(crate) const TILES_SINCE: i64 = 68;
+
+/// From this version on events may have hybrid signatures.
+pub(crate) const HYBRID_SINCE: i64 = 79;
 
 /// The migrations that a binary knows: the line's and its subsystems', in the order of their numbers. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -64,8 +64,9 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
             public_key: signer_key(line, &event.envelope).await?,
             cause,
         });
-        // No signature covers these.
-        (event.envelope.command_id, event.envelope.base_version) = (None, None);
+        if !event.envelope.signs_controls() {
+            (event.envelope.command_id, event.envelope.base_version) = (None, None);
+        }
         let event = RawValue::from_string(event_json(&event, true)).map_err(internal)?;
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
     }

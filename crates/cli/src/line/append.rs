@@ -80,6 +80,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "TIMES", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     repeat: u64,
+    /// 1, or 2 to sign command_id and base_version as well
+    #[arg(long, value_name = "VERSION", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=2))]
+    signing_version: u32,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
@@ -110,6 +114,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let reader = Reader {
         stream,
         agent,
+        signing_version: options.signing_version,
         defaults,
         name,
         ignored: std::cell::RefCell::default(),

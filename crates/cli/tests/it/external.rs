@@ -3,6 +3,9 @@
 //! The per-subsystem lists have their own `external` modules.
 
 on_both! {
+    stateset {
+        the_embedded_client_pushes_and_pulls,
+    }
     inbound {
         authentic_messages_are_appended_once,
     }
@@ -158,6 +161,7 @@ tests! { Sqlite:
     outage {
         a_node_outlives_its_database,
         a_node_takes_up_renewed_certificates_of_its_database,
+        a_database_url_verifies_certificates_as_libpq_does,
         clients_that_insist_get_through_every_outage,
         a_node_tells_that_its_database_takes_no_writes,
     }

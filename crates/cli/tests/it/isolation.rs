@@ -101,7 +101,7 @@ fn wrong(author: &Author) -> Vec<Bad> {
     let last = if signature.ends_with('0') { "1" } else { "0" };
     let flipped = format!("{}{last}", &signature[..signature.len() - 1]);
     vec![
-        one("unsupported_version", "ves_version", changed(author, json!({"ves_version": 2}))),
+        one("unsupported_version", "ves_version", changed(author, json!({"ves_version": 3}))),
         one(
             "unsupported_signature_scheme",
             "agent_signature_scheme",
@@ -110,7 +110,7 @@ fn wrong(author: &Author) -> Vec<Bad> {
         one(
             "unsupported_signature_scheme",
             "agent_signature_scheme",
-            changed(author, json!({"agent_signature_scheme": 3, "agent_signature": null})),
+            changed(author, json!({"agent_signature_scheme": 4, "agent_signature": null})),
         ),
         one(
             "invalid_payload_hash",

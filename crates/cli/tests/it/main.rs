@@ -45,6 +45,7 @@ mod casper_prune;
 mod casper_real_node;
 mod casper_runbook;
 mod casper_socket;
+mod casper_upstream;
 mod census;
 mod certificates;
 mod chain;
@@ -133,6 +134,8 @@ mod server;
 mod shop;
 mod site;
 mod stalled_work;
+mod stateset;
+mod stateset_hybrid;
 mod stopping;
 mod stories;
 mod strace;
@@ -184,6 +187,16 @@ mod of_cluster;
 mod of_compatibility;
 
 on_both! {
+    stateset {
+        version_2_events_are_exported_and_proven,
+        pages_follow_the_selected_dialect,
+        agent_cursors_only_move_forward,
+        policies_apply_to_new_events,
+    }
+    stateset_hybrid {
+        both_halves_are_required_stored_and_verified,
+        the_key_directory_is_signed_and_complete,
+    }
     apply {
         a_file_is_validated_first_and_applied_once,
     }
@@ -323,6 +336,7 @@ on_both! {
     triggers_delivery {
         an_event_is_delivered_and_told_of,
         a_requests_trace_reaches_its_webhook,
+        deliveries_with_one_key_wait_for_a_retry_across_triggers,
         without_certificates_jobs_wait_and_the_log_says_why,
         an_endpoints_breaker_is_listed_and_closed,
     }

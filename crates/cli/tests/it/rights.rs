@@ -192,6 +192,10 @@ impl Tenant {
             ) => {
                 json!({ "tenantId": tenant_id })
             }
+            ("PUT", "/api/v1/agents/{agent_id}/policy") => json!({"tenantId": tenant_id, "enabled": false}),
+            ("PUT", "/api/v1/ves/cursors/{agent_id}") => {
+                json!({"tenantId": tenant_id, "storeId": store_id, "sequenceNumber": 1})
+            }
             ("POST", "/api/v1/schemas") => {
                 json!({"tenantId": tenant_id, "eventType": "order.sent", "schemaJson": {"type": "object"}})
             }

@@ -195,7 +195,7 @@ fn parse_mark(text: &str) -> Result<(Timestamp, AgentId, u32), ApiError> {
 pub(super) struct TenantQuery {
     /// The tenant.
     #[param(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub(super) tenant_id: TenantId,
 }
 
 /// Retrieve an agent key.
@@ -282,7 +282,7 @@ pub(super) async fn rotate_key(
         tenant_id: key.tenant_id,
         agent_id: key.agent_id,
         key_id: key.key_id,
-        key_algorithm: super::agents::ED25519,
+        key_algorithm: super::key_registration::ED25519,
         message: format!("key {} is registered; {} older keys are being retired", key.key_id, retired.len()),
         key: shown(&api, &key),
         retired: retired.iter().map(|key| shown(&api, key)).collect(),

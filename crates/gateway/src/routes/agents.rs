@@ -1,152 +1,25 @@
-//! Keys: the agents' signing keys, API keys, and the sequencer's own public keys.
+//! Keys: API keys, and the sequencer's own public keys.
 //!
 //! Private keys never pass through here; an API key is stored only as its hash.
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, ApiKeySecret, JsonBody, PathParams, Principal, RawBody, parse_json_beside};
-use bowline_store::{
-    AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, Permission, RegisterKey, SequencerKeyRecord,
-};
+use bowline_http::{ApiError, ApiKeySecret, JsonBody, PathParams, Principal};
+use bowline_store::{ApiKeyRecord, Permission, SequencerKeyRecord};
 use bowline_types::{AgentId, Code, StoreId, TenantId, Timestamp};
-use bowline_ves::{Hash, PossessionPurpose};
-use metrics::counter;
+use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use super::agent_keys::{conflict, revoked_bytes};
 use super::api_keys::{drop_revoked_ancestor, prefix};
-use super::possession::NewKey;
-use crate::metrics::AGENT_KEYS;
 use crate::state::Api;
-
-/// `key_algorithm` of Ed25519; absent and 0 mean the same.
-pub(super) const ED25519: i64 = 1;
 
 /// API keys that stand behind one, each made with the one before: every request counts for the limits of all of them.
 const KEY_MAKERS_MAX: usize = 8;
 
 /// Stores that one API key is for; a list of keys has all of them.
 const KEY_STORES_MAX: usize = 100;
-
-/// Members that clients of the sequencer API send for keys of other algorithms; they are not looked at.
-const BUNDLES: [&str; 2] = ["publicKeyBundle", "proofOfPossessionBundle"];
-
-/// A key to register.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct RegisterRequest {
-    /// The agent's tenant.
-    #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
-    /// The agent.
-    #[schema(value_type = String, format = "uuid")]
-    agent_id: AgentId,
-    /// The key's ID, unique per agent and permanently bound to one key.
-    key_id: u32,
-    /// Ed25519 public key, 32 bytes in hex.
-    public_key: String,
-    /// The start of the validity period, RFC 3339.
-    #[schema(value_type = Option<String>, format = "date-time")]
-    valid_from: Option<Timestamp>,
-    /// The end of the validity period, RFC 3339.
-    #[schema(value_type = Option<String>, format = "date-time")]
-    valid_to: Option<Timestamp>,
-    /// 1 or absent: this sequencer accepts Ed25519 only.
-    key_algorithm: Option<i64>,
-    /// The key's signature, 64 bytes in hex; the server may require it. With `proofTime` it covers SHA-256(`BOWLINE_POP_V2` ‖ purpose
-    /// ‖ tenant ‖ agent ‖ key id ‖ `proofTime` ‖ public key) and is valid only for this registration. Otherwise it covers
-    /// SHA-256(`VES_POP_V1` ‖ public key), which is not sufficient when a proof is required.
-    proof_of_possession: Option<String>,
-    /// The proof's timestamp, RFC 3339; valid for 5 minutes.
-    proof_time: Option<String>,
-}
-
-/// A key that was registered.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct RegisteredKey {
-    /// `true`.
-    success: bool,
-    /// The agent's tenant.
-    #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
-    /// The agent.
-    #[schema(value_type = String, format = "uuid")]
-    agent_id: AgentId,
-    /// The key's ID, unique per agent.
-    key_id: u32,
-    /// 1: Ed25519.
-    key_algorithm: i64,
-    /// A human-readable message.
-    message: &'static str,
-}
-
-/// Register an agent's signing key. Registering the same key again changes nothing; another key under the same id is
-/// a conflict.
-#[utoipa::path(post, path = "/api/v1/agents/keys", operation_id = "register_agent_key", tag = "keys", request_body = RegisterRequest, responses(
-    (status = 200, description = "The key is registered", body = RegisteredKey),
-    (status = 400, description = "`INVALID_PUBLIC_KEY` or `INVALID_SIGNATURE`"),
-    (status = 409, description = "`ALREADY_EXISTS`: another key has the id, or the key was revoked")))]
-pub(super) async fn register_key(
-    State(api): State<Api>,
-    principal: Principal,
-    RawBody(body): RawBody,
-) -> Result<Json<RegisteredKey>, ApiError> {
-    let request: RegisterRequest = parse_json_beside(&body, &BUNDLES)?;
-    principal.require_whole_tenant(Permission::Admin, request.tenant_id)?;
-    let key = record(&api, &request).map_err(ApiError::for_agents)?;
-    let RegisterRequest { tenant_id, agent_id, key_id, .. } = request;
-    let registered =
-        api.line.store.register_agent_key(key).await.map_err(|error| ApiError::from(error).for_agents())?;
-    let is_new = matches!(registered, RegisterKey::Created);
-    let message = match registered {
-        RegisterKey::Created => "key registered",
-        RegisterKey::Unchanged => "the same key is already registered",
-        RegisterKey::Conflict => return Err(conflict(agent_id, key_id)),
-        RegisterKey::Revoked => return Err(revoked_bytes(agent_id, key_id)),
-    };
-    counter!(AGENT_KEYS).increment(1);
-    if is_new {
-        api.record(&principal, tenant_id, "agent_key.registered", format!("{agent_id}/{key_id}")).await;
-    }
-    Ok(Json(RegisteredKey { success: true, tenant_id, agent_id, key_id, key_algorithm: ED25519, message }))
-}
-
-fn record(api: &Api, request: &RegisterRequest) -> Result<AgentKeyRecord, ApiError> {
-    if !matches!(request.key_algorithm, None | Some(0 | ED25519)) {
-        let message = "keyAlgorithm: only Ed25519 (1) is supported";
-        return Err(ApiError::new(Code::InvalidFieldValue, message));
-    }
-    if let (Some(from), Some(to)) = (request.valid_from, request.valid_to)
-        && to < from
-    {
-        return Err(ApiError::new(Code::InvalidFieldValue, "validTo is before validFrom"));
-    }
-    let new_key = NewKey {
-        purpose: PossessionPurpose::Register,
-        tenant_id: request.tenant_id,
-        agent_id: request.agent_id,
-        key_id: Some(request.key_id),
-        public_key: &request.public_key,
-        proof: request.proof_of_possession.as_deref(),
-        proof_time: request.proof_time.as_deref(),
-    };
-    let public_key = new_key.proven(api)?;
-    Ok(AgentKeyRecord {
-        tenant_id: request.tenant_id,
-        agent_id: request.agent_id,
-        key_id: request.key_id,
-        public_key: public_key.to_bytes(),
-        status: AgentKeyStatus::Active,
-        valid_from: request.valid_from,
-        valid_to: request.valid_to,
-        revoked_at: None,
-        revoked_reason: None,
-        created_at: api.line.clock.now(),
-    })
-}
 
 /// An API key to create.
 #[derive(Debug, Deserialize, ToSchema)]

@@ -3,10 +3,10 @@
 //! A page ends where one single read would have ended it. Payloads are passed on as their stored text.
 
 use bowline_http::{AnswerSource, ApiError, PIECE_BYTES, PIECE_ITEMS, Piece, Principal};
-use bowline_line::event_json;
-use bowline_store::{HeadsQuery, ReadQuery};
+use bowline_store::{HeadsQuery, ReadQuery, key_bundles};
 use bowline_types::{StreamId, TenantId, public_tenant};
 
+use super::event_shape::EventShape;
 use super::events::head_json;
 use super::stream_names::StreamNames;
 use crate::state::Api;
@@ -14,10 +14,12 @@ use crate::state::Api;
 /// The end of a page, behind its events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PageEnd {
-    /// `next` and the stream's head.
+    /// The stream's head and `next_sequence`.
     Head,
-    /// `count` and `next`.
-    Count,
+    /// The head alone: StateSet's sync library would add 1 to `next_sequence` and skip an event.
+    Sync,
+    /// The number of events in the entity's whole history.
+    Entity { total: u64 },
 }
 
 /// One page of events.
@@ -25,29 +27,38 @@ pub(super) struct EventPage {
     api: Api,
     /// The rest to read, with the page's remaining events and bytes.
     left: ReadQuery,
-    receipts: bool,
+    shape: EventShape,
     end: PageEnd,
     /// The text before the first event; empty behind it.
     begin: String,
     count: usize,
-    /// The refusal of a page without an event, if it is one.
-    if_empty: Option<ApiError>,
 }
 
 impl EventPage {
     /// The page that `query` bounds, from `begin` on.
     pub(super) fn new(api: Api, query: ReadQuery, begin: String, end: PageEnd) -> Self {
-        Self { api, left: query, receipts: false, end, begin, count: 0, if_empty: None }
+        Self { api, left: query, shape: EventShape::Flat, end, begin, count: 0 }
     }
 
-    /// With a receipt beside each event.
-    pub(super) fn with_receipts(self, receipts: bool) -> Self {
-        Self { receipts, ..self }
+    pub(super) fn with_shape(self, shape: EventShape) -> Self {
+        Self { shape, ..self }
     }
 
-    /// Refuses a page without an event.
-    pub(super) fn or_refuse(self, if_empty: Option<ApiError>) -> Self {
-        Self { if_empty, ..self }
+    async fn closing_members(&self, next: Option<u64>) -> Result<String, ApiError> {
+        let head = async {
+            self.api.line.reader.head(self.left.stream).await.map(|head| head.map_or(0, |head| head.head))
+        };
+        let end = match self.end {
+            PageEnd::Head => format!(
+                r#""head_sequence":{},"next_sequence":{}"#,
+                head.await?,
+                next.unwrap_or(self.left.from).max(1)
+            ),
+            PageEnd::Sync => format!(r#""head_sequence":{}"#, head.await?),
+            PageEnd::Entity { total } => format!(r#""total":{total},"current_version":{total}"#),
+        };
+        let (count, has_more, next) = (self.count, next.is_some(), serde_json::json!(next));
+        Ok(format!(r#"],"next":{next},{end},"count":{count},"has_more":{has_more}}}"#))
     }
 }
 
@@ -57,11 +68,9 @@ impl AnswerSource for EventPage {
         read.limit = read.limit.min(PIECE_ITEMS);
         read.bytes_max = read.bytes_max.min(PIECE_BYTES);
         let mut page = self.api.line.reader.read(read).await?;
-        if let Some(refusal) = self.if_empty.take().filter(|_| page.events.is_empty()) {
-            return Err(refusal);
-        }
+        let signatures = key_bundles::signatures(&self.api.line.store.engine(), &page.events).await?;
         let bytes: usize = page.events.iter().map(|event| event.envelope.payload.text().len()).sum();
-        if self.receipts {
+        if self.shape == EventShape::WithReceipt {
             page.events = self.api.line.with_receipts(page.events).await?;
         }
         let mut text = std::mem::take(&mut self.begin);
@@ -69,7 +78,8 @@ impl AnswerSource for EventPage {
             if self.count > 0 {
                 text.push(',');
             }
-            text.push_str(&event_json(event, self.receipts));
+            text.push_str(&self.shape.json(event, &signatures));
+            self.left.from = event.receipt.sequence_number + 1;
             self.count += 1;
         }
         self.left.limit -= page.events.len();
@@ -79,14 +89,7 @@ impl AnswerSource for EventPage {
             self.left.from = next;
             return Ok(Piece { bytes: text.into(), is_last: false });
         }
-        let next = page.next.map_or_else(|| "null".to_owned(), |next| next.to_string());
-        text.push_str(&match self.end {
-            PageEnd::Head => {
-                let head = self.api.line.reader.head(self.left.stream).await?.map_or(0, |head| head.head);
-                format!("],\"next\":{next},\"head_sequence\":{head}}}")
-            }
-            PageEnd::Count => format!("],\"count\":{},\"next\":{next}}}", self.count),
-        });
+        text.push_str(&self.closing_members(page.next).await?);
         Ok(Piece { bytes: text.into(), is_last: true })
     }
 }

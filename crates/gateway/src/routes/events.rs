@@ -1,4 +1,4 @@
-//! Reading events: pages, one event, its receipt, an entity's history, heads.
+//! Reading events: pages, one event, its receipt, heads.
 //!
 //! Payloads are passed on as their stored text; nothing here parses or rewrites them.
 
@@ -8,15 +8,16 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal, Reader, StreamQuery, schemas};
-use bowline_line::event_json;
-use bowline_store::{EntityFilter, Permission, ReadQuery, StoredEvent, StreamHead};
+use bowline_store::{EntityFilter, Permission, ReadQuery, StoredEvent, StreamHead, key_bundles};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::Receipt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::IntoParams;
 
+use super::dialect::Dialect;
 use super::event_pages::{EventPage, PageEnd, StreamList};
+use super::event_shape::EventShape;
 use super::stream_names::StreamNames;
 use crate::answers;
 use crate::state::Api;
@@ -54,11 +55,14 @@ pub(super) struct EventsQuery {
 
 /// List a stream's events as ingested, with `sequence_number` and `sequenced_at`. `next` is the first sequence number of the next
 /// page, or null if no more events match. Filters apply before pagination.
+///
+/// With `api.stateset_responses`, each event is repeated in `envelope` unless `receipts` is set.
 #[utoipa::path(get, path = "/api/v1/ves/events", operation_id = "list_events", tag = "read", params(EventsQuery), responses(
     (status = 200, description = "The page", body = answers::EventPage)))]
 pub(super) async fn list(
     State(api): State<Api>,
     reader: Reader,
+    dialect: Dialect,
     Params(query): Params<EventsQuery>,
 ) -> Result<Response, ApiError> {
     let stream = StreamId::new(query.tenant_id, query.store_id);
@@ -76,11 +80,15 @@ pub(super) async fn list(
         ..ReadQuery::from(stream, query.cursor.or(query.from).unwrap_or(1), page_limit(&api, query.limit)?)
     };
     let page = EventPage::new(api, read, "{\"events\":[".to_owned(), PageEnd::Head);
-    let page = page.with_receipts(query.receipts.unwrap_or(false));
+    let page = page.with_shape(if query.receipts == Some(true) {
+        EventShape::WithReceipt
+    } else {
+        EventShape::of(dialect)
+    });
     Ok(json_text(reader.answer(page).await?))
 }
 
-fn page_limit(api: &Api, asked: Option<usize>) -> Result<usize, ApiError> {
+pub(super) fn page_limit(api: &Api, asked: Option<usize>) -> Result<usize, ApiError> {
     match asked {
         Some(0) => Err(ApiError::field("limit", "is 0; must be at least 1")),
         asked => Ok(asked.unwrap_or(PAGE_EVENTS_DEFAULT).min(api.limits.page_events_max)),
@@ -118,7 +126,8 @@ pub(super) async fn get(
     Params(query): Params<StreamQuery>,
 ) -> Result<Response, ApiError> {
     let event = find(&api, (&principal, &room), event_id, query).await?;
-    Ok(json_text(event_json(&event, true)))
+    let signatures = key_bundles::signatures(&api.line.store.engine(), std::slice::from_ref(&event)).await?;
+    Ok(json_text(EventShape::WithReceipt.json(&event, &signatures)))
 }
 
 /// Retrieve an event's receipt as originally issued. Receipts for chain events are signed on request with the current key.
@@ -136,54 +145,6 @@ pub(super) async fn receipt(
     let receipt = find(&api, (&principal, &room), event_id, query).await?.receipt;
     let unsigned = || ApiError::new(Code::InternalError, "the receipt was not signed");
     receipt.signed().map(Json).ok_or_else(unsigned)
-}
-
-/// Pagination of an entity's history.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub(super) struct HistoryQuery {
-    /// The tenant.
-    #[param(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
-    /// The store.
-    #[param(value_type = String, format = "uuid")]
-    store_id: StoreId,
-    /// The first sequence number; 1 if absent.
-    from: Option<u64>,
-    /// The `next` value from the previous page; overrides `from`.
-    cursor: Option<u64>,
-    /// Page size.
-    limit: Option<usize>,
-}
-
-/// List an entity's events, oldest first.
-#[utoipa::path(get, path = "/api/v1/ves/entities/{entity_type}/{entity_id}", operation_id = "entity_history", tag = "read",
-    params(("entity_type" = String, Path, description = "The type"), ("entity_id" = String, Path, description = "The entity"),
-        HistoryQuery),
-    responses((status = 200, description = "The page", body = answers::EntityHistory),
-        (status = 404, description = "`ENTITY_NOT_FOUND`")))]
-pub(super) async fn entity(
-    State(api): State<Api>,
-    reader: Reader,
-    PathParams((entity_type, entity_id)): PathParams<(String, String)>,
-    Params(query): Params<HistoryQuery>,
-) -> Result<Response, ApiError> {
-    let stream = StreamId::new(query.tenant_id, query.store_id);
-    reader.principal.require_stream(Permission::Read, stream)?;
-    let from = query.cursor.or(query.from).unwrap_or(1);
-    let read = ReadQuery {
-        entity: Some(EntityFilter { entity_type: entity_type.clone(), entity_id: Some(entity_id.clone()) }),
-        bytes_max: api.limits.page_bytes_max,
-        ..ReadQuery::from(stream, from, page_limit(&api, query.limit)?)
-    };
-    let unknown = (from <= 1).then(|| {
-        let message = format!("the stream has no events for {entity_type} {entity_id}");
-        ApiError::new(Code::EntityNotFound, message)
-    });
-    let begin =
-        format!("{{\"entity_type\":{},\"entity_id\":{},\"events\":[", json!(entity_type), json!(entity_id));
-    let page = EventPage::new(api, read, begin, PageEnd::Count).or_refuse(unknown);
-    Ok(json_text(reader.answer(page).await?))
 }
 
 pub(super) fn head_json(head: &StreamHead, names: &StreamNames) -> Value {

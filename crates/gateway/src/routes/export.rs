@@ -11,9 +11,9 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bowline_http::{AnswerSource, ApiError, PIECE_BYTES, PIECE_ITEMS, Params, Piece, Reader};
-use bowline_store::{Permission, ReadQuery, StoreError, StoredEvent};
+use bowline_store::{AgentKeyName, Permission, ReadQuery, StoreError, StoredEvent, key_bundles};
 use bowline_types::{AgentId, Code, StoreId, StreamId, TenantId};
-use bowline_ves::{AgentKeyRecord, AgentPublicKey, ExportHeader, ExportWriter, KeyError, SequencerKeyRecord};
+use bowline_ves::{AgentPublicKey, ExportHeader, ExportWriter, ExportedKey, KeyError, SequencerKeyRecord};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -139,7 +139,10 @@ impl AnswerSource for Export {
 impl Export {
     async fn begin(api: Api, header: ExportHeader, head: u64) -> Result<Self, Broken> {
         let sink = Sink::default();
-        let writer = ExportWriter::new(sink.clone(), &header)?;
+        let writer = match key_bundles::has_signatures(&api.line.store.engine(), header.stream).await? {
+            true => ExportWriter::new_hybrid(sink.clone(), &header)?,
+            false => ExportWriter::new(sink.clone(), &header)?,
+        };
         let ExportHeader { stream, sequence_start: next, sequence_end: end, .. } = header;
         let chain = ChainReader::open(Arc::clone(&api.line.store), stream, next..=end).await?;
         let known_keys = HashSet::new();
@@ -155,11 +158,12 @@ impl Export {
         let events = self.api.line.with_receipts(events).await?;
         let last = events.last().ok_or(Broken::Missing(self.next))?;
         self.next = last.receipt.sequence_number + 1;
+        let signatures = key_bundles::signatures(&self.api.line.store.engine(), &events).await?;
         for event in &events {
             self.write_key(writer, event).await?;
             let number = event.receipt.sequence_number;
             let receipt = event.receipt.signed().ok_or(Broken::Unsigned(number))?;
-            writer.event(&event.envelope, &receipt)?;
+            writer.event_with(&event.envelope, &receipt, signatures.get(&event.signing_hash))?;
             while let Some(commitment) = self.chain.next_at(number).await? {
                 writer.commitment(&commitment)?;
             }
@@ -179,7 +183,12 @@ impl Export {
         let record = self.api.line.store.agent_key(self.stream.tenant_id, agent_id, agent_key_id).await?;
         let public_key = record.and_then(|record| AgentPublicKey::from_bytes(&record.public_key).ok());
         let public_key = public_key.ok_or(Broken::Key(agent_id, agent_key_id))?;
-        writer.agent_key(&AgentKeyRecord { agent_id, agent_key_id, public_key })?;
+        let name = AgentKeyName { tenant_id: self.stream.tenant_id, agent_id, key_id: agent_key_id };
+        let ml_dsa_65_public_key = match event.envelope.is_hybrid() {
+            true => key_bundles::ml_dsa_key(&self.api.line.store.engine(), name).await?,
+            false => None,
+        };
+        writer.exported_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key })?;
         Ok(())
     }
 }

@@ -9,9 +9,10 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bowline_http::{Access, ApiError, PayingByEvent, Principal, RawBody, Work, refused_json, schemas};
-use bowline_line::count_rejection;
+use bowline_line::{count_rejection, parse_submitted};
 use bowline_runtime::TraceContext;
 use bowline_runtime::traces::{OpenSpan, SpanKind};
+use bowline_store::key_bundles::MlDsaSignatures;
 use bowline_store::{AppendOutcome, Permission};
 use bowline_types::{AgentId, BatchId, Code, EventId, StreamId};
 use bowline_ves::{Envelope, Receipt, Rejection};
@@ -22,6 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use super::dialect::Dialect;
 use super::refusal;
 use crate::metrics::{EVENTS_RECEIVED, INGEST_SECONDS, REQUEST_EVENTS};
 use crate::state::Api;
@@ -103,7 +105,8 @@ struct IngestAnswer<'a> {
     /// The stream's head after the batch.
     head_sequence: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    rejections: Vec<RejectionAnswer>,
+    #[schema(value_type = Vec<RejectionAnswer>)]
+    rejections: Vec<RejectionBody>,
     /// One for each accepted event, including events that the stream already has with the same content.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<schemas::Receipt>)]
@@ -126,6 +129,32 @@ struct RejectionAnswer {
     field: Option<String>,
 }
 
+#[derive(Debug, Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum RejectionBody {
+    Bowline(RejectionAnswer),
+    /// StateSet's CLI reads `eventId`. Its sync library fails on both spellings together, and on `reason` with `message`.
+    StateSet {
+        index: usize,
+        event_id: Option<String>,
+        code: String,
+        reason: String,
+        detail: String,
+        field: Option<String>,
+    },
+}
+
+impl RejectionAnswer {
+    fn in_dialect(self, dialect: Dialect) -> RejectionBody {
+        if dialect == Dialect::Bowline {
+            return RejectionBody::Bowline(self);
+        }
+        let Self { index, event_id, reason, message, field } = self;
+        let code = reason.split(':').next().unwrap_or_default().to_owned();
+        RejectionBody::StateSet { index, event_id, code, reason, detail: message, field }
+    }
+}
+
 /// An event of the batch between the checks.
 struct Candidate {
     index: usize,
@@ -137,6 +166,7 @@ struct Batch {
     agent_id: AgentId,
     events: usize,
     candidates: Vec<Candidate>,
+    signatures: MlDsaSignatures,
     rejections: Vec<RejectionAnswer>,
 }
 
@@ -144,6 +174,9 @@ struct Batch {
 ///
 /// Events are appended exactly once: resending an event returns its stored receipt. The response is sent after the commit. After 500
 /// `OUTCOME_UNKNOWN` or 504, resend the same events to learn the outcome.
+///
+/// With `api.stateset_responses`, replays count as accepted, and a rejection has `eventId` and `detail` instead of `event_id` and
+/// `message`.
 #[utoipa::path(post, path = "/api/v1/ves/events/ingest", operation_id = "ingest_events", tag = "ingest",
     request_body(content = IngestRequest, description = "Events that all belong to one tenant and store"),
     responses(
@@ -160,6 +193,7 @@ pub(super) async fn ingest(
     State(api): State<Api>,
     access: Access,
     payer: PayingByEvent,
+    dialect: Dialect,
     body: Result<RawBody, ApiError>,
 ) -> Result<Response, ApiError> {
     let began = Instant::now();
@@ -179,12 +213,12 @@ pub(super) async fn ingest(
     };
     counter!(EVENTS_RECEIVED).increment(batch.events as u64);
     histogram!(REQUEST_EVENTS).record(batch.events as f64);
-    let mut response = take(&api, &principal, batch).await;
+    let mut response = take(&api, &principal, batch, dialect).await;
     for _ in 1..VERIFICATIONS_MAX {
         // Agent keys have changed since the look-up, and nothing was done: start again.
         match response {
             Err(error) if error.code() == Code::KeysChanged => {
-                response = take(&api, &principal, read(&api, &body).await?).await;
+                response = take(&api, &principal, read(&api, &body).await?, dialect).await;
             }
             _ => break,
         }
@@ -221,10 +255,11 @@ fn parse(api: &Api, body: &Bytes) -> Result<Batch, ApiError> {
         agent_id: request.agent_id,
         events,
         candidates: Vec::with_capacity(events),
+        signatures: MlDsaSignatures::new(),
         rejections: Vec::new(),
     };
     for (index, raw) in request.events.kept.into_iter().enumerate() {
-        match Envelope::parse(raw.get()) {
+        match parse_submitted(raw.get(), &mut batch.signatures) {
             Ok(envelope) => {
                 match objection(&envelope, request.agent_id, api.limits.event_payload_bytes_max) {
                     Some(rejection) => {
@@ -281,8 +316,13 @@ fn stream_of(candidates: &[Candidate]) -> Result<Option<StreamId>, ApiError> {
     }
 }
 
-async fn take(api: &Api, principal: &Principal, batch: Batch) -> Result<Response, ApiError> {
-    let Batch { agent_id, candidates, mut rejections, .. } = batch;
+async fn take(
+    api: &Api,
+    principal: &Principal,
+    batch: Batch,
+    dialect: Dialect,
+) -> Result<Response, ApiError> {
+    let Batch { agent_id, candidates, signatures, mut rejections, .. } = batch;
     principal.require_agent(agent_id)?;
     let stream = stream_of(&candidates)?;
     if let Some(stream) = stream {
@@ -297,7 +337,7 @@ async fn take(api: &Api, principal: &Principal, batch: Batch) -> Result<Response
         keep_trace(api, stream, events, context).await;
     }
     let count = vec![("bowline.events", envelopes.len().to_string())];
-    let taken = api.line.intake.take(envelopes).await;
+    let taken = api.line.intake.take_from_client(envelopes, signatures).await;
     span.end(format_args!("append events"), count, taken.is_err());
     let taken = taken.map_err(refusal::of_append)?;
     let head = match stream {
@@ -314,7 +354,7 @@ async fn take(api: &Api, principal: &Principal, batch: Batch) -> Result<Response
         }
     }
     rejections.sort_by_key(|rejection| rejection.index);
-    answer(&outcomes, rejections, head)
+    answer(&outcomes, rejections, head, dialect)
 }
 
 /// Notes the trace for matching and deliveries; without it they begin traces of their own.
@@ -329,9 +369,12 @@ fn answer(
     outcomes: &[AppendOutcome],
     rejections: Vec<RejectionAnswer>,
     head: u64,
+    dialect: Dialect,
 ) -> Result<Response, ApiError> {
     let accepted = outcomes.iter().filter_map(|outcome| match outcome {
         AppendOutcome::Accepted(receipt) => Some(receipt.sequence_number),
+        // StateSet's clients keep an event in their outbox until it counts as accepted.
+        AppendOutcome::Replayed(receipt) if dialect == Dialect::StateSet => Some(receipt.sequence_number),
         AppendOutcome::Replayed(_) | AppendOutcome::Rejected(_) => None,
     });
     let receipts = outcomes.iter().filter_map(|outcome| match outcome {
@@ -345,7 +388,7 @@ fn answer(
         sequence_start: accepted.clone().min(),
         sequence_end: accepted.max(),
         head_sequence: head,
-        rejections,
+        rejections: rejections.into_iter().map(|rejection| rejection.in_dialect(dialect)).collect(),
         receipts: receipts.collect(),
     };
     let mut body = Vec::with_capacity((answer.receipts.len() + 1) * RECEIPT_BYTES);

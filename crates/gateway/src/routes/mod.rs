@@ -2,7 +2,9 @@
 //!
 //! The same declarations serve the routes and describe them. A part's routes come with their state and are only merged.
 
+mod agent_cursors;
 mod agent_keys;
+mod agent_policies;
 mod agents;
 mod api_keys;
 mod audit_log;
@@ -11,7 +13,10 @@ mod commitments;
 mod corrections;
 mod dead_letters;
 mod detailed;
+mod dialect;
+mod entity_history;
 mod event_pages;
+mod event_shape;
 mod events;
 mod explain;
 mod export;
@@ -21,6 +26,9 @@ mod follow;
 mod health;
 mod history;
 mod ingest;
+mod key_bundle;
+mod key_directory;
+mod key_registration;
 mod possession;
 mod proofs;
 mod refusal;
@@ -29,12 +37,13 @@ mod schemas;
 mod session;
 mod settings;
 mod stream_names;
+mod sync;
 
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
-use axum::{Extension, Router};
+use axum::{Extension, Router, middleware};
 use bowline_http::openapi::page;
 use bowline_http::{ApiError, KeptAnswer, Routes, framed, routes};
 use bowline_types::Code;
@@ -54,7 +63,15 @@ fn line() -> Routes<Api> {
         .with(routes!(events::get))
         .with(routes!(events::receipt))
         .with(routes!(explain::explain))
-        .with(routes!(events::entity))
+        .with(routes!(entity_history::history))
+        .with(routes!(entity_history::sync_history))
+        .with(routes!(sync::pull))
+        .with(routes!(sync::head))
+        .with(routes!(sync::commitment))
+        .with(routes!(agent_cursors::get, agent_cursors::advance))
+        .with(routes!(agent_policies::get, agent_policies::put))
+        .with(routes!(key_directory::signing_keys))
+        .with(routes!(key_directory::encryption_keys))
         .with(routes!(events::head))
         .with(routes!(events::streams))
         .with(routes!(follow::follow))
@@ -69,7 +86,7 @@ fn line() -> Routes<Api> {
         .with(routes!(dead_letters::retry))
         .with(routes!(proofs::prove))
         .with(routes!(proofs::verify))
-        .with(routes!(agents::register_key, agent_keys::list_keys))
+        .with(routes!(key_registration::register_key, agent_keys::list_keys))
         .with(routes!(agent_keys::rotate_key))
         .with(routes!(agent_keys::get_key, agent_keys::change_key))
         .with(routes!(agent_keys::revoke_key))
@@ -128,6 +145,10 @@ pub(crate) fn router(api: &Api, of_parts: Vec<Router>, serves: Serves) -> Router
         .method_not_allowed_fallback(async || {
             ApiError::new(Code::MethodNotAllowed, "this method is not allowed for this path; see `/docs`")
         });
+    let routes = match serves {
+        Serves::Everything => routes.layer(middleware::from_fn_with_state(api.clone(), sync::divert_pull)),
+        Serves::VitalSigns => routes,
+    };
     framed(routes, api.access.clone())
 }
 

@@ -9,6 +9,7 @@
 mod commitments;
 mod event;
 mod finding;
+mod hybrid;
 mod keys;
 
 use std::sync::Arc;
@@ -163,6 +164,9 @@ impl<'s> Audit<'s> {
         let mut page = self.snapshot.events(stream, 0, PAGE_EVENTS, PAGE_BYTES).await?;
         while let Some(last) = page.last().map(|event| event.sequence_number) {
             let keys = self.keys.of_page(&mut *self.snapshot, &page, self.scope.quick).await?;
+            for finding in hybrid::findings(&mut *self.snapshot, &page, self.scope.quick).await? {
+                self.report.findings.add(finding);
+            }
             // While the cores judge this page, the next one is read.
             let judging = tokio::task::spawn_blocking(move || judge_page(page, &keys));
             let next = self.snapshot.events(stream, last + 1, PAGE_EVENTS, PAGE_BYTES).await;

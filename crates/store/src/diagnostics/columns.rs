@@ -56,6 +56,12 @@ impl EncodedColumn {
             column: "status",
             is_valid: |word| LetterStatus::parse(word).is_some(),
         },
+        Self {
+            table: "agent_policies",
+            key: "agent_id",
+            column: "policy",
+            is_valid: |json| serde_json::from_str::<crate::policies::AgentPolicy>(json).is_ok(),
+        },
         Self { table: "dead_letter_events", key: "id", column: "metadata", is_valid: is_json },
         Self { table: "event_schemas", key: "id", column: "schema_json", is_valid: is_json },
         Self {

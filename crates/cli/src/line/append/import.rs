@@ -8,9 +8,9 @@ use std::io::BufRead as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use bowline_client::{Call, PossessionProof};
+use bowline_client::Call;
 use bowline_types::StreamId;
-use bowline_ves::{AgentKeyRecord, Envelope, Payload};
+use bowline_ves::{Envelope, ExportedKey, MlDsaSignature, Payload};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -76,7 +76,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
 /// A line of an export, as far as it is appended.
 #[derive(Deserialize)]
 struct Line<'a> {
-    agent_key: Option<AgentKeyRecord>,
+    agent_key: Option<ExportedKey>,
     #[serde(borrow)]
     event: Option<&'a RawValue>,
 }
@@ -132,9 +132,8 @@ impl ExportReader {
             Ok(parsed) => parsed,
             Err(error) => return Ok(Some(changed(line, &error.to_string()))),
         };
-        if let Some(AgentKeyRecord { agent_id, agent_key_id, public_key }) = parsed.agent_key {
-            let key = (public_key, PossessionProof::default());
-            let call = Call::register_agent_key(self.stream.tenant_id, agent_id, agent_key_id, key);
+        if let Some(key) = parsed.agent_key {
+            let call = Call::register_exported_key(self.stream.tenant_id, &key);
             return Ok(Some(call.map_or_else(|error| Item::Broken(error.into()), Item::AgentKey)));
         }
         let Some(event) = parsed.event else { return Ok(None) };
@@ -150,7 +149,13 @@ impl ExportReader {
                 message: "its payload was removed at the source, and only the hash is left".to_owned(),
             })));
         }
-        SignedLine::reserve(&self.runtime, &self.buffered, &envelope, place).map(Item::Event).map(Some)
+        let ml_dsa = match MlDsaSignature::of_event(event.get(), &envelope) {
+            Ok(signature) => signature,
+            Err(error) => return Ok(Some(changed(line, &error.to_string()))),
+        };
+        SignedLine::reserve(&self.runtime, &self.buffered, (&envelope, ml_dsa), place)
+            .map(Item::Event)
+            .map(Some)
     }
 }
 

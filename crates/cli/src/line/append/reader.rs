@@ -13,7 +13,7 @@ use bowline_client::Call;
 use bowline_files::decoding_reader;
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::{AgentId, CommandId, EventId, StreamId};
-use bowline_ves::{Draft, Envelope, sign_envelope};
+use bowline_ves::{Draft, Envelope, MlDsaSignature, sign_envelope, sign_envelope_v2};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -101,10 +101,13 @@ impl SignedLine {
     pub(super) fn reserve(
         runtime: &Handle,
         buffered: &Arc<Semaphore>,
-        envelope: &Envelope,
+        (envelope, ml_dsa): (&Envelope, Option<MlDsaSignature>),
         (line, offset): (u64, u64),
     ) -> Result<Self, Closed> {
-        let json = envelope.to_json();
+        let mut json = envelope.to_json();
+        if let Some(signature) = ml_dsa {
+            signature.attach(&mut json, envelope);
+        }
         let kib = (json.len() / 1024 + 1).min(BUFFERED_KIB_MAX) as u32;
         let permit = runtime.block_on(Arc::clone(buffered).acquire_many_owned(kib)).map_err(|_| Closed)?;
         let (agent_id, event_id) = (envelope.source_agent_id, envelope.event_id);
@@ -127,6 +130,7 @@ pub(super) fn refused_export() -> Failure {
 pub(super) struct Reader {
     pub(super) stream: StreamId,
     pub(super) agent: Agent,
+    pub(super) signing_version: u32,
     pub(super) defaults: Defaults,
     /// The input in error messages.
     pub(super) name: String,
@@ -220,7 +224,8 @@ impl Reader {
         }
         let draft = self.draft(event);
         let event_id = draft.event_id;
-        let envelope = match sign_envelope(draft, &self.agent.key) {
+        let sign = if self.signing_version == 2 { sign_envelope_v2 } else { sign_envelope };
+        let envelope = match sign(draft, &self.agent.key) {
             Ok(envelope) => envelope,
             Err(rejection) => {
                 let (reason, message) = (rejection.reason(), rejection.message());
@@ -228,7 +233,9 @@ impl Reader {
                 return Ok(Some(Item::Rejected(RejectedLine { line, event_id, reason, message })));
             }
         };
-        SignedLine::reserve(runtime, &self.buffered, &envelope, (line, offset)).map(Item::Event).map(Some)
+        SignedLine::reserve(runtime, &self.buffered, (&envelope, None), (line, offset))
+            .map(Item::Event)
+            .map(Some)
     }
 
     fn draft(&self, event: LineEvent) -> Draft {

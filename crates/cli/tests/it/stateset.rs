@@ -1,0 +1,206 @@
+//! StateSet's clients against a node: signing version 2, read shapes, cursors and policies.
+//!
+//! The sync client is the real package. The requests of the SDKs and the CLI, which no registry has, follow their source.
+
+use std::sync::Arc;
+
+use bowline_types::{AgentId, CommandId};
+use bowline_ves::{Draft, TrustedKeys, sign_envelope_v2, verify_export};
+use serde_json::{Value, json};
+
+use crate::author::Author;
+use crate::clients::run;
+use crate::node::{ADMIN_KEY, bowline, bowline_with};
+use crate::site::{TestSite, from_xtask};
+
+const SETTING: &str = "BOWLINE_STATESET_RESPONSES";
+
+fn members<const N: usize>(object: &Value, names: [&str; N]) -> Value {
+    names.iter().map(|name| object[name].clone()).collect()
+}
+
+fn numbers(page: &Value, pointer: &str) -> Vec<u64> {
+    page["events"].as_array().unwrap().iter().filter_map(|event| event.pointer(pointer)?.as_u64()).collect()
+}
+
+pub(crate) async fn the_embedded_client_pushes_and_pulls(site: Arc<TestSite>) {
+    let node = site.node("data").env(SETTING, "true").start().await;
+    let root = env!("CARGO_MANIFEST_DIR");
+    let mut python = tokio::process::Command::new(from_xtask("BOWLINE_TEST_PYTHON"));
+    python.args(["-B", &format!("{root}/tests/it/stateset_sync.py"), node.address(), ADMIN_KEY]);
+    python.env("PYTHONPATH", format!("{root}/../../clients/python/src"));
+    let expected = json!({
+        "first": {"pending": 0, "confirmed": [1, 2, 3, 4, 5], "rejected": []},
+        "replay": {"pending": 0, "confirmed": [5], "rejected": ["version_conflict"]},
+        "head": 5,
+        "pulled": [0, 1, 2, 3, 4],
+    });
+    assert_eq!(serde_json::from_str::<Value>(&run(&site, python, "").await).unwrap(), expected);
+}
+
+pub(crate) async fn version_2_events_are_exported_and_proven(site: Arc<TestSite>) {
+    let mut node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    let stored = author.events(1);
+    let first = author.ingest(&node.api(), &stored).await;
+    node.kill();
+    let node = site.node("data").env("REQUIRE_SIGNED_EXECUTION_CONTROLS", "true").start().await;
+    let api = node.api();
+    assert_eq!(author.ingest(&api, &stored).await.receipts(), first.receipts());
+    assert_eq!(author.ingest(&api, &author.events(1)).await.reason(), "unsupported_version");
+
+    let draft = Draft {
+        entity_id: "new".to_owned(),
+        command_id: Some(CommandId::random()),
+        base_version: Some(0),
+        ..author.draft("{}")
+    };
+    let event = sign_envelope_v2(draft, &author.key).unwrap();
+    let without_base = |json: &str| json.replace(r#","base_version":0"#, "");
+    assert_eq!(author.ingest(&api, &[without_base(&event.to_json())]).await.reason(), "invalid_signature");
+    assert_eq!(author.ingest(&api, &[event.to_json()]).await.events_accepted, 1);
+
+    let export = api.get(&author.path("export", "")).await.text;
+    let report = verify_export(export.as_bytes(), &TrustedKeys::default(), drop).unwrap();
+    assert!(report.event_count == 2 && !report.unproven.contains_key("event.base_version"), "{report:?}");
+    let proof = format!("/api/v1/stories/{}/bundle", event.event_id);
+    let bundle =
+        api.and("x-organization-id", &author.stream.tenant_id.to_string()).post(&proof, "").await.text;
+    for (text, code) in [(without_base(&bundle), 1), (bundle, 0)] {
+        site.write("bundle.json", text);
+        bowline(&site.path(""), &["verify", "bundle", "bundle.json"]).await.must(code);
+    }
+    for (version, code) in [("1", 1), ("2", 0)] {
+        let append =
+            ["--url", node.address(), "--api-key", ADMIN_KEY, "append", "--signing-version", version];
+        bowline_with(&site.path(""), &append, "{}\n").await.must(code);
+    }
+    site.verify_store("data").await.must(0);
+}
+
+pub(crate) async fn pages_follow_the_selected_dialect(site: Arc<TestSite>) {
+    let node = site.node("data").env(SETTING, "true").start().await;
+    let (sdk, native) = (node.api(), node.api().and("user-agent", "bowline/0.1.0"));
+    let author = Author::known_to(&sdk).await;
+    let events = ["a", "a", "a", "b", "b", "b"]
+        .map(|id| author.sign(Draft { entity_id: id.to_owned(), ..author.draft("{}") }));
+    author.ingest(&sdk, &events).await;
+    assert_eq!(author.ingest(&native, &events).await.events_accepted, 0);
+    assert_eq!(author.ingest(&sdk, &events).await.events_accepted, 6);
+    let path = |path: &str, query: &str| format!("{}&{query}", author.path(path, ""));
+    let (flat, wrapped) = ("/sequence_number", "/envelope/sequence_number");
+
+    for (query, expected, end) in [
+        ("from=0&limit=2", vec![1, 2], json!([2, 3, true])),
+        ("from=5&limit=2", vec![5, 6], json!([2, 7, false])),
+        ("from=9", vec![], json!([0, 9, false])),
+    ] {
+        let page = sdk.get(&path("events", query)).await.json();
+        assert_eq!(numbers(&page, wrapped), expected);
+        assert_eq!(members(&page, ["count", "next_sequence", "has_more"]), end);
+        let page = native.get(&path("events", query)).await.json();
+        assert_eq!((numbers(&page, flat), numbers(&page, wrapped)), (expected.clone(), vec![]));
+        let pulled = native.get(&path("events", query).replace("/ves/", "/")).await.json();
+        assert_eq!(numbers(&pulled, wrapped), expected);
+        assert_eq!(
+            members(&pulled, ["head_sequence", "next_sequence", "has_more"]),
+            json!([6, null, end[2]])
+        );
+    }
+    for (api, query, expected, has_more) in [
+        (&native, "from=2", vec![4, 5, 6], false),
+        (&sdk, "from=2", vec![6], false),
+        (&sdk, "from=1&limit=1", vec![5], true),
+        (&sdk, "from=18446744073709551615", vec![], false),
+        (&sdk, "cursor=5", vec![5, 6], false),
+    ] {
+        let page = api.get(&path("entities/order/b", query)).await.json();
+        assert_eq!(numbers(&page, flat), expected, "{query}");
+        assert_eq!(members(&page, ["total", "current_version", "has_more"]), json!([3, 3, has_more]));
+    }
+    assert_eq!(sdk.get(&path("entities/order/c", "from=0")).await.json()["current_version"], 0);
+    native.get(&path("entities/order/c", "from=0")).await.refused(404, "ENTITY_NOT_FOUND");
+
+    let history = sdk.get(&author.path("entities/order/b", "").replace("/ves/", "/")).await.json();
+    assert_eq!(history["events"][2]["source_agent"], json!(author.agent_id));
+    let commitment = author.commit(&sdk, None, None).await.json();
+    let found =
+        sdk.get(&format!("/api/v1/commitments/{}", commitment["batch_id"].as_str().unwrap())).await.json();
+    assert_eq!(members(&found, ["start_sequence", "end_sequence", "event_count"]), json!([1, 6, 6]));
+}
+
+pub(crate) async fn agent_cursors_only_move_forward(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    author.grow(&node.api(), 5).await;
+    let (tenant, store, agent) = (author.stream.tenant_id, author.stream.store_id, author.agent_id);
+    let request = json!({"tenantId": tenant, "readOnly": true}).to_string();
+    let key = node.api().post(&format!("/api/v1/agents/{agent}/api-keys"), request).await.json();
+    let api = node.api().with_key(key["apiKey"].as_str().unwrap());
+    let get = async || api.get(&author.path(&format!("cursors/{agent}"), "")).await.json();
+    let put = async |agent: AgentId, number: u64| {
+        let body = json!({"tenantId": tenant, "storeId": store, "sequenceNumber": number});
+        api.ask("PUT", &format!("/api/v1/ves/cursors/{agent}"), body.to_string()).await
+    };
+    assert_eq!(members(&get().await, ["acknowledgedSequence", "lag", "updatedAt"]), json!([0, 5, null]));
+    assert_eq!(put(agent, 3).await.json()["lag"], 2);
+    assert_eq!(put(agent, 1).await.json()["acknowledgedSequence"], 3);
+    put(agent, 6).await.refused(400, "INVALID_FIELD_VALUE");
+    assert_eq!(put(AgentId::random(), 1).await.status, 403);
+    assert_eq!(members(&get().await, ["acknowledgedSequence", "headSequence"]), json!([3, 5]));
+}
+
+pub(crate) async fn policies_apply_to_new_events(site: Arc<TestSite>) {
+    let mut node = site.node("data").start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    let event = |event_type: &str, entity_type: &str, base_version, payload: &str| {
+        let (event_type, entity_type) = (event_type.to_owned(), entity_type.to_owned());
+        [author.sign(Draft {
+            event_type,
+            entity_type,
+            entity_id: "1".to_owned(),
+            base_version,
+            ..author.draft(payload)
+        })]
+    };
+    let stored = event("refund.created", "refund", None, "{}");
+    let first = author.ingest(&api, &stored).await;
+    let path = format!("/api/v1/agents/{}/policy", author.agent_id);
+    let put = async |mut policy: Value| {
+        policy["tenantId"] = json!(author.stream.tenant_id);
+        api.ask("PUT", &path, policy.to_string()).await
+    };
+    let policy =
+        put(json!({"allowedEventTypes": ["order.*"], "allowedEntityTypes": ["order"], "maxPayloadBytes": 2}))
+            .await
+            .json();
+    for invalid in [
+        json!({"allowedEventTypes": ["a*b"]}),
+        json!({"allowedEntityTypes": vec!["a"; 129]}),
+        json!({"maxPayloadBytes": 0}),
+    ] {
+        put(invalid).await.refused(400, "INVALID_FIELD_VALUE");
+    }
+    assert_eq!(api.get(&format!("{path}?tenant_id={}", author.stream.tenant_id)).await.json(), policy);
+    for denied in [
+        event("orders.created", "order", None, "{}"),
+        event("order.created", "orders", None, "{}"),
+        event("order.paid", "order", None, "{}"),
+        event("order.created", "order", None, "[1]"),
+    ] {
+        assert_eq!(author.ingest(&api, &denied).await.reason(), "policy_violation");
+    }
+    let allowed = [event("order.created", "order", None, "{}"), event("order.paid", "order", Some(1), "{}")];
+    assert_eq!(author.ingest(&api, &allowed.concat()).await.events_accepted, 2);
+    assert_eq!(author.ingest(&api, &stored).await.receipts(), first.receipts());
+    for (policy, accepted) in [(json!({}), 0), (json!({"enabled": false}), 1)] {
+        put(policy).await.json();
+        assert_eq!(author.ingest(&api, &author.events(1)).await.events_accepted, accepted);
+    }
+
+    node.kill();
+    site.execute_past("data", "UPDATE agent_policies SET policy = '{}'").await;
+    let node = node.again().await;
+    assert_eq!(node.api().post(crate::author::INGEST, author.body(&author.events(1))).await.status, 500);
+}

@@ -1,0 +1,48 @@
+//! The JSON shapes of one event in a response.
+//!
+//! Shapes are composed as text, so a payload is never parsed or rewritten.
+
+use bowline_line::event_json;
+use bowline_store::StoredEvent;
+use bowline_store::key_bundles::MlDsaSignatures;
+
+use super::dialect::Dialect;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EventShape {
+    Flat,
+    WithReceipt,
+    /// Flat, and repeated in `envelope` for StateSet's SDKs.
+    WithEnvelope,
+    /// Flat, with the `source_agent` and `receipt_hash` that StateSet's CLI reads.
+    SyncFlat,
+    /// The same inside `envelope`.
+    SyncWrapped,
+}
+
+impl EventShape {
+    pub(super) fn of(dialect: Dialect) -> Self {
+        match dialect {
+            Dialect::Bowline => Self::Flat,
+            Dialect::StateSet => Self::WithEnvelope,
+        }
+    }
+
+    pub(super) fn json(self, event: &StoredEvent, signatures: &MlDsaSignatures) -> String {
+        let mut json = event_json(event, self == Self::WithReceipt);
+        if let Some(signature) = signatures.get(&event.signing_hash) {
+            signature.attach(&mut json, &event.envelope);
+        }
+        let members = json.strip_suffix('}').unwrap_or(&json);
+        let (agent, time, hash) =
+            (event.envelope.source_agent_id, event.receipt.sequenced_at, event.receipt.receipt_hash);
+        match self {
+            Self::Flat | Self::WithReceipt => json,
+            Self::WithEnvelope => format!(r#"{members},"envelope":{json}}}"#),
+            Self::SyncFlat => format!(r#"{members},"source_agent":"{agent}","receipt_hash":"{hash}"}}"#),
+            Self::SyncWrapped => format!(
+                r#"{{"envelope":{members},"source_agent":"{agent}"}},"sequenced_at":"{time}","receipt_hash":"{hash}"}}"#
+            ),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Positions in one entity's history, for pagination.
+//!
+//! Both queries use the index of entities and read no payload.
+
+use bowline_types::StreamId;
+
+use crate::{Engine, StoreError, reading};
+
+/// An entity of a stream.
+#[derive(Debug, Clone)]
+pub struct Entity {
+    /// The stream.
+    pub stream: StreamId,
+    /// The entity's type.
+    pub entity_type: String,
+    /// The entity's ID.
+    pub entity_id: String,
+}
+
+/// The position of one of an entity's events.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EntityPosition {
+    /// The event's number in the stream.
+    pub sequence_number: u64,
+    /// The event's number in the entity's history, from 1.
+    pub version: u64,
+}
+
+/// The entity's latest event.
+pub async fn latest(engine: &Engine, entity: Entity) -> Result<Option<EntityPosition>, StoreError> {
+    find(engine, entity, "DESC", 0).await
+}
+
+/// The event that has `offset` others of the entity before it.
+pub async fn at_offset(
+    engine: &Engine,
+    entity: Entity,
+    offset: u64,
+) -> Result<Option<EntityPosition>, StoreError> {
+    find(engine, entity, "ASC", i64::try_from(offset).unwrap_or(i64::MAX).min(1 << 62)).await
+}
+
+async fn find(
+    engine: &Engine,
+    entity: Entity,
+    order: &'static str,
+    offset: i64,
+) -> Result<Option<EntityPosition>, StoreError> {
+    // No event has such a name, and PostgreSQL rejects it as text.
+    if entity.entity_type.contains('\0') || entity.entity_id.contains('\0') {
+        return Ok(None);
+    }
+    reading!(engine, find(&entity, order, offset))
+}
+
+mod sqlite {
+    use rusqlite::{Connection, OptionalExtension as _, Result};
+
+    use super::{Entity, EntityPosition};
+    use crate::sqlite::rows::unsigned;
+
+    pub(super) fn find(
+        connection: &Connection,
+        entity: &Entity,
+        order: &str,
+        offset: i64,
+    ) -> Result<Option<EntityPosition>> {
+        let Entity { stream, entity_type, entity_id } = entity;
+        let mut select = connection.prepare_cached(&format!(
+            "SELECT sequence_number, entity_version FROM ves_events
+             WHERE stream_no = (SELECT stream_no FROM streams WHERE tenant_id = ?1 AND store_id = ?2)
+               AND entity_type = ?3 AND entity_id = ?4 ORDER BY position {order} LIMIT 1 OFFSET ?5"
+        ))?;
+        let values =
+            (stream.tenant_id.as_bytes(), stream.store_id.as_bytes(), entity_type, entity_id, offset);
+        select
+            .query_row(values, |row| {
+                Ok(EntityPosition { sequence_number: unsigned(row, 0)?, version: unsigned(row, 1)? })
+            })
+            .optional()
+    }
+}
+
+mod postgres {
+    use sqlx::{AssertSqlSafe, Result};
+
+    use super::{Entity, EntityPosition};
+    use crate::postgres::pool::Pool;
+    use crate::postgres::rows::unsigned;
+
+    pub(super) async fn find(
+        pool: &Pool,
+        entity: &Entity,
+        order: &str,
+        offset: i64,
+    ) -> Result<Option<EntityPosition>> {
+        let Entity { stream, entity_type, entity_id } = entity;
+        let select = sqlx::query(AssertSqlSafe(format!(
+            "SELECT sequence_number, entity_version FROM ves_events
+             WHERE tenant_id = $1 AND store_id = $2 AND entity_type = $3 AND entity_id = $4
+             ORDER BY sequence_number {order} LIMIT 1 OFFSET $5"
+        )));
+        let select = select.bind(stream.tenant_id.uuid()).bind(stream.store_id.uuid());
+        let Some(row) = select.bind(entity_type).bind(entity_id).bind(offset).fetch_optional(pool).await?
+        else {
+            return Ok(None);
+        };
+        Ok(Some(EntityPosition {
+            sequence_number: unsigned(&row, "sequence_number")?,
+            version: unsigned(&row, "entity_version")?,
+        }))
+    }
+}
