@@ -4,7 +4,9 @@
 
 import { type Json, canonical } from "./canonical.js";
 
-type Members = Readonly<Partial<Record<string, Json>>>;
+type PayloadMember = "enc_version" | "aead" | "hpke" | "recipients";
+type RecipientMember = "recipient_kid" | `${"enc" | "x25519_enc" | "mlkem_ct" | "wrap_nonce" | "ct"}_b64u`;
+type Members = Readonly<Partial<Record<PayloadMember | RecipientMember, Json>>>;
 
 const SUITE = { kdf: "HKDF-SHA256", aead: "AES-256-GCM" };
 const ML_KEM = "ct_b64u,mlkem_ct_b64u,recipient_kid,wrap_alg,wrap_nonce_b64u";

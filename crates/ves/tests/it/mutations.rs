@@ -209,6 +209,8 @@ fn every_change_is_found_but_those_that_are_named() {
     }
     assert!(tried > 3_000, "{tried} changes");
     unnoticed.retain(|at, _| !OPTIONAL.contains(&at.as_str()));
+    // Version 2 only adds hybrid keys, so the same content is valid under that marker.
+    assert!(unnoticed.remove("header.bowline_export").unwrap().starts_with(r#"{"bowline_export":2,"#));
     let found: BTreeSet<&str> = unnoticed.keys().map(String::as_str).collect();
     // Only a chain's event may be without its payload, and this file has none.
     let mut named = BTreeSet::from(UNPROVEN);
