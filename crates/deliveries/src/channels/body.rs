@@ -8,7 +8,7 @@ use bowline_types::json_value;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::text_format::TextFormat;
+use super::text_format::{TextFormat, form};
 use crate::actions::{AttemptInput, JsonTemplate, Rendering, SettingsReader, Template};
 use crate::outcome::{Failure, FailureCode};
 use crate::{SIGNED_EVENT, TemplateNames};
@@ -22,6 +22,8 @@ pub(super) enum Body {
     /// The whole event, as JSON.
     Event,
     Json(Arc<JsonTemplate>),
+    /// An object whose members are sent as the fields of a form.
+    Form(Arc<JsonTemplate>),
     Text(Arc<Template>, TextFormat),
     Nothing,
 }
@@ -29,6 +31,8 @@ pub(super) enum Body {
 /// The template of a body.
 pub(super) enum BodyTemplate {
     Json(Arc<JsonTemplate>),
+    /// An object whose members are sent as the fields of a form.
+    Form(Arc<JsonTemplate>),
     Text(Arc<Template>, TextFormat),
 }
 
@@ -46,18 +50,22 @@ impl Body {
         if key == "body_template" && reader.get("body").is_some() {
             reader.refuse("body", "is an alias of body_template: specify only one");
         }
+        let headers = reader.get("headers").and_then(Value::as_object).into_iter().flatten();
+        let content_type = headers.rev().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+        let format = TextFormat::of(
+            content_type.and_then(|(_, value)| value.as_str()),
+            source.as_str().unwrap_or_default(),
+        );
+        let tree = if matches!(format, TextFormat::Form) { Self::Form } else { Self::Json };
         let Value::String(text) = source else {
-            return reader.json_template(key, source, names).map(|body| Self::Json(Arc::new(body)));
+            return reader.json_template(key, source, names).map(|body| tree(Arc::new(body)));
         };
         if !text.trim_start().starts_with(['{', '[']) || text.trim_start().starts_with("{{") {
-            let headers = reader.get("headers").and_then(Value::as_object).into_iter().flatten();
-            let content_type = headers.rev().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-            let format = TextFormat::of(content_type.and_then(|(_, value)| value.as_str()), text);
             return reader.template(key, text, names).map(|body| Self::Text(Arc::new(body), format));
         }
         // JSON as text: its values are put in as JSON, so that no value can change what the text says.
         match json_value(text) {
-            Ok(source) => reader.json_template(key, &source, names).map(|body| Self::Json(Arc::new(body))),
+            Ok(source) => reader.json_template(key, &source, names).map(|body| tree(Arc::new(body))),
             Err(error) => {
                 let problem = format!(
                     "looks like JSON but is invalid ({error}); write expressions in quotes, \"{{{{ score }}}}\": a \
@@ -73,6 +81,7 @@ impl Body {
     pub(super) fn template(&self) -> Option<BodyTemplate> {
         match self {
             Self::Json(template) => Some(BodyTemplate::Json(Arc::clone(template))),
+            Self::Form(template) => Some(BodyTemplate::Form(Arc::clone(template))),
             Self::Text(template, format) => Some(BodyTemplate::Text(Arc::clone(template), format.clone())),
             Self::Event | Self::Nothing => None,
         }
@@ -83,7 +92,7 @@ impl Body {
         match self {
             Self::Nothing => None,
             Self::Event => Some(whole_event(input)),
-            Self::Json(_) | Self::Text(..) => rendered,
+            Self::Json(_) | Self::Form(_) | Self::Text(..) => rendered,
         }
     }
 }
@@ -91,7 +100,7 @@ impl Body {
 impl BodyTemplate {
     pub(super) fn is_plain<'t>(&'t self, read: &mut BTreeSet<&'t str>) -> bool {
         match self {
-            Self::Json(template) => template.is_plain(read),
+            Self::Json(template) | Self::Form(template) => template.is_plain(read),
             Self::Text(template, _) => template.is_plain(read),
         }
     }
@@ -99,6 +108,9 @@ impl BodyTemplate {
     pub(super) fn render(&self, rendering: &mut Rendering<'_>) -> Result<String, Failure> {
         let rendered = match self {
             Self::Json(template) => template.render_text(rendering).map_err(|error| error.to_string()),
+            Self::Form(template) => {
+                template.render(rendering).map_err(|error| error.to_string()).and_then(form)
+            }
             Self::Text(template, format) => format.render(template, rendering),
         };
         rendered.map_err(|problem| Failure::of_event(FailureCode::TemplateFailed, problem))

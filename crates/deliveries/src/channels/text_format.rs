@@ -3,6 +3,8 @@
 //! The template alone decides which fields, elements or parts the body has. JSON bodies are built as trees and do not pass
 //! through here.
 
+use serde_json::Value;
+
 use super::escape;
 use crate::actions::{Rendering, Template};
 
@@ -55,6 +57,27 @@ impl TextFormat {
         }
         Ok(text)
     }
+}
+
+/// Encodes an object's members as form fields. Null is empty, and other values that are not strings are JSON.
+pub(super) fn form(object: Value) -> Result<String, String> {
+    let Value::Object(members) = object else {
+        return Err("a form body must be an object or text".to_owned());
+    };
+    let mut out = String::new();
+    for (name, value) in members {
+        if !out.is_empty() {
+            out.push('&');
+        }
+        escape::percent(&name, &mut out);
+        out.push('=');
+        match value {
+            Value::Null => {}
+            Value::String(text) => escape::percent(&text, &mut out),
+            other => escape::percent(&other.to_string(), &mut out),
+        }
+    }
+    Ok(out)
 }
 
 fn xml(value: &str, out: &mut String) {

@@ -163,6 +163,7 @@ impl WebhookAction {
         let content_type = match &self.body {
             Body::Nothing => None,
             Body::Event | Body::Json(_) => Some("application/json"),
+            Body::Form(_) => Some("application/x-www-form-urlencoded"),
             Body::Text(..) => Some("text/plain; charset=utf-8"),
         };
         let body = body.map(String::into_bytes);

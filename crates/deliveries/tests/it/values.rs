@@ -54,6 +54,12 @@ async fn a_body_is_escaped_for_its_content_type() {
             "x&to=boss",
             Some("a=x%26to%3Dboss"),
         ),
+        (
+            "application/x-www-form-urlencoded",
+            r#"{"a":"{{ v }}","b":true}"#,
+            "x&to=boss",
+            Some("a=x%26to%3Dboss&b=true"),
+        ),
         ("application/soap+xml", "<a b='{{ v }}'/>", "'<&\u{1}", Some("<a b='&#39;&lt;&amp;\u{fffd}'/>")),
         ("Text/XML", "<![CDATA[{{ v }}]]>", "a&b", Some("<![CDATA[a&b]]>")),
         ("text/xml", "<![CDATA[{{ v }}]]>", "]]><b>", Some("<![CDATA[]]>]]&gt;&lt;b&gt;<![CDATA[]]>")),
