@@ -1175,6 +1175,7 @@ export interface components {
     Envelope: {
       agent_key_id: number;
       agent_signature: string;
+      agent_signature_bundle?: Record<string, unknown> | null;
       agent_signature_scheme?: number | null;
       base_version?: number | null;
       command_id?: string | null;
@@ -1462,6 +1463,7 @@ export interface components {
     SequencedEvent: {
       agent_key_id: number;
       agent_signature: string;
+      agent_signature_bundle?: Record<string, unknown> | null;
       agent_signature_scheme?: number | null;
       base_version?: number | null;
       command_id?: string | null;

@@ -261,6 +261,16 @@ export interface paths {
     post?: never;
     delete: operations["revoke_agent_api_key"];
   };
+  "/api/v1/agents/{agent_id}/encryption-keys": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_encryption_keys"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/agents/{agent_id}/invoke": {
     parameters: {
       query?: never;
@@ -312,6 +322,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/agents/{agent_id}/policy": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_agent_policy"];
+    put: operations["put_agent_policy"];
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/agents/{agent_id}/profile": {
     parameters: {
       query?: never;
@@ -350,6 +370,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["roll_back_agent"];
+    delete?: never;
+  };
+  "/api/v1/agents/{agent_id}/signing-keys": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_key_directory"];
+    put?: never;
+    post?: never;
     delete?: never;
   };
   "/api/v1/agents/{agent_id}/stop": {
@@ -902,6 +932,16 @@ export interface paths {
     post: operations["verify_cluster"];
     delete?: never;
   };
+  "/api/v1/commitments/{batch_id}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["sync_commitment"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/consumers": {
     parameters: {
       query?: never;
@@ -1162,12 +1202,32 @@ export interface paths {
     post: operations["test_endpoint"];
     delete?: never;
   };
+  "/api/v1/entities/{entity_type}/{entity_id}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["sync_entity_history"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/events": {
     parameters: {
       query?: never;
       path?: never;
     };
     get: operations["chain_events"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/head": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["sync_head"];
     put?: never;
     post?: never;
     delete?: never;
@@ -1360,6 +1420,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["prove_story"];
+    delete?: never;
+  };
+  "/api/v1/sync/events": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["sync_events"];
+    put?: never;
+    post?: never;
     delete?: never;
   };
   "/api/v1/triggers": {
@@ -1571,6 +1641,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["correct_commitment"];
+    delete?: never;
+  };
+  "/api/v1/ves/cursors/{agent_id}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_agent_cursor"];
+    put: operations["advance_agent_cursor"];
+    post?: never;
     delete?: never;
   };
   "/api/v1/ves/entities/{entity_type}/{entity_id}": {
@@ -2005,6 +2085,20 @@ export interface components {
         [key: string]: number;
       };
       total: number;
+    };
+    AgentCursorRequest: {
+      sequenceNumber: number;
+      storeId: string;
+      tenantId: string;
+    };
+    AgentCursorResponse: {
+      acknowledgedSequence: number;
+      agentId: string;
+      headSequence: number;
+      lag: number;
+      storeId: string;
+      tenantId: string;
+      updatedAt?: string | null;
     };
     AgentDeployRequest: {
       allow_state_loss?: boolean;
@@ -3473,6 +3567,15 @@ export interface components {
       state?: string | null;
       trigger_id?: string | null;
     };
+    DirectoryKey: {
+      algorithm: string;
+      keyId: number;
+      publicKey: string;
+      publicKeyBundle?: components["schemas"]["PublicKeyBundle"] | null;
+      revokedAt?: string | null;
+      validFrom?: string | null;
+      validTo?: string | null;
+    };
     DiskState: {
       free_bytes: number;
       total_bytes: number;
@@ -3494,6 +3597,13 @@ export interface components {
       memory?: string | null;
       scope: components["schemas"]["ScopeCheck"][];
       would_fire: boolean;
+    };
+    EncryptionKey: {
+      keyId: number;
+      publicKeyBundle: components["schemas"]["PublicKeyBundle"];
+    };
+    EncryptionKeyList: {
+      data: components["schemas"]["EncryptionKey"][];
     };
     Endpoint: {
       breaker: string;
@@ -3563,14 +3673,18 @@ export interface components {
     };
     EntityHistory: {
       count: number;
+      current_version: number;
       entity_id: string;
       entity_type: string;
       events: components["schemas"]["SequencedEvent"][];
+      has_more: boolean;
       next?: number | null;
+      total: number;
     };
     Envelope: {
       agent_key_id: number;
       agent_signature: string;
+      agent_signature_bundle?: Record<string, unknown> | null;
       agent_signature_scheme?: number | null;
       base_version?: number | null;
       command_id?: string | null;
@@ -3599,9 +3713,21 @@ export interface components {
       told: string;
     };
     EventPage: {
+      count: number;
       events: components["schemas"]["SequencedEvent"][];
+      has_more: boolean;
       head_sequence: number;
       next?: number | null;
+      next_sequence: number;
+    };
+    EventPolicy: {
+      agentId?: string | null;
+      allowedEntityTypes?: string[];
+      allowedEventTypes?: string[];
+      enabled?: boolean | null;
+      maxPayloadBytes?: number | null;
+      requireBaseVersion?: boolean | null;
+      tenantId: string;
     };
     EventSummary: {
       agent_id?: string | null;
@@ -3714,6 +3840,13 @@ export interface components {
     IngestRequest: {
       agentId: string;
       events: components["schemas"]["Envelope"][];
+    };
+    KeyDirectory: {
+      agentId: string;
+      directorySignature?: string | null;
+      keys: components["schemas"]["DirectoryKey"][];
+      signedAt: string;
+      tenantId: string;
     };
     LastBlock: {
       completed_at: string;
@@ -3943,6 +4076,10 @@ export interface components {
       open: number;
       utilization: string;
     };
+    PossessionBundle: {
+      ed25519Pop?: string | null;
+      mlDsa65Pop?: string | null;
+    };
     ProcessState: {
       open_files: number;
       open_files_max?: number | null;
@@ -4005,6 +4142,12 @@ export interface components {
       held_by?: string | null;
       is_done: boolean;
       through: number;
+    };
+    PublicKeyBundle: {
+      ed25519PublicKey?: string | null;
+      mlDsa65PublicKey?: string | null;
+      mlKem768PublicKey?: string | null;
+      x25519PublicKey?: string | null;
     };
     PurgedJobs: {
       count: number;
@@ -4096,9 +4239,12 @@ export interface components {
       agentId: string;
       keyAlgorithm?: number | null;
       keyId: number;
+      keyType?: number | null;
       proofOfPossession?: string | null;
+      proofOfPossessionBundle?: components["schemas"]["PossessionBundle"] | null;
       proofTime?: string | null;
       publicKey: string;
+      publicKeyBundle?: components["schemas"]["PublicKeyBundle"] | null;
       tenantId: string;
       validFrom?: string | null;
       validTo?: string | null;
@@ -4283,6 +4429,7 @@ export interface components {
     SequencedEvent: {
       agent_key_id: number;
       agent_signature: string;
+      agent_signature_bundle?: Record<string, unknown> | null;
       agent_signature_scheme?: number | null;
       base_version?: number | null;
       command_id?: string | null;
@@ -4414,6 +4561,24 @@ export interface components {
       events: number;
       most_behind: components["schemas"]["StreamLag"][];
       uncommitted: number;
+    };
+    SyncCommitment: {
+      batch_id: string;
+      committed_at: string;
+      end_sequence: number;
+      event_count: number;
+      merkle_root: string;
+      start_sequence: number;
+    };
+    SyncHead: {
+      head_sequence: number;
+    };
+    SyncPage: {
+      count: number;
+      events: Record<string, unknown>[];
+      has_more: boolean;
+      head_sequence: number;
+      next?: number | null;
     };
     TenantAnchoringStatus: {
       blocked: components["schemas"]["BlockedStream"][];
@@ -5138,6 +5303,24 @@ export interface operations {
       };
     };
   };
+  list_encryption_keys: {
+    parameters: {
+      query: {
+        tenant_id: string;
+      };
+      path: {
+        agent_id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["EncryptionKeyList"];
+        };
+      };
+    };
+  };
   invoke_agent: {
     parameters: {
       query?: never;
@@ -5266,6 +5449,44 @@ export interface operations {
       };
     };
   };
+  get_agent_policy: {
+    parameters: {
+      query: {
+        tenant_id: string;
+      };
+      path: {
+        agent_id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["EventPolicy"];
+        };
+      };
+    };
+  };
+  put_agent_policy: {
+    parameters: {
+      query?: never;
+      path: {
+        agent_id: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["EventPolicy"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["EventPolicy"];
+        };
+      };
+    };
+  };
   profile_agent: {
     parameters: {
       query?: {
@@ -5340,6 +5561,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Agent"];
+        };
+      };
+    };
+  };
+  get_key_directory: {
+    parameters: {
+      query: {
+        tenant_id: string;
+      };
+      path: {
+        agent_id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["KeyDirectory"];
         };
       };
     };
@@ -6361,6 +6600,22 @@ export interface operations {
       };
     };
   };
+  sync_commitment: {
+    parameters: {
+      query?: never;
+      path: {
+        batch_id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["SyncCommitment"];
+        };
+      };
+    };
+  };
   list_consumers: {
     parameters: {
       query?: {
@@ -6986,6 +7241,29 @@ export interface operations {
       };
     };
   };
+  sync_entity_history: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+        from?: number;
+        cursor?: number;
+        limit?: number;
+      };
+      path: {
+        entity_type: string;
+        entity_id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["EntityHistory"];
+        };
+      };
+    };
+  };
   chain_events: {
     parameters: {
       query?: {
@@ -7005,6 +7283,23 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["ChainEventPage"];
+        };
+      };
+    };
+  };
+  sync_head: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["SyncHead"];
         };
       };
     };
@@ -7433,6 +7728,26 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["ProofBundle"];
+        };
+      };
+    };
+  };
+  sync_events: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+        from?: number;
+        cursor?: number;
+        limit?: number;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["SyncPage"];
         };
       };
     };
@@ -7998,6 +8313,45 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Commitment"];
+        };
+      };
+    };
+  };
+  get_agent_cursor: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path: {
+        agent_id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["AgentCursorResponse"];
+        };
+      };
+    };
+  };
+  advance_agent_cursor: {
+    parameters: {
+      query?: never;
+      path: {
+        agent_id: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["AgentCursorRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["AgentCursorResponse"];
         };
       };
     };

@@ -40,9 +40,13 @@ pub(crate) async fn both_halves_are_required_stored_and_verified(site: Arc<TestS
     assert_eq!(author.ingest(&api, &[events[0].to_string()]).await.events_rejected, 1);
     let forged = with(&registration, "/proof_of_possession_bundle/ml_dsa_65_pop", signature(0));
     let downgraded = with(&registration, "/key_algorithm", 1);
-    for (body, status) in
-        [(forged, 400), (registration.to_string(), 200), (registration.to_string(), 200), (downgraded, 409)]
-    {
+    for (body, status) in [
+        (forged, 400),
+        (with(&registration, "/key_algorithm", Value::Null), 400),
+        (registration.to_string(), 200),
+        (registration.to_string(), 200),
+        (downgraded, 409),
+    ] {
         assert_eq!(api.post(KEYS, body).await.status, status);
     }
     for (event, reason) in [

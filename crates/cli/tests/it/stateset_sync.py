@@ -3,8 +3,9 @@
 import json
 import sys
 
-import bowline_ves as ves
 from stateset_embedded import SyncRuntime
+
+import bowline_ves as ves
 
 URL, KEY = sys.argv[1:]
 STREAM, AGENT = ves.Stream.create(), ves.Agent.create()

@@ -128,6 +128,12 @@ pub(super) async fn register_key(
 impl RegisterRequest {
     async fn register_signing_key(&self, api: &Api, algorithm: i64) -> Result<RegisterKey, ApiError> {
         let ml_dsa = match algorithm {
+            ED25519 if self.key_algorithm != Some(ED25519) && self.has_ml_dsa_key() => {
+                return Err(ApiError::field(
+                    "keyAlgorithm",
+                    "must be 5 to register the ML-DSA-65 key in publicKeyBundle, or 1 to ignore it",
+                ));
+            }
             ED25519 => None,
             HYBRID => Some(self.ml_dsa_key(api)?),
             _ => {
@@ -163,6 +169,14 @@ impl RegisterRequest {
             let message = format!("the limit is {ENCRYPTION_KEYS_MAX} encryption keys per agent and {AGENT_RECORDS_MAX} per tenant");
             ApiError::new(Code::TooManyAgents, message)
         })
+    }
+
+    fn has_ml_dsa_key(&self) -> bool {
+        let parts = bundle::<PublicKeyBundle>("publicKeyBundle", self.public_key_bundle.as_ref());
+        parts
+            .ok()
+            .and_then(|parts| parts.ml_dsa_65_public_key)
+            .is_some_and(|key| MlDsaPublicKey::parse_hex(&key).is_ok())
     }
 
     fn name(&self) -> AgentKeyName {

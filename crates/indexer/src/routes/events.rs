@@ -123,6 +123,8 @@ pub(super) struct ChainPagination {
 }
 
 /// List chain events, newest first.
+///
+/// A request with the parameter `from` is served by `GET /api/v1/sync/events` instead.
 #[utoipa::path(get, path = "/api/v1/events", operation_id = "chain_events", tag = "chains", params(EventsQuery), responses(
     (status = 200, description = "The page", body = ChainEventPage),
     (status = 400, description = "`INVALID_FIELD_VALUE`: the page is beyond the first 1,000 events")))]
