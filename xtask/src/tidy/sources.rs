@@ -16,7 +16,9 @@ const SHORT_HEAD_LINES_MAX: usize = 100;
 const LONG: &[(&str, &str)] = &[];
 
 /// The files that may read the process environment, besides tests.
-const ENVIRONMENT_READERS: [&str; 7] = [
+const ENVIRONMENT_READERS: [&str; 8] = [
+    // The `PG*` variables are part of a connection URL, and the driver reads them itself.
+    "crates/store/src/postgres/libpq.rs",
     "crates/cluster/src/defect.rs",
     "crates/node/src/config/",
     "crates/node/src/config.rs",

@@ -73,6 +73,11 @@ pub(super) fn options(url: &str, environment: &Environment<'_>) -> Result<PgConn
     parameters.apply_tls(options.map_err(|error| format!("can't be read: {error}"))?)
 }
 
+/// sqlx reads libpq's variables from the process while it parses a URL, so the checks here must see the same values.
+pub(super) fn process_variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
 /// Decodes `name=value`, and resolves the aliases of libpq and sqlx.
 fn decode(pair: &str) -> (String, String) {
     let (name, value) = pair.split_once('=').unwrap_or((pair, ""));

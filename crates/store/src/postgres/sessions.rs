@@ -39,7 +39,7 @@ pub(crate) fn parse_url(url: &str) -> Result<PgConnectOptions, StoreError> {
         let problem = "lists several hosts: specify one that routes to the primary (a virtual address, HAProxy, or PgBouncer with pool_mode = session)";
         return refused(problem.to_owned());
     }
-    match super::libpq::options(url, &|name| std::env::var(name).ok()) {
+    match super::libpq::options(url, &super::libpq::process_variable) {
         // PgBouncer knows no `extra_float_digits`, and no column of ours is a float.
         Ok(options) => Ok(options.extra_float_digits(None::<i8>)),
         Err(problem) => refused(problem),
