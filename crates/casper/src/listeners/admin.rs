@@ -1,4 +1,6 @@
 //! Metrics, health and readiness of the sidecar, on an address of their own.
+//!
+//! Without a store, readiness depends only on whether a binary port responds.
 
 use std::time::Duration;
 

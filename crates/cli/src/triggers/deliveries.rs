@@ -163,7 +163,7 @@ async fn show(context: &Context, options: ShowOptions) -> Outcome {
         ("made at", text_of(&job["created_at"])),
         ("tries", text_of(&job["attempts"])),
     ];
-    let later = [("due at", "due_at"), ("ended at", "ended_at"), ("error", "last_error")];
+    let later = [("due at", "due_at"), ("ended at", "ended_at"), ("last error", "last_error")];
     let is_open = job["ended_at"].is_null();
     fields.extend(
         later

@@ -152,9 +152,9 @@ fn report(context: &Context, restored: Restored) -> Outcome {
         KeyEnds::CarriedOver(_) => {
             format!("\nKeys that were registered after {made_at} are not in the backup: register them again.")
         }
-        KeyEnds::NoStore | KeyEnds::Unreadable(_) => format!(
-            "\nRevocations after {made_at} could not be carried over, so those keys are valid again: {REVOKE_AGAIN}."
-        ),
+        KeyEnds::NoStore | KeyEnds::Unreadable(_) => {
+            format!("\nIf you revoked any keys after {made_at}, they are valid again: {REVOKE_AGAIN}.")
+        }
     });
     Ok(Exit::Done)
 }
