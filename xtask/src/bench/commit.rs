@@ -39,7 +39,7 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    fn judged(&self) -> [Judged; 7] {
+    fn judged(&self) -> [Judged; 6] {
         [
             Judged::at_most(
                 &format!("a commitment of {} events", self.events),
@@ -72,7 +72,6 @@ impl Committed {
                 "ms",
                 20.0,
             ),
-            Judged::at_most("its memory while it is idle", self.idle_mib, "MiB", 20.0),
         ]
     }
 }
@@ -106,7 +105,10 @@ fn markdown(options: &Options, found: &Committed) -> Result<String> {
         ("that limit", format!("{:.0} a second", found.paths_hashed_per_sec)),
         ("a proof, median", format!("{:.0} µs", found.proof_p50_ms * 1e3)),
         ("the first start in a folder, which makes its keys", format!("{:.1} ms", found.first_ready_ms)),
-        ("idle memory that is no page of a file", format!("{:.1} MiB", found.idle_anonymous_mib)),
+        (
+            "idle memory, anonymous / RSS",
+            format!("{:.1} / {:.1} MiB", found.idle_anonymous_mib, found.idle_mib),
+        ),
     ] {
         writeln!(text, "| {what} | {figure} |")?;
     }

@@ -227,10 +227,7 @@ async fn release_after_start() {
     /// By then each task has done its first round.
     const STARTED: std::time::Duration = std::time::Duration::from_secs(1);
     tokio::time::sleep(STARTED).await;
-    tokio::task::spawn_blocking(|| {
-        crate::allocator::release_free_memory();
-        crate::allocator::release_program_pages();
-    });
+    tokio::task::spawn_blocking(crate::allocator::release_free_memory);
 }
 
 /// Resolves on SIGTERM or Ctrl-C.
