@@ -1,4 +1,4 @@
-//! The arithmetic of Ed25519's curve that a verification with tables needs.
+//! The arithmetic of Ed25519's curve for the busiest keys at ingest. No verifier of stored or exported data uses it.
 //!
 //! `curve25519-dalek` keeps coordinates private, so a table of its points costs nine multiplications an addition and 160 bytes a
 //! term. Here a term is affine: seven multiplications and two cache lines. The tests hold every result to that library.
@@ -10,4 +10,4 @@ mod point;
 mod tables;
 
 pub(crate) use point::Point;
-pub(crate) use tables::{BASE, NarrowTable, WideTable};
+pub(crate) use tables::{BASE, WideTable};

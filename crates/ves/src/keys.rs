@@ -137,9 +137,9 @@ impl SecretKey {
         AgentPublicKey(self.signing.verifying_key())
     }
 
-    /// The signatures of [`Self::sign`] over each message; on some processors they are cheaper together.
+    /// The signatures of [`Self::sign`] over each message.
     pub fn sign_all<M: AsRef<[u8]>>(&self, messages: &[M]) -> Vec<Signature> {
-        self.signer.sign_all(self.signing.as_ref(), messages)
+        messages.iter().map(|message| self.sign(message.as_ref())).collect()
     }
 
     /// The signature over `message` (RFC 8032, deterministic).

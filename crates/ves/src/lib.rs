@@ -36,8 +36,6 @@ mod rejection;
 mod sha256;
 #[cfg(target_arch = "x86_64")]
 mod sha_lanes;
-#[cfg(target_arch = "x86_64")]
-mod sha_ni;
 mod sign;
 mod signing;
 mod stateset_payload;

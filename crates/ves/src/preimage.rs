@@ -30,10 +30,9 @@ const NODES_AT_ONCE: usize = 16;
 #[cfg(target_arch = "x86_64")]
 type NodeHasher = fn(&[[Hash; 2]]) -> Option<Vec<Hash>>;
 
-/// The first one that the processor runs is taken.
+/// For processors without SHA instructions, which `sha2` would use. The first one that the processor runs is taken.
 #[cfg(target_arch = "x86_64")]
-const X86_HASHERS: [NodeHasher; 3] =
-    [crate::sha_ni::node_hashes, crate::sha_lanes::with_avx512, crate::sha_lanes::with_avx2];
+const X86_HASHERS: [NodeHasher; 2] = [crate::sha_lanes::with_avx512, crate::sha_lanes::with_avx2];
 
 /// Where a preimage's bytes go: into a hasher, or into a buffer that is hashed beside others.
 pub(crate) trait Sink {
@@ -200,7 +199,9 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
 /// The [`node_hash`] of each pair, in less time than one by one.
 pub(crate) fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
     #[cfg(target_arch = "x86_64")]
-    if let Some(hashes) = X86_HASHERS.iter().find_map(|hasher| hasher(pairs)) {
+    if !is_x86_feature_detected!("sha")
+        && let Some(hashes) = X86_HASHERS.iter().find_map(|hasher| hasher(pairs))
+    {
         return hashes;
     }
     portable_node_hashes(pairs)

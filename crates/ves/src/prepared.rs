@@ -7,18 +7,19 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use curve25519_dalek::constants::EIGHT_TORSION;
+use curve25519_dalek::edwards::{EdwardsBasepointTable, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
+use curve25519_dalek::traits::BasepointTable as _;
 use sha2::{Digest, Sha512};
 
-use crate::curve::{BASE, NarrowTable, Point, WideTable};
+use crate::curve::{BASE, Point, WideTable};
 use crate::hash::Signature;
 use crate::keys::AgentPublicKey;
 
 /// The canonical encodings of the eight points of small order.
 static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().0));
 
-/// An `AgentPublicKey` that verifies faster. It costs 32 KiB and less than a millisecond to make, which pays off
-/// within sixty signatures; a wide one costs 512 KiB and is the fastest.
+/// An `AgentPublicKey` that verifies faster. Its table takes 30 KiB; a wide one takes 512 KiB and is the fastest.
 #[derive(Clone)]
 pub struct PreparedKey {
     key: AgentPublicKey,
@@ -28,7 +29,7 @@ pub struct PreparedKey {
 
 #[derive(Clone)]
 enum Table {
-    Narrow(NarrowTable),
+    Library(Box<EdwardsBasepointTable>),
     Wide(WideTable),
 }
 
@@ -69,27 +70,25 @@ impl Verification {
         all.iter()
             .map(|one| match &one.0 {
                 Stage::Decided(valid) => *valid,
-                Stage::Encode(expected) => encoded.next().is_some_and(|e| expected.is_encoded_as(&e)),
+                Stage::Encode(expected) => encoded.next().is_some_and(|e| is_valid_r(&expected.r_bytes, &e)),
             })
             .collect()
     }
 }
 
-impl Expected {
-    /// Equal encodings mean that R decodes to the point and is canonical, so its order shows in its bytes, and R need not
-    /// be decompressed.
-    fn is_encoded_as(&self, encoded: &[u8; 32]) -> bool {
-        *encoded == self.r_bytes && !SMALL_ORDER.contains(encoded)
-    }
+/// Equal encodings mean that R decodes to the point and is canonical, so its order shows in its bytes, and R need not
+/// be decompressed.
+fn is_valid_r(r_bytes: &[u8; 32], expected: &[u8; 32]) -> bool {
+    r_bytes == expected && !SMALL_ORDER.contains(r_bytes)
 }
 
 impl PreparedKey {
-    /// Computes the table of a key.
+    /// Computes the table of a key with `curve25519-dalek`.
     pub fn new(key: AgentPublicKey) -> Self {
-        Self { key, negated: Table::Narrow(NarrowTable::new(-key.point())) }
+        Self { key, negated: Table::Library(Box::new(EdwardsBasepointTable::create(&-key.point()))) }
     }
 
-    /// Computes the large table of a key.
+    /// Computes a large table with this crate's own arithmetic. It is meant for ingest; verifiers use [`Self::new`].
     pub fn wide(key: AgentPublicKey) -> Self {
         Self { key, negated: Table::Wide(WideTable::new(-key.point())) }
     }
@@ -106,11 +105,11 @@ impl PreparedKey {
 
     /// A verification up to its last step.
     pub fn begin(&self, message: &[u8], signature: &Signature) -> Verification {
-        Verification(self.expect(message, signature).map_or(Stage::Decided(false), Stage::Encode))
+        Verification(self.stage(message, signature).unwrap_or(Stage::Decided(false)))
     }
 
     /// None if the signature is already known to be invalid.
-    fn expect(&self, message: &[u8], signature: &Signature) -> Option<Expected> {
+    fn stage(&self, message: &[u8], signature: &Signature) -> Option<Stage> {
         let (r_bytes, s_bytes) = signature.as_bytes().split_at(32);
         let (r_bytes, s_bytes) = (<[u8; 32]>::try_from(r_bytes).ok()?, <[u8; 32]>::try_from(s_bytes).ok()?);
         let s = Option::<Scalar>::from(Scalar::from_canonical_bytes(s_bytes))?;
@@ -119,11 +118,16 @@ impl PreparedKey {
             .chain_update(message)
             .finalize();
         let h = Scalar::from_bytes_mod_order_wide(&digest.into());
-        let h_times_negated = match &self.negated {
-            Table::Narrow(table) => table.multiple(&h),
-            Table::Wide(table) => table.add_multiple(Point::IDENTITY, &h),
-        };
-        Some(Expected { point: BASE.add_multiple(h_times_negated, &s), r_bytes })
+        Some(match &self.negated {
+            Table::Library(table) => {
+                let expected = table.mul_base(&h) + EdwardsPoint::mul_base(&s);
+                Stage::Decided(is_valid_r(&r_bytes, expected.compress().as_bytes()))
+            }
+            Table::Wide(table) => {
+                let point = BASE.add_multiple(table.add_multiple(Point::IDENTITY, &h), &s);
+                Stage::Encode(Expected { point, r_bytes })
+            }
+        })
     }
 }
 

@@ -3,7 +3,6 @@
 //! A scalar is written in signed digits, whose sum is that very number and not only its residue: the product is right for a key
 //! with a component of small order, too. Making a table takes up to three milliseconds.
 
-use std::array::from_fn;
 use std::hint::black_box;
 use std::iter::successors;
 use std::sync::LazyLock;
@@ -20,17 +19,14 @@ const ROWS: usize = 32;
 /// The base point's table, made when the first signature is verified with it.
 pub(crate) static BASE: LazyLock<WideTable> = LazyLock::new(|| WideTable::new(ED25519_BASEPOINT_POINT));
 
-/// 512 KiB, for a product in 32 additions.
-pub(crate) type WideTable = Table<128>;
+/// Signed digits of a byte have this magnitude at most.
+const MULTIPLES: usize = 128;
 
-/// 32 KiB, for a product in 64 additions.
-pub(crate) type NarrowTable = Table<8>;
-
-/// Row i has 1 to `MULTIPLES` times 256^i times the point.
+/// Row i has 1 to `MULTIPLES` times 256^i times the point: 512 KiB, for a product in 32 additions.
 #[derive(Clone)]
-pub(crate) struct Table<const MULTIPLES: usize>(Box<[Term]>);
+pub(crate) struct WideTable(Box<[Term]>);
 
-impl<const MULTIPLES: usize> Table<MULTIPLES> {
+impl WideTable {
     pub(crate) fn new(point: EdwardsPoint) -> Self {
         let powers: Vec<Point> =
             successors(Some(Point::of(point)), |power| Some(power.shifted(8))).take(ROWS).collect();
@@ -43,8 +39,9 @@ impl<const MULTIPLES: usize> Table<MULTIPLES> {
         Self(terms.into_boxed_slice())
     }
 
-    /// Adds each row's power times its digit.
-    fn add(&self, sum: Point, digits: [i16; ROWS]) -> Point {
+    /// `sum + scalar · point`.
+    pub(crate) fn add_multiple(&self, sum: Point, scalar: &Scalar) -> Point {
+        let digits = signed(scalar.to_bytes(), 256);
         let terms = || {
             self.0.chunks_exact(MULTIPLES).zip(digits).filter_map(|(row, digit)| {
                 Some((&row[usize::from(digit.unsigned_abs().checked_sub(1)?)], digit < 0))
@@ -53,23 +50,6 @@ impl<const MULTIPLES: usize> Table<MULTIPLES> {
         // The tables of a few keys fill a core's cache. So all terms are touched first, and the core waits for them together.
         black_box(terms().fold(0, |touched, (term, _)| touched ^ term.touch()));
         terms().fold(sum, |sum, (term, is_negative)| sum.plus(term, is_negative))
-    }
-}
-
-impl WideTable {
-    /// `sum + scalar · point`.
-    pub(crate) fn add_multiple(&self, sum: Point, scalar: &Scalar) -> Point {
-        self.add(sum, signed(scalar.to_bytes(), 256))
-    }
-}
-
-impl NarrowTable {
-    /// `scalar · point`: the upper halves of its bytes, times 16, and then the lower ones.
-    pub(crate) fn multiple(&self, scalar: &Scalar) -> Point {
-        let halves: [u8; 2 * ROWS] = from_fn(|place| (scalar.as_bytes()[place / 2] >> (place % 2 * 4)) & 15);
-        let digits = signed(halves, 16);
-        let upper = self.add(Point::IDENTITY, from_fn(|row| digits[2 * row + 1]));
-        self.add(upper.shifted(4), from_fn(|row| digits[2 * row]))
     }
 }
 
@@ -85,20 +65,21 @@ fn signed<const COUNT: usize>(digits: [u8; COUNT], radix: i16) -> [i16; COUNT] {
 
 #[cfg(test)]
 mod tests {
+    use std::array::from_fn;
+
     use curve25519_dalek::constants::EIGHT_TORSION;
     use proptest::prelude::*;
 
     use super::*;
 
-    /// Holds both tables of a point to the library, alone and in the sum of a verification.
+    /// Compares a point's table with the library, alone and in the sum of a verification.
     fn compare(point: EdwardsPoint, scalars: impl IntoIterator<Item = Scalar>) {
-        let (wide, narrow) = (WideTable::new(point), NarrowTable::new(point));
+        let table = WideTable::new(point);
         for scalar in scalars {
-            let product = narrow.multiple(&scalar);
-            let found =
-                [product, wide.add_multiple(Point::IDENTITY, &scalar), BASE.add_multiple(product, &scalar)];
+            let product = table.add_multiple(Point::IDENTITY, &scalar);
+            let found = [product, BASE.add_multiple(product, &scalar)];
             let expected =
-                [point, point, point + ED25519_BASEPOINT_POINT].map(|point| (point * scalar).compress().0);
+                [point, point + ED25519_BASEPOINT_POINT].map(|point| (point * scalar).compress().0);
             assert_eq!(Point::encodings(&found).collect::<Vec<_>>(), expected, "{scalar:?}");
         }
     }
