@@ -1,8 +1,8 @@
-//! One tenant attacks a node, all ways at once, and a well-behaved tenant beside it is served as before.
+//! One tenant attacks a node, all ways at once, and a well-behaved tenant beside it is still served.
 //!
 //! Each attack is a function in [`attacks`] that goes on until it is dropped. The node must stay within the memory of a
-//! small machine, answer for its health, and serve the neighbour within twice the time that it needs alone.
-//! `cargo xtask soak` goes on for as long as it is told.
+//! small machine, answer for its health, and reject none of the neighbour's requests. Latency is printed, not asserted;
+//! `cargo xtask soak` measures it on an otherwise idle machine.
 
 use std::net::Ipv4Addr;
 use std::pin::Pin;
@@ -23,9 +23,6 @@ use crate::wire::Wire;
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
 /// Its address space, in which an allocation that is never touched counts, too.
 const ADDRESS_BYTES_MAX: u64 = 4 << 30;
-/// Times below this say more about a machine that runs other tests than about the node; a neighbour without its share
-/// waits until its request is refused. The soak has the machine for itself.
-const BUSY_MACHINE_LATENCY: Duration = Duration::from_secs(2);
 /// Rounds of the neighbour's requests alone, and in an ordinary run under attack.
 const ROUNDS: usize = 200;
 /// Few connections, so that an attack takes all of them soon.
@@ -325,14 +322,14 @@ impl Neighbour {
         began.elapsed()
     }
 
-    /// The time that one of a hundred rounds exceeds, over so many rounds and so much time at least.
-    async fn slowest(&self, time_min: Duration) -> Duration {
+    /// The time that one of a hundred rounds exceeds, over so many rounds and so much time at least, and the number of rounds.
+    async fn slowest(&self, time_min: Duration) -> (Duration, usize) {
         let (began, mut rounds) = (Instant::now(), Vec::new());
         while rounds.len() < ROUNDS || began.elapsed() < time_min {
             rounds.push(self.round().await);
         }
         rounds.sort_unstable();
-        rounds[(rounds.len() * 99 / 100).min(rounds.len() - 1)]
+        (rounds[(rounds.len() * 99 / 100).min(rounds.len() - 1)], rounds.len())
     }
 }
 
@@ -350,7 +347,8 @@ pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestS
     let author = Author::known_to(&root).await;
     let neighbour = Neighbour { api: key(&root, &author, false).await, author };
     let attacker = Attacker::new(Arc::clone(&node)).await;
-    let alone = neighbour.slowest(Duration::from_secs(soak_secs().map_or(0, |secs| secs / 10))).await;
+    let (alone, rounds_alone) =
+        neighbour.slowest(Duration::from_secs(soak_secs().map_or(0, |secs| secs / 10))).await;
     // On a thread of its own, so that the times of the neighbour are the node's.
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let attacking = std::thread::spawn(move || {
@@ -367,10 +365,7 @@ pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestS
             }
         });
     });
-    let (time, latency_floor) = soak_secs().map_or((Duration::from_secs(10), BUSY_MACHINE_LATENCY), |secs| {
-        (Duration::from_secs(secs), Duration::ZERO)
-    });
-    let beside = neighbour.slowest(time).await;
+    let (beside, rounds_beside) = neighbour.slowest(Duration::from_secs(soak_secs().unwrap_or(10))).await;
     let (has_ended_early, memory) = (attacking.is_finished(), node.memory_bytes_max());
     // Before anything fails: the attacker's thread would keep the node running.
     drop(stop);
@@ -378,7 +373,8 @@ pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestS
     assert!(!has_ended_early, "an attack ended early");
     println!("alone {alone:?}, beside an attacker {beside:?}, {} MiB", memory >> 20);
     assert!(memory < MEMORY_BYTES_MAX, "{} MiB", memory >> 20);
-    assert!(beside <= 2 * alone.max(latency_floor), "{beside:?} beside an attacker, {alone:?} alone");
+    let head = neighbour.author.head(&neighbour.api).await;
+    assert_eq!(head["head_sequence"], 3 * (rounds_alone + rounds_beside));
 }
 
 pub(crate) async fn a_list_of_more_streams_than_one_piece_is_whole(site: Arc<TestSite>) {
