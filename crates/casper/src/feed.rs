@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::Clock;
+use bowline_runtime::{Backoff, Clock};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use metrics::counter;
@@ -24,9 +24,8 @@ use crate::metrics::original::{Fault, received};
 use crate::port::Port;
 use crate::tables::digest;
 
-/// The first pause before a stream is opened again; it doubles with each failure.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The delay before a stream is opened again; it doubles with each failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// The pause after a node of another network or version: an operator has to act.
 const PAUSE_INCOMPATIBLE: Duration = Duration::from_secs(60);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -93,15 +92,21 @@ struct Status {
 impl Feed {
     /// Follows the node until the process no longer follows the network.
     pub(crate) async fn run(self) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         loop {
             self.handle.is(self.index, NodeState::Connecting, None);
             let mut has_events = false;
             let Err(end) = self.follow(&mut has_events).await;
+            let pause = if has_events {
+                backoff.reset();
+                backoff.delay(0)
+            } else {
+                backoff.next_delay()
+            };
             let (state, wait) = match &end {
                 End::Stopped => return,
                 End::Incompatible(_) => (NodeState::Incompatible, PAUSE_INCOMPATIBLE),
-                End::Away(_) => (NodeState::Reconnecting, if has_events { PAUSE_MIN } else { pause }),
+                End::Away(_) => (NodeState::Reconnecting, pause),
             };
             let problem = end.to_string();
             match state {
@@ -121,7 +126,6 @@ impl Feed {
             }
             self.handle.is(self.index, state, Some(problem));
             tokio::time::sleep(wait).await;
-            pause = if has_events { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
         }
     }
 

@@ -12,7 +12,7 @@ use axum::http::{StatusCode, header};
 use axum::routing::get;
 use axum::{Json, Router};
 use bowline_http::{Server, ServerLimits};
-use bowline_runtime::{Clock, Shutdown, SystemClock};
+use bowline_runtime::{Backoff, Clock, Shutdown, SystemClock};
 use casper_binary_port::{InformationRequest, NetworkName};
 use futures_util::future::join_all;
 use serde_json::json;
@@ -23,8 +23,7 @@ use crate::metrics::NODE_CONNECTION;
 use crate::port::Port;
 
 /// The pause before the nodes are asked again; it doubles each time.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// Time that open requests have once the name is known.
 const GRACE: Duration = Duration::from_secs(1);
 const LIMITS: ServerLimits =
@@ -62,7 +61,7 @@ async fn named(config: &Config) -> std::io::Result<String> {
     let client = feed::client().map_err(std::io::Error::other)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let port = Port::new(config, &clock);
-    let mut pause = PAUSE_MIN;
+    let mut backoff = BACKOFF;
     loop {
         for node in &config.nodes {
             match feed::name_of(&client, node).await {
@@ -80,8 +79,7 @@ async fn named(config: &Config) -> std::io::Result<String> {
             Ok(None) => {}
             Err(error) => tracing::warn!(component = "casper", %error, "No binary port names the network"),
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_evm::{Block, Rpc, RpcError};
-use bowline_runtime::Clock;
+use bowline_runtime::{Backoff, Clock};
 use bowline_store::{LineStore, SourceAdvance, SourceTime, StoreError, VerifiedBatch};
 use bowline_types::{EvmAddress, block_seconds};
 use bowline_ves::{SecretKey, SequencerSigner};
@@ -263,9 +263,9 @@ impl<'a> ChainIndexer<'a> {
     }
 
     fn pause(&mut self) -> Duration {
-        let pause = self.poll().saturating_mul(1 << self.failures.min(8));
+        let pause = Backoff::new(self.poll(), PAUSE_MAX).delay(self.failures.min(8));
         self.failures = self.failures.saturating_add(1);
-        pause.min(PAUSE_MAX)
+        pause
     }
 
     /// Indexes the next blocks of an endpoint, up to its target.

@@ -6,12 +6,13 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bowline_types::Timestamp;
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use serde::{Deserialize, Serialize};
 
-use crate::Clock;
+use crate::{Backoff, Clock};
 
 const STATE: &str = "bowline_circuit_breaker_state";
 const TRANSITIONS: &str = "bowline_circuit_breaker_transitions_total";
@@ -213,8 +214,9 @@ impl Breaker {
 
     /// Opens the breaker; returns the open period in milliseconds.
     fn open(&mut self, now: Timestamp) -> u64 {
-        let doubled = self.policy.open_ms.max(1).saturating_mul(1 << self.opened.min(32));
-        let pause = doubled.min(self.policy.open_ms_max.max(1));
+        let [first, max] =
+            [self.policy.open_ms, self.policy.open_ms_max].map(|ms| Duration::from_millis(ms.max(1)));
+        let pause = Backoff::new(first, max).delay(self.opened).as_millis() as u64;
         self.opened = self.opened.saturating_add(1);
         let for_ms = self.jittered(pause).max(1);
         self.phase = Phase::Open { since: now, for_ms };

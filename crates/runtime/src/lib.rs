@@ -4,6 +4,7 @@
 //! It knows no subsystem and touches neither the network nor the disk.
 
 pub mod background;
+mod backoff;
 mod breaker;
 mod checks;
 mod clock;
@@ -27,6 +28,7 @@ mod telemetry;
 mod throttle;
 pub mod traces;
 
+pub use backoff::Backoff;
 pub use breaker::{Admission, Breaker, BreakerPolicy, BreakerState, CircuitBreaker, Pass};
 pub use checks::{Check, Checked, Evidence, Fact, Finding, Status};
 pub use clock::{Clock, ManualClock, SystemClock};

@@ -5,6 +5,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use bowline_runtime::Backoff;
+
 use crate::model::{Party, Supervision, SupervisionStrategy};
 
 /// The rest after a first failure; each further one within the period doubles it.
@@ -69,8 +71,7 @@ impl Failures {
 
 /// The rest after this many failures in a row.
 pub(super) fn rest_after(failures: u32) -> Duration {
-    let doubled = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-    REST.saturating_mul(doubled).min(REST_MAX)
+    Backoff::new(REST, REST_MAX).delay(failures.saturating_sub(1))
 }
 
 /// Whether another agent of the group restarts after a failure. `failed` and `other` are positions in the order of

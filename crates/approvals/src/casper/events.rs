@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::Shutdown;
+use bowline_runtime::{Backoff, Shutdown};
 use bowline_ves::Hash;
 use bytes::BytesMut;
 use metrics::counter;
@@ -17,8 +17,7 @@ use tokio_util::codec::{Decoder as _, LinesCodec};
 use super::client::{Casper, Switches};
 use crate::metrics::SSE_RECEIVED;
 
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 const OPEN_TIME_MAX: Duration = Duration::from_secs(10);
 /// A sidecar sends a comment at least every fifteen seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -103,7 +102,7 @@ impl Casper {
     }
 
     async fn listen(&self) {
-        let (mut pause, mut attempt) = (PAUSE_MIN, 0_u64);
+        let (mut backoff, mut attempt) = (BACKOFF, 0_u64);
         loop {
             let mut was_open = false;
             let problem = tokio::select! {
@@ -112,17 +111,17 @@ impl Casper {
             };
             self.set_connected(false);
             if was_open {
-                (pause, attempt) = (PAUSE_MIN, 0);
+                (backoff, attempt) = (BACKOFF, 0);
             }
             attempt += 1;
             tracing::warn!(component = "approvals", problem, "SSE connection error");
+            let pause = backoff.next_delay();
             let delay_secs = pause.as_secs();
             tracing::info!(component = "approvals", delay_secs, attempt, "Scheduling SSE reconnect");
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = self.asked_anew() => {}
             }
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 

@@ -2,10 +2,11 @@
 //!
 //! Exponential backoff, with jitter of up to half the pause so that retries spread out.
 
-use super::config::SubmitterConfig;
+use std::time::Duration;
 
-/// Cap on the exponent; the pause has reached its maximum by then.
-const DOUBLINGS_MAX: u32 = 32;
+use bowline_runtime::Backoff;
+
+use super::config::SubmitterConfig;
 
 impl SubmitterConfig {
     /// Milliseconds before the next attempt, after `attempts` consecutive failures.
@@ -15,8 +16,8 @@ impl SubmitterConfig {
     }
 
     fn pause_with(&self, attempts: u32, random: u64) -> u64 {
-        let doubled = self.backoff_min_ms.saturating_mul(1 << attempts.saturating_sub(1).min(DOUBLINGS_MAX));
-        let whole = doubled.min(self.backoff_max_ms);
+        let [first, max] = [self.backoff_min_ms, self.backoff_max_ms].map(Duration::from_millis);
+        let whole = Backoff::new(first, max).delay(attempts.saturating_sub(1)).as_millis() as u64;
         let half = whole / 2;
         whole - half + (u128::from(half) * u128::from(random) / u128::from(u64::MAX)) as u64
     }

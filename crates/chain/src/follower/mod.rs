@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_projection::Term;
+use bowline_runtime::Backoff;
 use bowline_store::{Lease, StoreError};
 use tokio::time::sleep;
 
@@ -26,9 +27,8 @@ use crate::line::{Divergence, LedgerError, LineError, ReplayError, Tip};
 use crate::model::{Block, Header, Receipt, SignedHeader, receipts_root};
 use crate::sync::{NodePass, Peer, PeerError, PeerHead, statuses};
 
-/// The first pause after a failure; it doubles with each further one.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// The delay after a failure; it doubles with each further one.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 
 /// Time between two polls of all peers.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
@@ -120,11 +120,11 @@ impl<'s> Following<'s> {
     /// Follows the peers for ever. The caller holds the chain's lease.
     pub(crate) async fn run(&self) {
         let progress = &self.shared.progress;
-        let (mut pause, mut height) = (PAUSE_MIN, 0);
+        let (mut retries, mut height) = (0_u32, 0);
         loop {
             let Err(end) = self.follow().await;
             let reached = self.shared.state().view().height();
-            pause = if reached > height { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+            retries = if reached > height { 0 } else { retries.saturating_add(1) };
             height = reached;
             match end {
                 End::Switched => {}
@@ -137,7 +137,7 @@ impl<'s> Following<'s> {
                 ))) => {}
                 End::Ledger(error) => self.shared.report(&error),
             }
-            sleep(pause).await;
+            sleep(BACKOFF.delay(retries)).await;
         }
     }
 

@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_chain::execution::base_gas;
 use bowline_chain::{Account, Action, ChainCode, ChainId, SignedTransaction, Transaction, TxId};
+use bowline_runtime::Backoff;
 use bowline_ves::SecretKey;
 use bowline_wasm::Schedule;
 use clap::Args;
@@ -123,7 +124,7 @@ impl Sender {
 
     /// Signs an action with the next nonce, and sends it.
     pub(crate) async fn send(&self, action: Action, price: Price) -> Result<TxId, Failure> {
-        let (began, mut backoff) = (std::time::Instant::now(), POLL);
+        let (began, mut backoff) = (std::time::Instant::now(), Backoff::new(POLL, NONCE_BACKOFF_MAX));
         loop {
             let transaction = self.sign(action.clone(), self.next_nonce().await?, price);
             let id = transaction.id();
@@ -137,8 +138,7 @@ impl Sender {
                         Err(error) => return Err(Failure::from(error).next(check_first(id))),
                     }
                     // The ID is random, and supplies the jitter.
-                    tokio::time::sleep(backoff * u32::from(id.0.as_bytes()[0]) / 256).await;
-                    backoff = (backoff * 2).min(NONCE_BACKOFF_MAX);
+                    tokio::time::sleep(backoff.next_delay() * u32::from(id.0.as_bytes()[0]) / 256).await;
                 }
                 Err(error) if error.is_transient() => return self.resend(&transaction).await,
                 Err(error) => return Err(error.into()),

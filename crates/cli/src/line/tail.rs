@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bowline_client::answers::{Event, Head, RawPage};
 use bowline_client::{ApiError, Call, Client, answers};
+use bowline_runtime::Backoff;
 use bowline_types::StreamId;
 use clap::Args;
 use futures_util::StreamExt as _;
@@ -21,8 +22,7 @@ use crate::terminal::output::{self, shown};
 /// Events that are shown if neither `--from` nor `--last` is given.
 const LAST_DEFAULT: u64 = 10;
 const PAGE_EVENTS: u64 = 500;
-const PAUSE_FIRST: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// `bowline tail`.
 #[derive(Debug, Args)]
@@ -174,7 +174,7 @@ impl Tail<'_> {
 
     async fn follow(&mut self) -> Result<(), Failure> {
         let mut connected = false;
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = BACKOFF;
         loop {
             let before = self.next;
             let cause = match self.read_stream(&mut connected).await {
@@ -188,12 +188,12 @@ impl Tail<'_> {
                 End::Broke(cause) => cause,
             };
             if self.next > before {
-                pause = PAUSE_FIRST;
+                backoff.reset();
             }
+            let pause = backoff.next_delay();
             let seconds = pause.as_secs_f64();
             output::talk(&format!("{cause}; resuming at event {} in {seconds:.1} s", self.next));
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
