@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use bowline_runtime::duration_with_unit;
 use serde_json::Value;
 
 /// The text for an absent figure.
@@ -67,20 +68,9 @@ fn tenth(figure: f64) -> f64 {
 
 /// `100ms`, `30s`, `5m`, `1h`, `30d`; a number alone is seconds.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let end = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    let factor_ms = match unit {
-        "ms" => Some(1),
-        "" | "s" => Some(1_000),
-        "m" | "min" => Some(60_000),
-        "h" => Some(3_600_000),
-        "d" => Some(86_400_000),
-        _ => None,
-    };
-    let millis =
-        number.parse::<u64>().ok().zip(factor_ms).and_then(|(number, factor)| number.checked_mul(factor));
-    millis
-        .map(Duration::from_millis)
+    duration_with_unit(text, &["ms", "s", "m", "min", "h", "d"])
+        .or_else(|| text.parse().ok().map(Duration::from_secs))
+        .filter(|time| !text.starts_with('+') && u64::try_from(time.as_millis()).is_ok())
         .ok_or_else(|| "expected a duration such as 100ms, 30s, 5m, 1h or 30d".to_owned())
 }
 

@@ -3,6 +3,7 @@
 //! It counts them first and asks. The events stay on the line with all that proves them; nothing here removes an event.
 
 use bowline_client::Call;
+use bowline_runtime::duration_with_unit;
 use clap::Args;
 use indicatif::DecimalBytes;
 use serde::Deserialize;
@@ -104,18 +105,9 @@ pub(super) fn size(bytes: u64) -> String {
 
 /// The seconds of an age such as `30d`.
 fn parse_age(text: &str) -> Result<u64, String> {
-    let read = || {
-        let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-        let secs: u64 = match unit {
-            "d" => 86_400,
-            "h" => 3_600,
-            "m" => 60,
-            "s" => 1,
-            _ => return None,
-        };
-        number.parse::<u64>().ok()?.checked_mul(secs)
-    };
-    read().ok_or_else(|| "expected a number of days, hours, minutes or seconds, such as 30d".to_owned())
+    duration_with_unit(text, &["s", "m", "h", "d"])
+        .map(|age| age.as_secs())
+        .ok_or_else(|| "expected a number of days, hours, minutes or seconds, such as 30d".to_owned())
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod report;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bowline_runtime::duration_with_unit;
 use bowline_types::Secret;
 use clap::Parser;
 use reqwest::Url;
@@ -118,17 +119,8 @@ pub(crate) fn run() -> Outcome {
 
 /// A time such as `30s`, `500ms`, `2m` or `1h`.
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic());
-    let unit_ms = match &text[digits.len()..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => 0,
-    };
-    let time = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
-    time.filter(|ms| *ms > 0)
-        .map(Duration::from_millis)
+    duration_with_unit(text, &["ms", "s", "m", "h"])
+        .filter(|time| !time.is_zero() && u64::try_from(time.as_millis()).is_ok())
         .ok_or_else(|| "expected a positive duration, such as 30s, 500ms or 2m".to_owned())
 }
 

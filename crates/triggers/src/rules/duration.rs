@@ -2,6 +2,8 @@
 //!
 //! A duration is a whole number with one unit.
 
+use bowline_runtime::duration_with_unit;
+
 /// Seconds that a rate looks back at most.
 const WINDOW_SECS_MAX: i64 = 30 * 24 * 60 * 60;
 
@@ -10,13 +12,6 @@ pub(super) const SPAN_PROBLEM: &str = "must be a duration such as `10s`, `5m`, `
 
 /// Seconds of `10s`, `5m`, `1h` or `7d`.
 pub(super) fn span(text: &str) -> Option<i64> {
-    let unit = match text.bytes().last()? {
-        b's' => 1,
-        b'm' => 60,
-        b'h' => 60 * 60,
-        b'd' => 24 * 60 * 60,
-        _ => return None,
-    };
-    let count: i64 = text.get(..text.len() - 1)?.parse().ok()?;
-    count.checked_mul(unit).filter(|seconds| (1..=WINDOW_SECS_MAX).contains(seconds))
+    let window = duration_with_unit(text, &["s", "m", "h", "d"])?;
+    i64::try_from(window.as_secs()).ok().filter(|seconds| (1..=WINDOW_SECS_MAX).contains(seconds))
 }

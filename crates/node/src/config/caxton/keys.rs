@@ -6,6 +6,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bowline_gateway::listen_address;
+use bowline_runtime::duration_with_unit;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -302,9 +303,8 @@ fn seconds(value: &Value) -> Result<u64, String> {
         return Ok(secs);
     }
     let text = text(value)?;
-    let factors = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
-    let read = factors.iter().find_map(|(unit, factor)| {
-        text.strip_suffix(*unit)?.trim().parse::<u64>().ok()?.checked_mul(*factor)
+    let read = text.split_at_checked(text.len().saturating_sub(1)).and_then(|(count, unit)| {
+        Some(duration_with_unit(&format!("{}{unit}", count.trim()), &["s", "m", "h", "d"])?.as_secs())
     });
     read.ok_or_else(|| refused(value, "a duration such as 30s or 24h"))
 }
