@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
+use tar::{Builder, EntryType, Header};
 
 /// 2020-01-01T00:00:00Z: the time of every entry.
 pub(super) const TIME_SECS: u64 = 1_577_836_800;
 pub(super) const TIME: &str = "2020-01-01T00:00:00Z";
 
-const BLOCK_BYTES: usize = 512;
 const NAME_BYTES_MAX: usize = 100;
 
 /// The content of a path.
@@ -61,12 +61,11 @@ impl Tree {
 
     /// The whole tree as tar, with `prefix` in front of every path.
     pub(super) fn tar(&self, prefix: &str) -> Result<Vec<u8>> {
-        let mut out = Vec::new();
+        let mut out = Builder::new(Vec::new());
         for (path, entry) in &self.entries {
             put(&mut out, &format!("{prefix}{path}"), entry)?;
         }
-        out.resize(out.len() + 2 * BLOCK_BYTES, 0);
-        Ok(out)
+        Ok(out.into_inner()?)
     }
 
     fn add(&mut self, path: &str, entry: Entry) {
@@ -78,34 +77,27 @@ impl Tree {
     }
 }
 
-fn put(out: &mut Vec<u8>, path: &str, entry: &Entry) -> Result<()> {
-    let (kind, target, bytes, name): (u8, &str, &[u8], String) = match &entry.content {
-        Content::File(bytes) => (b'0', "", bytes, path.to_owned()),
-        Content::Link(target) => (b'2', target, &[], path.to_owned()),
-        Content::Folder => (b'5', "", &[], format!("{path}/")),
+fn put(out: &mut Builder<Vec<u8>>, path: &str, entry: &Entry) -> Result<()> {
+    let (kind, target, bytes, name): (EntryType, &str, &[u8], String) = match &entry.content {
+        Content::File(bytes) => (EntryType::Regular, "", bytes, path.to_owned()),
+        Content::Link(target) => (EntryType::Symlink, target, &[], path.to_owned()),
+        Content::Folder => (EntryType::Directory, "", &[], format!("{path}/")),
     };
     if name.len() > NAME_BYTES_MAX || target.len() > NAME_BYTES_MAX {
         bail!("{name} is too long for an archive: at most {NAME_BYTES_MAX} bytes");
     }
-    let mut header = [0_u8; BLOCK_BYTES];
-    let mut field = |at: usize, text: &str| header[at..at + text.len()].copy_from_slice(text.as_bytes());
-    field(0, &name);
-    field(100, &format!("{:07o}", entry.mode));
-    field(108, &format!("{:07o}", entry.owner));
-    field(116, &format!("{:07o}", entry.owner));
-    field(124, &format!("{:011o}", bytes.len()));
-    field(136, &format!("{TIME_SECS:011o}"));
-    // The sum is computed with spaces in its own place.
-    field(148, "        ");
-    field(157, target);
-    field(257, "ustar\x0000");
-    header[156] = kind;
-    let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-    header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-    out.extend_from_slice(&header);
-    out.extend_from_slice(bytes);
-    out.resize(out.len().next_multiple_of(BLOCK_BYTES), 0);
-    Ok(())
+    let mut header = Header::new_ustar();
+    // `set_path` would drop the leading `./` of the paths in a Debian package.
+    header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+    header.set_link_name_literal(target)?;
+    header.set_entry_type(kind);
+    header.set_mode(entry.mode);
+    header.set_uid(entry.owner.into());
+    header.set_gid(entry.owner.into());
+    header.set_size(bytes.len() as u64);
+    header.set_mtime(TIME_SECS);
+    header.set_cksum();
+    Ok(out.append(&header, bytes)?)
 }
 
 /// An ar archive of these members, in this order.

@@ -28,9 +28,6 @@ const FILE: &str = "caxton-debug.tar.gz";
 /// Agents whose logs are included: those with the most failures.
 const LOGS_MAX: usize = 50;
 
-/// Bytes of a block of an archive.
-const BLOCK: usize = 512;
-
 /// Characters of a node's name that fit into a path of the archive.
 const NAME_CHARS_MAX: usize = 78;
 
@@ -81,6 +78,7 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
         Failure::usage(format!("cannot write {}: {error}", file.display()))
             .next("specify another file with --output")
     };
+    let archive = archive.map_err(refuse)?;
     let opened = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&file);
     let mut packed = GzEncoder::new(opened.map_err(refuse)?, Compression::default());
     packed.write_all(&archive).and_then(|()| packed.finish()?.sync_all()).map_err(refuse)?;
@@ -169,29 +167,19 @@ fn most_failed(mut agents: Vec<Value>) -> impl Iterator<Item = Value> {
 }
 
 /// The files as a tar archive (POSIX ustar). Names are short: an agent's has 64 characters at most.
-fn archive(files: &[(String, String)], now_secs: u64) -> Vec<u8> {
-    let mut archive = Vec::new();
+fn archive(files: &[(String, String)], now_secs: u64) -> std::io::Result<Vec<u8>> {
+    let mut archive = tar::Builder::new(Vec::new());
     for (name, content) in files {
-        let mut header = [0_u8; BLOCK];
-        let mut field = |at: usize, text: &str| header[at..at + text.len()].copy_from_slice(text.as_bytes());
-        field(0, name);
-        field(100, "0000600");
-        field(108, "0000000");
-        field(116, "0000000");
-        field(124, &format!("{:011o}", content.len()));
-        field(136, &format!("{now_secs:011o}"));
-        // The checksum is computed with blanks in its own field.
-        field(148, "        ");
-        field(156, "0");
-        field(257, "ustar\x0000");
-        let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-        header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-        archive.extend_from_slice(&header);
-        archive.extend_from_slice(content.as_bytes());
-        archive.resize(archive.len().next_multiple_of(BLOCK), 0);
+        let mut header = tar::Header::new_ustar();
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(content.len() as u64);
+        header.set_mtime(now_secs);
+        archive.append_data(&mut header, name, content.as_bytes())?;
     }
-    archive.resize(archive.len() + 2 * BLOCK, 0);
-    archive
+    archive.into_inner()
 }
 
 #[cfg(test)]
@@ -213,7 +201,7 @@ mod tests {
         let files = [("a.json".to_owned(), "{}".to_owned()), ("logs/echo.json".to_owned(), "x".repeat(600))];
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("a.tar");
-        std::fs::write(&file, archive(&files, 1_700_000_000)).unwrap();
+        std::fs::write(&file, archive(&files, 1_700_000_000).unwrap()).unwrap();
         let unpacked =
             std::process::Command::new("tar").arg("-xf").arg(&file).arg("-C").arg(folder.path()).output();
         assert!(unpacked.unwrap().status.success());
