@@ -43,7 +43,7 @@ impl ChapterSource for DeliveryChapters {
         let mut chapters = Vec::new();
         for (index, job) in self.jobs.jobs(filter).await?.iter().rev().enumerate() {
             if index < JOBS_WITH_ATTEMPTS_MAX {
-                let attempts = self.jobs.attempts(job.job.job_id).await?;
+                let attempts = self.jobs.attempts(job.job_id).await?;
                 chapters.extend(attempts.iter().map(attempted));
             }
             chapters.push(delivered(job));

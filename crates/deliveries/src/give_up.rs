@@ -77,7 +77,7 @@ impl GiveUpTally {
         }
         let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
         for job in jobs {
-            *unlogged.jobs.entry(job.job.tenant_id).or_default() += 1;
+            *unlogged.jobs.entry(job.tenant_id).or_default() += 1;
         }
         let is_recent = unlogged.logged_at.is_some_and(|at| at.elapsed() < LOG_PERIOD);
         if unlogged.jobs.is_empty() || is_recent {

@@ -210,8 +210,7 @@ impl RedisQueue {
     pub async fn push(&self, jobs: &[JobRecord]) -> Result<u64, QueueError> {
         let mut pushed = 0;
         for jobs in jobs.chunks(PUSHED_MAX) {
-            let ranked: Vec<_> =
-                jobs.iter().map(|job| (entry::rank(job), job.job.job_id.to_string())).collect();
+            let ranked: Vec<_> = jobs.iter().map(|job| (entry::rank(job), job.job_id.to_string())).collect();
             let mut commands = redis::pipe();
             commands.zadd_multiple(DUE, &ranked).publish(CHANNEL, jobs.len()).ignore();
             let (added,): (u64,) =
@@ -291,7 +290,7 @@ impl RedisQueue {
     /// Redis is unavailable: the relay shows them later.
     pub async fn bury(&self, letters: &[BuriedJob]) -> Result<(), QueueError> {
         let entries: Vec<_> =
-            letters.iter().map(|letter| (letter.job.job.job_id, entry::buried(letter))).collect();
+            letters.iter().map(|letter| (letter.job.job_id, entry::buried(letter))).collect();
         self.show(&entries).await
     }
 

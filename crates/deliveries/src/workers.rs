@@ -265,7 +265,7 @@ impl Workers {
             if self.runner.holds(&job) {
                 self.start(job, index);
             } else {
-                self.report(give_back(&job.job, Duration::ZERO, ReturnReason::Lost, self.now())).await;
+                self.report(give_back(&job.claimed, Duration::ZERO, ReturnReason::Lost, self.now())).await;
             }
         }
         if self.is_stuck() && self.moved.elapsed() >= STUCK {
@@ -296,7 +296,7 @@ impl Workers {
         }
         for job in std::mem::take(&mut self.waiting) {
             let pause = self.paused.get(&job.tenant_id()).copied().unwrap_or(BUSY_PAUSE);
-            self.report(give_back(&job.job, pause, ReturnReason::Busy, now)).await;
+            self.report(give_back(&job.claimed, pause, ReturnReason::Busy, now)).await;
         }
     }
 
@@ -343,7 +343,7 @@ impl Workers {
             let failure = if error.is_cancelled() {
                 Failure::passing(FailureCode::Shutdown, "the process stopped before a response arrived")
             } else {
-                tracing::error!(component = "triggers", job_id = %job.job.job.job.job_id, %error, "A delivery panicked");
+                tracing::error!(component = "triggers", job_id = %job.claimed.job_id, %error, "A delivery panicked");
                 Failure::passing(FailureCode::Internal, "the delivery failed with an internal error")
             };
             let began = self.now();
@@ -356,7 +356,7 @@ impl Workers {
     async fn give_back_waiting(&mut self, reason: ReturnReason) {
         let now = self.now();
         for job in std::mem::take(&mut self.waiting) {
-            self.report(give_back(&job.job, Duration::ZERO, reason, now)).await;
+            self.report(give_back(&job.claimed, Duration::ZERO, reason, now)).await;
         }
     }
 

@@ -47,12 +47,12 @@ async fn sent(rig: &Rig) -> (usize, Vec<String>) {
     let queue = bowline_deliveries::tables::open(&rig.store.engine());
     let of_rig = JobFilter { tenant_id: Some(rig.tenant_id), limit: 99, ..JobFilter::default() };
     let mut jobs = queue.jobs(of_rig).await.unwrap();
-    jobs.sort_by_key(|job| job.job.sequence_number);
+    jobs.sort_by_key(|job| job.sequence_number);
     let text = |event: &str| {
         let message: Value = serde_json::from_str(event).unwrap();
         format!("{}: {}", message["to"].as_str().unwrap(), message["text"].as_str().unwrap())
     };
-    (count, jobs.iter().map(|job| text(&job.job.event)).collect())
+    (count, jobs.iter().map(|job| text(&job.event)).collect())
 }
 
 pub(crate) async fn people_are_told_once_of_what_waits_for_them(database: Arc<TestDatabase>) {

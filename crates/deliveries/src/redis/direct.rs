@@ -28,7 +28,7 @@ impl RedisQueue {
     pub async fn push_new(&self, store: &dyn JobStore, jobs: &[JobRecord]) {
         let Err(error) = self.push(jobs).await else { return };
         tracing::debug!(component = "triggers", %error, "New jobs are left to the relay");
-        let ids = jobs.iter().map(|job| job.job.job_id).collect();
+        let ids = jobs.iter().map(|job| job.job_id).collect();
         // If this fails too, a later comparison finds the jobs that did not arrive.
         drop(store.take_back(Some(ids)).await);
     }

@@ -121,7 +121,7 @@ pub async fn relay_once(
     let jobs = store.hand_over(HANDED_MAX, now).await?;
     if let Err(error) = queue.push(&jobs).await {
         // If this fails too, a later comparison finds the jobs that did not arrive.
-        let ids = jobs.iter().map(|job| job.job.job_id).collect();
+        let ids = jobs.iter().map(|job| job.job_id).collect();
         store.take_back(Some(ids)).await?;
         return Err(error.into());
     }
@@ -190,7 +190,7 @@ async fn letters(store: &dyn JobStore) -> Result<Vec<(Uuid, String)>, RelayError
         filter.before = Some((last.created_at, last.job.job_id));
         letters.extend(page.into_iter().map(|job| {
             let failed_at = job.ended_at.unwrap_or(job.due_at);
-            (job.job.job_id, buried(&BuriedJob { job, failed_at }))
+            (job.job_id, buried(&BuriedJob { job, failed_at }))
         }));
     }
     letters.reverse();

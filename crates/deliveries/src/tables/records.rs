@@ -1,6 +1,9 @@
 //! What a store keeps of jobs: what is to be delivered, every attempt, and the circuit breakers before destinations.
 //! A job's row is the truth about it, also if Redis handed the job to a worker.
+//!
+//! [`ClaimedJob`] dereferences to [`JobRecord`] and that to [`NewJob`], so every field is read directly: `claimed.job_id`.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
@@ -121,6 +124,14 @@ pub struct JobRecord {
     pub last_error: Option<String>,
 }
 
+impl Deref for JobRecord {
+    type Target = NewJob;
+
+    fn deref(&self) -> &Self::Target {
+        &self.job
+    }
+}
+
 /// A job in a worker's hands. What the worker writes about it names the claim, and counts only while it is the
 /// job's last one.
 #[derive(Debug, Clone, PartialEq)]
@@ -131,6 +142,14 @@ pub struct ClaimedJob {
     pub claim: u32,
     /// Whether a process ended that had this job: the next one says so before it begins the job.
     pub is_unfinished: bool,
+}
+
+impl Deref for ClaimedJob {
+    type Target = JobRecord;
+
+    fn deref(&self) -> &Self::Target {
+        &self.job
+    }
 }
 
 /// Which jobs a worker wants.

@@ -56,7 +56,7 @@ pub(crate) struct AttemptRunner {
 
 /// A claimed job with its owner and its action.
 pub(crate) struct PreparedJob {
-    pub(crate) job: ClaimedJob,
+    pub(crate) claimed: ClaimedJob,
     owner: JobOwner,
     ready: Arc<ReadyOwner>,
     pub(crate) action: ReadyAction,
@@ -66,7 +66,7 @@ pub(crate) struct PreparedJob {
 
 impl PreparedJob {
     pub(crate) fn tenant_id(&self) -> TenantId {
-        self.job.job.job.tenant_id
+        self.claimed.tenant_id
     }
 
     pub(crate) fn destination(&self) -> &str {
@@ -75,7 +75,7 @@ impl PreparedJob {
 
     /// The job's event, if the action passes its trace on.
     fn traced_event(&self) -> Option<(TenantId, EventId)> {
-        let job = &self.job.job.job;
+        let job = &self.claimed;
         self.action
             .as_ref()
             .is_ok_and(|action| action.kind.is_webhook())
@@ -124,7 +124,7 @@ struct JobEvent<'j> {
 
 impl AttemptRunner {
     async fn prepare(&self, job: ClaimedJob) -> Result<PreparedJob, Box<Conclusion>> {
-        let (owner, action_id) = (job.job.job.owner, job.job.job.action_id);
+        let (owner, action_id) = (job.owner, job.action_id);
         let ready = match self.owners.owner(owner).await {
             Ok(Some(ready)) => ready,
             Ok(None) => return Err(Box::new(cancel(&job, format!("the {} was deleted", owner.kind)))),
@@ -160,13 +160,11 @@ impl AttemptRunner {
                 Err(Box::new(cancel(&job, "the action is disabled".to_owned())))
             }
             Some(Ok(action))
-                if action
-                    .deadline_of(&job.job)
-                    .is_some_and(|deadline| deadline <= self.context.clock.now()) =>
+                if action.deadline_of(&job).is_some_and(|deadline| deadline <= self.context.clock.now()) =>
             {
                 Err(Box::new(cancel(&job, DEADLINE_PASSED.to_owned())))
             }
-            Some(action) => Ok(PreparedJob { job, owner, ready, action, trace: None }),
+            Some(action) => Ok(PreparedJob { claimed: job, owner, ready, action, trace: None }),
             None => Err(Box::new(cancel(&job, "the action was deleted".to_owned()))),
         }
     }
@@ -179,12 +177,12 @@ impl AttemptRunner {
 
     /// Whether this process holds the job's claim: if not, another one may be delivering the job.
     pub(crate) fn holds(&self, job: &PreparedJob) -> bool {
-        self.held_claims.holds(job.job.job.job.job_id, job.job.claim, Instant::now())
+        self.held_claims.holds(job.claimed.job_id, job.claimed.claim, Instant::now())
     }
 
     /// The job with its event's text, which its owner tells if the job only names the event.
     async fn with_event<'j>(&self, job: &'j PreparedJob) -> Result<Cow<'j, JobRecord>, StoreError> {
-        let record = &job.job.job;
+        let record = &job.claimed.job;
         let owners = self.context.owners.get(&job.owner.kind).filter(|_| record.job.event.starts_with('['));
         let Some(owners) = owners else { return Ok(Cow::Borrowed(record)) };
         // Without a text the attempt fails, and says that the event can't be read.
@@ -196,7 +194,7 @@ impl AttemptRunner {
     async fn event<'j>(&self, job: &'j PreparedJob) -> Result<JobEvent<'j>, StoreError> {
         let sends_it = job.action.as_ref().is_ok_and(|action| action.kind.sends_the_event());
         let signed = match self.context.owners.get(&job.owner.kind).filter(|_| sends_it) {
-            Some(owners) => owners.signed_event(&job.job.job.job).await?,
+            Some(owners) => owners.signed_event(&job.claimed).await?,
             None => None,
         };
         Ok(JobEvent { record: self.with_event(job).await?, signed })
@@ -208,13 +206,13 @@ impl AttemptRunner {
             return false;
         }
         let now = self.context.clock.now();
-        self.report(give_back(&job.job, Duration::ZERO, ReturnReason::Lost, now)).await;
+        self.report(give_back(&job.claimed, Duration::ZERO, ReturnReason::Lost, now)).await;
         true
     }
 
     /// Disables an action whose receiver says that it is gone for good, and says so in the attempt's error.
     async fn disable_if_gone(&self, job: &PreparedJob, failure: &mut Failure) {
-        let record = &job.job.job.job;
+        let record = &job.claimed;
         let is_gone =
             failure.answered.http_status == Some(GONE) && SWITCHED.contains(&record.action_type.as_str());
         let Some(owners) = self.context.owners.get(&job.owner.kind).filter(|_| is_gone) else { return };
@@ -251,12 +249,12 @@ impl AttemptRunner {
         let timing = job.action.as_ref().ok().and_then(|action| action.kind.timing());
         let schedule = timing.and_then(|timing| timing.schedule.as_deref());
         let attempt = Attempt {
-            job: &job.job,
+            claimed: &job.claimed,
             owner: job.owner,
             destination: job.destination(),
             endpoint: job.endpoint(),
             attempts_max,
-            deadline: job.action.as_ref().ok().and_then(|action| action.deadline_of(&job.job.job)),
+            deadline: job.action.as_ref().ok().and_then(|action| action.deadline_of(&job.claimed)),
             schedule: schedule.unwrap_or(&self.context.config.retry_secs),
             began,
             took,
@@ -280,13 +278,13 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     let needs_no_tls = job.action.as_ref().is_ok_and(|action| action.kind.needs_no_tls());
     if !needs_no_tls && let Err(error) = runner.context.actions.can_send() {
         tracing::error!(component = "triggers", error, "Nothing can be delivered, jobs wait");
-        return runner.report(give_back(&job.job, DISABLED_PAUSE, ReturnReason::Busy, clock.now())).await;
+        return runner.report(give_back(&job.claimed, DISABLED_PAUSE, ReturnReason::Busy, clock.now())).await;
     }
     let event = match runner.event(&job).await {
         Ok(event) => event,
         Err(error) => {
             tracing::warn!(component = "triggers", %error, "A job's event can't be read, retrying");
-            runner.report(give_back(&job.job, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;
+            runner.report(give_back(&job.claimed, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;
             return;
         }
     };
@@ -294,23 +292,23 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     // The endpoint's comes first: a job that both bar is found by it when the owner's closes.
     let (keys, host) =
         ([endpoint(job.endpoint()), BreakerKey::Owner(job.owner)], endpoint(job.destination()));
-    let made = job.job.job.attempts.saturating_sub(job.job.job.attempts_before);
+    let made = job.claimed.attempts.saturating_sub(job.claimed.attempts_before);
     let host = Some(&host).filter(|host| !keys.contains(host));
     let passage = Passage { keys: &keys, host, tried: made.saturating_sub(1) };
     match runner.breakers.decide(passage).await {
         Ok(BreakerDecision::Pass) => {}
         Ok(BreakerDecision::Blocked { wait, by }) => {
-            runner.report(bar(&job.job, by, wait, clock.now())).await;
+            runner.report(bar(&job.claimed, by, wait, clock.now())).await;
             return;
         }
         Err(error) => {
             tracing::warn!(component = "triggers", %error, "Circuit breakers can't be read, retrying");
-            runner.report(give_back(&job.job, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;
+            runner.report(give_back(&job.claimed, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;
             return;
         }
     }
     // And after they answered: an outage of the store may have outlasted the lease.
-    if runner.has_lost(&job).await || (job.job.is_unfinished && !begin_unfinished(&runner, &job).await) {
+    if runner.has_lost(&job).await || (job.claimed.is_unfinished && !begin_unfinished(&runner, &job).await) {
         // Nothing is tried, so that another job may try the breakers out.
         let probes = keys.into_iter().filter_map(|key| runner.breakers.unused_probe(key)).collect();
         if let Err(error) = runner.breakers.return_probes(probes).await {
@@ -331,7 +329,7 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
 /// that nothing is begun.
 async fn begin_unfinished(runner: &AttemptRunner, job: &PreparedJob) -> bool {
     let (wait, reason) =
-        match runner.context.jobs.begin_unfinished(job.job.job.job.job_id, job.job.claim).await {
+        match runner.context.jobs.begin_unfinished(job.claimed.job_id, job.claimed.claim).await {
             Ok(true) => return true,
             Ok(false) => (Duration::ZERO, ReturnReason::Lost),
             Err(error) => {
@@ -339,7 +337,7 @@ async fn begin_unfinished(runner: &AttemptRunner, job: &PreparedJob) -> bool {
                 (BUSY_PAUSE, ReturnReason::Busy)
             }
         };
-    runner.report(give_back(&job.job, wait, reason, runner.context.clock.now())).await;
+    runner.report(give_back(&job.claimed, wait, reason, runner.context.clock.now())).await;
     false
 }
 

@@ -139,7 +139,7 @@ impl Claimer {
     /// Hands jobs over again that Redis named, that wait, and that the claim passed over: another process, such as a late
     /// relay, had locked their rows for a moment. The relay would find them only seconds later.
     async fn hand_over_again(&self, ids: Vec<Uuid>, claimed: &[ClaimedJob]) {
-        let is_claimed = |id: &Uuid| claimed.iter().any(|claimed| claimed.job.job.job_id == *id);
+        let is_claimed = |id: &Uuid| claimed.iter().any(|claimed| claimed.job_id == *id);
         let missing: Vec<Uuid> = ids.into_iter().filter(|id| !is_claimed(id)).collect();
         if missing.is_empty() {
             return;
@@ -158,7 +158,7 @@ impl Claimer {
         let until = Instant::now() + config.lease();
         let claimed = jobs.claim_jobs(claim, instance, config.lease(), clock.now()).await?;
         for job in &claimed {
-            self.held_claims.take(job.job.job.job_id, job.claim, until);
+            self.held_claims.take(job.job_id, job.claim, until);
         }
         Ok(claimed)
     }

@@ -29,7 +29,7 @@ pub(crate) struct Conclusion {
 /// An attempt that was made.
 #[derive(Debug)]
 pub(crate) struct Attempt<'a> {
-    pub(crate) job: &'a ClaimedJob,
+    pub(crate) claimed: &'a ClaimedJob,
     pub(crate) owner: JobOwner,
     pub(crate) destination: &'a str,
     /// The destination that the receiver's breaker guards.
@@ -56,10 +56,10 @@ pub(crate) fn conclude(
     match outcome {
         Outcome::RateLimited(wait) => {
             let Told { probes, .. } = told(attempt, breakers, [None, None]);
-            Conclusion { probes, ..give_back(attempt.job, wait, ReturnReason::Limit, now) }
+            Conclusion { probes, ..give_back(attempt.claimed, wait, ReturnReason::Limit, now) }
         }
         Outcome::Delivered(answered) => {
-            record_attempt(&attempt.job.job.job.action_type, true, attempt.took);
+            record_attempt(&attempt.claimed.action_type, true, attempt.took);
             log_success(attempt);
             let row = AttemptRecord {
                 http_status: answered.http_status,
@@ -74,7 +74,7 @@ pub(crate) fn conclude(
 }
 
 fn failed(attempt: &Attempt<'_>, failure: Failure, breakers: &Breakers, now: Timestamp) -> Conclusion {
-    let record = &attempt.job.job;
+    let record = &attempt.claimed.job;
     record_attempt(&record.job.action_type, false, attempt.took);
     let made = record.attempts.saturating_sub(record.attempts_before);
     let wait = match failure.fault {
@@ -124,8 +124,8 @@ fn failed(attempt: &Attempt<'_>, failure: Failure, breakers: &Breakers, now: Tim
 
 fn row(attempt: &Attempt<'_>, status: AttemptStatus) -> AttemptRecord {
     AttemptRecord {
-        job_id: attempt.job.job.job.job_id,
-        attempt: attempt.job.job.attempts,
+        job_id: attempt.claimed.job_id,
+        attempt: attempt.claimed.attempts,
         status,
         executed_at: attempt.began,
         duration_ms: u64::try_from(attempt.took.as_millis()).unwrap_or(u64::MAX),
@@ -146,7 +146,7 @@ struct Told {
 
 /// Tells the breakers of the owner and of the endpoint whether they work, if the attempt shows it.
 fn told(attempt: &Attempt<'_>, breakers: &Breakers, works: [Option<bool>; 2]) -> Told {
-    let endpoint = BreakerKey::endpoint(attempt.job.job.job.tenant_id, attempt.endpoint);
+    let endpoint = BreakerKey::endpoint(attempt.claimed.tenant_id, attempt.endpoint);
     let settings = [attempt.settings.unwrap_or_default(), BreakerSettings::default()];
     let mut told = Told { reports: Vec::new(), probes: Vec::new() };
     for ((key, settings), works) in
@@ -167,8 +167,8 @@ fn conclusion(
     told: Told,
     error: Option<String>,
 ) -> Conclusion {
-    let ClaimedJob { job, claim, .. } = attempt.job;
-    let report = JobReport { job_id: job.job.job_id, claim: *claim, end, attempt: Some(row), error };
+    let ClaimedJob { job, claim, .. } = attempt.claimed;
+    let report = JobReport { job_id: job.job_id, claim: *claim, end, attempt: Some(row), error };
     Conclusion { report, breakers: told.reports, probes: told.probes, buried: None }
 }
 
@@ -245,12 +245,12 @@ pub(crate) fn cancel(job: &ClaimedJob, why: String) -> Conclusion {
 }
 
 fn end_without_attempt(job: &ClaimedJob, end: JobEnd, error: Option<String>) -> Conclusion {
-    let report = JobReport { job_id: job.job.job.job_id, claim: job.claim, end, attempt: None, error };
+    let report = JobReport { job_id: job.job_id, claim: job.claim, end, attempt: None, error };
     Conclusion { report, breakers: Vec::new(), probes: Vec::new(), buried: None }
 }
 
 fn log_success(attempt: &Attempt<'_>) {
-    let job = &attempt.job.job.job;
+    let job = attempt.claimed;
     tracing::info!(
         component = "triggers",
         job_id = %job.job_id,
@@ -258,14 +258,14 @@ fn log_success(attempt: &Attempt<'_>) {
         event_id = %job.event_id,
         action_type = job.action_type,
         destination = attempt.destination,
-        attempt = attempt.job.job.attempts,
+        attempt = attempt.claimed.attempts,
         duration_ms = attempt.took.as_secs_f64() * 1_000.0,
         "Action executed successfully"
     );
 }
 
 fn log_failure(attempt: &Attempt<'_>, failure: &Failure, wait: Option<Duration>) {
-    let job = &attempt.job.job.job;
+    let job = attempt.claimed;
     tracing::warn!(
         component = "triggers",
         job_id = %job.job_id,
@@ -273,7 +273,7 @@ fn log_failure(attempt: &Attempt<'_>, failure: &Failure, wait: Option<Duration>)
         event_id = %job.event_id,
         action_type = job.action_type,
         destination = attempt.destination,
-        attempt = attempt.job.job.attempts,
+        attempt = attempt.claimed.attempts,
         duration_ms = attempt.took.as_secs_f64() * 1_000.0,
         cause = failure.text(),
         retry_in_ms = wait.map(|wait| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)),
@@ -285,7 +285,7 @@ fn log_failure(attempt: &Attempt<'_>, failure: &Failure, wait: Option<Duration>)
             job_id = %job.job_id,
             trigger_id = %job.owner.id,
             event_id = %job.event_id,
-            attempts = attempt.job.job.attempts,
+            attempts = attempt.claimed.attempts,
             "Action moved to dead letters"
         );
     }

@@ -43,7 +43,7 @@ pub(crate) async fn a_turn_of_a_worker_costs_the_same_in_a_full_queue(database: 
     let work = move |store: Arc<dyn LineStore>| async move {
         let queue = Queue::of(&store);
         let claimed = queue.claim_jobs(Claim::Next { limit: 10 }, "one", LEASE, at(60)).await.unwrap();
-        let claims: Vec<_> = claimed.iter().map(|job| (job.job.job.job_id, job.claim)).collect();
+        let claims: Vec<_> = claimed.iter().map(|job| (job.job_id, job.claim)).collect();
         assert_eq!(queue.extend_claims(claims, LEASE, at(61)).await.unwrap().len(), 10);
         end(&queue, &claimed, JobEnd::Succeeded).await;
         insert(&queue, &several(tenant_id, 10)).await;
@@ -72,7 +72,7 @@ pub(crate) async fn a_turn_of_a_worker_costs_the_same_in_a_full_queue(database: 
 /// Claims one job, and reports a failed attempt at it: to the queue, and to the breakers of its owner and its endpoint.
 async fn fail_one(queue: &Queue, claim: Claim, endpoint: &BreakerKey) {
     let claimed = queue.claim_jobs(claim, "one", LEASE, at(60)).await.unwrap().pop().unwrap();
-    let job_id = claimed.job.job.job_id;
+    let job_id = claimed.job_id;
     let attempt = AttemptRecord {
         job_id,
         attempt: 1,

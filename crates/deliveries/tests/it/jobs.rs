@@ -105,7 +105,7 @@ pub(crate) async fn insert(queue: &Queue, jobs: &[NewJob]) {
 /// Reports that claimed jobs ended.
 pub(crate) async fn end(queue: &Queue, claimed: &[ClaimedJob], end: JobEnd) {
     let report = |claimed: &ClaimedJob| JobReport {
-        job_id: claimed.job.job.job_id,
+        job_id: claimed.job_id,
         claim: claimed.claim,
         end: end.clone(),
         attempt: None,

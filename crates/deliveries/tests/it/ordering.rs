@@ -64,7 +64,7 @@ pub(crate) async fn exactly_the_first_unfinished_job_of_each_key_can_be_claimed(
         }
         ordering::sweep(&queue.engine, Uuid::nil(), at(0)).await.unwrap();
         let claimed = claim(&queue).await;
-        let found: BTreeSet<Uuid> = claimed.iter().map(|claimed| claimed.job.job.job_id).collect();
+        let found: BTreeSet<Uuid> = claimed.iter().map(|claimed| claimed.job_id).collect();
         let first: BTreeSet<Uuid> = model.iter().filter_map(|jobs| Some(jobs.first()?.job_id)).collect();
         assert_eq!(found, first, "step {step}");
         let outcome = match random[3] % 4 {

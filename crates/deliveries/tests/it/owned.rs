@@ -28,8 +28,8 @@ fn of(owner: JobOwner) -> NewJob {
 async fn jobs_of(queue: &Queue, owner: JobOwner) -> Vec<(Uuid, JobState)> {
     let filter = JobFilter { owner: Some(owner), limit: 9, ..JobFilter::default() };
     let found = queue.jobs(filter).await.unwrap();
-    assert!(found.iter().all(|job| job.job.owner == owner));
-    found.iter().map(|job| (job.job.job_id, job.state)).collect()
+    assert!(found.iter().all(|job| job.owner == owner));
+    found.iter().map(|job| (job.job_id, job.state)).collect()
 }
 
 pub(crate) async fn owners_of_one_id_are_told_apart_by_their_kind(database: Arc<TestDatabase>) {
@@ -95,7 +95,7 @@ pub(crate) async fn jobs_of_a_disabled_owner_are_parked_until_it_is_enabled(data
     assert_eq!(queue.queue_depth(at(1)).await.unwrap().waiting, 1);
     let lease = std::time::Duration::from_secs(60);
     let claimed = queue.claim_jobs(Claim::Next { limit: 9 }, "w", lease, at(1)).await.unwrap();
-    assert_eq!(claimed.iter().map(|claimed| claimed.job.job.owner).collect::<Vec<_>>(), [approval]);
+    assert_eq!(claimed.iter().map(|claimed| claimed.owner).collect::<Vec<_>>(), [approval]);
     // The chain takes one event back, and another job is not redelivered by its id.
     queue.retract(vec![jobs[0].occurrence], at(2)).await;
     let one = JobFilter { job_id: Some(jobs[1].job_id), limit: 1, ..JobFilter::default() };

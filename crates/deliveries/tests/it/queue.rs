@@ -85,13 +85,13 @@ pub(crate) async fn claim(store: &Queue, limit: usize, seconds: i64) -> Vec<Clai
 }
 
 pub(crate) fn report(claimed: &ClaimedJob, end: JobEnd) -> JobReport {
-    let (job_id, claim) = (claimed.job.job.job_id, claimed.claim);
+    let (job_id, claim) = (claimed.job_id, claimed.claim);
     JobReport { job_id, claim, end, attempt: None, error: None }
 }
 
 fn attempted(claimed: &ClaimedJob, status: AttemptStatus) -> AttemptRecord {
     AttemptRecord {
-        job_id: claimed.job.job.job_id,
+        job_id: claimed.job_id,
         attempt: claimed.job.attempts,
         status,
         executed_at: at(1),
@@ -115,7 +115,7 @@ async fn one(store: &Queue, job_id: Uuid) -> JobRecord {
 }
 
 fn claimed_ids(claimed: &[ClaimedJob]) -> Vec<Uuid> {
-    claimed.iter().map(|claimed| claimed.job.job.job_id).collect()
+    claimed.iter().map(|claimed| claimed.job_id).collect()
 }
 
 pub(crate) async fn a_job_goes_to_one_worker_and_ends(database: Arc<TestDatabase>) {
@@ -125,7 +125,7 @@ pub(crate) async fn a_job_goes_to_one_worker_and_ends(database: Arc<TestDatabase
     let first = claim(&store, 2, 0).await;
     assert_eq!(claimed_ids(&first), ids(&jobs[..2]));
     assert_eq!((first[0].claim, first[0].job.attempts, first[0].job.state), (1, 1, JobState::Running));
-    assert_eq!(&*first[0].job.job.event, r#"{"a":1}"#);
+    assert_eq!(&*first[0].event, r#"{"a":1}"#);
     assert_eq!(claimed_ids(&claim(&store, 9, 0).await), ids(&jobs[2..]));
     let mut reports = vec![report(&first[0], JobEnd::Succeeded), report(&first[1], JobEnd::Dead)];
     reports[1].attempt = Some(attempted(&first[1], AttemptStatus::Failed));
@@ -184,7 +184,7 @@ pub(crate) async fn a_flood_of_one_tenant_does_not_hold_up_another(database: Arc
     // A tenant that waited long does not get all the turns afterwards: both take turns.
     insert(&database, &several(modest, 20)).await;
     let next = claim(&store, 20, 0).await;
-    let of_modest = next.iter().filter(|claimed| claimed.job.job.tenant_id == modest).count();
+    let of_modest = next.iter().filter(|claimed| claimed.tenant_id == modest).count();
     assert!((8..=12).contains(&of_modest), "{of_modest} of 20");
 }
 
@@ -271,7 +271,7 @@ pub(crate) async fn a_job_on_which_two_processes_ended_is_set_aside(database: Ar
     // The next process begins one of them, and ends as well.
     let next = claim(&store, 2, now).await;
     assert!(next.iter().all(|claimed| claimed.is_unfinished));
-    let deadly = next[0].job.job.job_id;
+    let deadly = next[0].job_id;
     assert!(!store.begin_unfinished(deadly, first[0].claim).await.unwrap(), "that claim is lost");
     assert!(store.begin_unfinished(deadly, next[0].claim).await.unwrap());
     assert!(store.give_up_unfinished(at(now)).await.unwrap().is_empty(), "it may live");
@@ -287,7 +287,7 @@ pub(crate) async fn a_job_on_which_two_processes_ended_is_set_aside(database: Ar
     assert_eq!(store.redeliver(by_id, at(now)).await.unwrap(), [deadly]);
     let again = claim(&store, 2, now).await;
     for claimed in &again {
-        assert_eq!(claimed.is_unfinished, claimed.job.job.job_id != deadly);
+        assert_eq!(claimed.is_unfinished, claimed.job_id != deadly);
     }
     end(&store, &again, JobEnd::Retry { due_at: at(now), counts: true }).await;
     assert!(claim(&store, 2, now).await.iter().all(|claimed| !claimed.is_unfinished));
@@ -330,8 +330,8 @@ pub(crate) async fn ended_jobs_wait_again_under_their_ids(database: Arc<TestData
     assert_eq!(store.redeliver(delivered, at(9)).await.unwrap(), [jobs[4].job_id]);
     // What was never begun goes before what is delivered again.
     let next = claim(store, 9, 9).await;
-    assert_eq!((next.len(), next[0].job.job.job_id), (6, jobs[5].job_id));
-    let first = next.iter().find(|claimed| claimed.job.job.job_id == jobs[0].job_id).unwrap();
+    assert_eq!((next.len(), next[0].job_id), (6, jobs[5].job_id));
+    let first = next.iter().find(|claimed| claimed.job_id == jobs[0].job_id).unwrap();
     assert_eq!((first.claim, first.job.attempts, first.job.attempts_before), (2, 2, 1));
     assert_eq!((first.job.ended_at, first.job.due_at), (None, at(9)));
 }
@@ -382,8 +382,8 @@ pub(crate) async fn a_job_is_handed_over_once_until_it_waits_anew(database: Arc<
     let [first, second] = stores.clone();
     let (first, second) = tokio::join!(first.hand_over(25, at(1)), second.hand_over(25, at(1)));
     let mut handed: Vec<_> =
-        first.unwrap().into_iter().chain(second.unwrap()).map(|job| job.job.job_id).collect();
-    handed.extend(stores[0].hand_over(25, at(1)).await.unwrap().into_iter().map(|job| job.job.job_id));
+        first.unwrap().into_iter().chain(second.unwrap()).map(|job| job.job_id).collect();
+    handed.extend(stores[0].hand_over(25, at(1)).await.unwrap().into_iter().map(|job| job.job_id));
     assert_eq!(handed.len(), 40);
     assert_eq!(handed.into_iter().collect::<BTreeSet<_>>(), ids(&jobs).into_iter().collect());
     let store = &stores[0];
@@ -399,7 +399,7 @@ pub(crate) async fn a_job_is_handed_over_once_until_it_waits_anew(database: Arc<
     end(store, &claimed[..1], JobEnd::Retry { due_at: at(60), counts: true }).await;
     assert!(store.hand_over(9, at(59)).await.unwrap().is_empty());
     let due = store.hand_over(9, at(60)).await.unwrap();
-    assert_eq!(due.iter().map(|job| job.job.job_id).collect::<Vec<_>>(), [jobs[0].job_id]);
+    assert_eq!(due.iter().map(|job| job.job_id).collect::<Vec<_>>(), [jobs[0].job_id]);
     // What the engine lost is handed over again.
     assert_eq!(store.take_back(Some(vec![jobs[0].job_id, jobs[1].job_id])).await.unwrap(), 1);
     assert_eq!(store.hand_over(9, at(60)).await.unwrap().len(), 1);
@@ -429,7 +429,7 @@ pub(crate) async fn a_wake_up_that_fails_loses_no_hand_over(database: Arc<TestDa
     let mut handed = store.hand_over(2, at(60)).await.unwrap_or_default();
     database.execute(allow).await;
     handed.extend(store.hand_over(9, at(60)).await.unwrap());
-    let handed: BTreeSet<_> = handed.into_iter().map(|job| job.job.job_id).collect();
+    let handed: BTreeSet<_> = handed.into_iter().map(|job| job.job_id).collect();
     assert_eq!(handed, ids(&jobs).into_iter().collect());
 }
 
@@ -476,11 +476,11 @@ pub(crate) async fn jobs_are_listed_by_what_is_asked_for(database: Arc<TestDatab
         all.extend(found);
     }
     assert_eq!(all.len(), 12);
-    assert!(all.is_sorted_by_key(|job| std::cmp::Reverse((job.created_at, job.job.job_id))));
+    assert!(all.is_sorted_by_key(|job| std::cmp::Reverse((job.created_at, job.job_id))));
     let of_tenant = listed(JobFilter { tenant_id: Some(tenants[1]), limit: 99, ..page.clone() }).await;
-    assert!(of_tenant.len() == 6 && of_tenant.iter().all(|job| job.job.tenant_id == tenants[1]));
+    assert!(of_tenant.len() == 6 && of_tenant.iter().all(|job| job.tenant_id == tenants[1]));
     let of_event = listed(JobFilter { event_id: Some(jobs[3].event_id), ..page.clone() }).await;
-    assert_eq!(of_event.iter().map(|job| job.job.job_id).collect::<Vec<_>>(), [jobs[3].job_id]);
+    assert_eq!(of_event.iter().map(|job| job.job_id).collect::<Vec<_>>(), [jobs[3].job_id]);
     claim(&store, 4, 20).await;
     assert_eq!(listed(JobFilter { state: Some(JobState::Running), ..page.clone() }).await.len(), 4);
     assert!(

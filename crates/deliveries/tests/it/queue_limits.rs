@@ -28,7 +28,7 @@ fn several(tenant_id: TenantId, priority: i32, count: usize) -> Vec<NewJob> {
 }
 
 fn of_tenant(claimed: &[ClaimedJob], tenant_id: TenantId) -> usize {
-    claimed.iter().filter(|claimed| claimed.job.job.tenant_id == tenant_id).count()
+    claimed.iter().filter(|claimed| claimed.tenant_id == tenant_id).count()
 }
 
 pub(crate) async fn priorities_of_one_tenant_hold_up_no_other(database: Arc<TestDatabase>) {
@@ -42,10 +42,7 @@ pub(crate) async fn priorities_of_one_tenant_hold_up_no_other(database: Arc<Test
     let alone = of(modest, 0);
     store.enqueue(vec![alone.clone()], at(0)).await;
     let next = claim(&store, 5, 0).await;
-    assert!(
-        next.iter().any(|claimed| claimed.job.job.job_id == alone.job_id),
-        "it is not among the next five"
-    );
+    assert!(next.iter().any(|claimed| claimed.job_id == alone.job_id), "it is not among the next five");
     // A tenant that spreads jobs over priorities gets no more than four turns for one.
     store.enqueue(several(modest, 0, 100), at(0)).await;
     let next = claim(&store, 250, 0).await;
@@ -67,9 +64,8 @@ pub(crate) async fn a_higher_priority_overtakes_its_own_tenants_jobs(database: A
     for priority in [-5, 3, 10] {
         store.enqueue(vec![of(tenant_id, priority)], at(0)).await;
     }
-    let priorities = |claimed: &[ClaimedJob]| -> Vec<i32> {
-        claimed.iter().map(|claimed| claimed.job.job.priority).collect()
-    };
+    let priorities =
+        |claimed: &[ClaimedJob]| -> Vec<i32> { claimed.iter().map(|claimed| claimed.priority).collect() };
     let first = claim(&store, 3, 0).await;
     assert_eq!(priorities(&first), [10, 3, 0]);
     // One that is delivered again is behind what waits of its priority, and still before lower ones.
@@ -78,7 +74,7 @@ pub(crate) async fn a_higher_priority_overtakes_its_own_tenants_jobs(database: A
     store.redeliver(dead, at(9)).await.unwrap();
     store.enqueue(vec![of(other, -10)], at(9)).await;
     let next = claim(&store, 3, 9).await;
-    assert_eq!(next[0].job.job.job_id, first[0].job.job.job_id);
+    assert_eq!(next[0].job_id, first[0].job_id);
     assert_eq!(of_tenant(&next, other), 1, "another tenant's turn does not depend on its priority");
     let rest = claim(&store, 999, 9).await;
     assert_eq!((rest.len(), priorities(&rest).last()), (289, Some(&-5)));
@@ -90,7 +86,7 @@ async fn one(store: &Queue, job_id: Uuid) -> JobRecord {
 }
 
 fn ids(jobs: &[JobRecord]) -> Vec<Uuid> {
-    let mut ids: Vec<Uuid> = jobs.iter().map(|job| job.job.job_id).collect();
+    let mut ids: Vec<Uuid> = jobs.iter().map(|job| job.job_id).collect();
     ids.sort();
     ids
 }
@@ -250,7 +246,7 @@ pub(crate) async fn jobs_of_other_tenants_overtake_a_backlog(database: Arc<TestD
     let overtaking = async |overtaken: TenantId| {
         let claim = Claim::Overtaking { limit: 1_000, tenants: vec![overtaken] };
         let claimed = store.claim_jobs(claim, "w", Duration::from_secs(60), at(0)).await.unwrap();
-        claimed.iter().map(|claimed| claimed.job.job.tenant_id).collect::<Vec<_>>()
+        claimed.iter().map(|claimed| claimed.tenant_id).collect::<Vec<_>>()
     };
     crate::jobs::insert(&store, &several(slow, 0, 300)).await;
     claim(&store, 100, 0).await;

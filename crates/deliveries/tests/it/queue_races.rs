@@ -50,7 +50,7 @@ fn a_claim_that_is_lost_while_it_is_prolonged_is_not_held() {
         let jobs = [made(TenantId::random()), made(TenantId::random())];
         insert(&database, &jobs).await;
         let claimed = claim(&store, 2, 0).await;
-        let held: Vec<_> = claimed.iter().map(|claimed| (claimed.job.job.job_id, claimed.claim)).collect();
+        let held: Vec<_> = claimed.iter().map(|claimed| (claimed.job_id, claimed.claim)).collect();
         leases_age(&database, 61).await;
         // Another process lets one of them wait again, and is not quite through with it.
         let mut other = database.connect().await;

@@ -14,7 +14,7 @@ use crate::queue::{claim, report};
 
 fn attempted(claimed: &ClaimedJob) -> AttemptRecord {
     AttemptRecord {
-        job_id: claimed.job.job.job_id,
+        job_id: claimed.job_id,
         attempt: claimed.job.attempts,
         status: AttemptStatus::Succeeded,
         executed_at: at(21),
@@ -56,7 +56,7 @@ pub(crate) async fn a_time_range_is_delivered_once_more(database: Arc<TestDataba
         ..JobFilter::default()
     };
     let listed = queue.jobs(range.clone()).await.unwrap();
-    assert_eq!(listed.iter().map(|job| job.job.job_id).collect::<Vec<_>>(), [jobs[2].job_id, jobs[1].job_id]);
+    assert_eq!(listed.iter().map(|job| job.job_id).collect::<Vec<_>>(), [jobs[2].job_id, jobs[1].job_id]);
     let dead = JobFilter { state: Some(JobState::Dead), ..range.clone() };
     assert!(queue.redeliver(dead, at(40)).await.unwrap().is_empty());
     let delivered = JobFilter { state: Some(JobState::Succeeded), ..range };

@@ -53,7 +53,7 @@ async fn work(store: &Queue, queue: &RedisQueue, worker: &str, limit: usize) -> 
 }
 
 fn claimed_ids(claimed: &[ClaimedJob]) -> Vec<Uuid> {
-    claimed.iter().map(|claimed| claimed.job.job.job_id).collect()
+    claimed.iter().map(|claimed| claimed.job_id).collect()
 }
 
 async fn the_queue_is_what_waits_in_the_order_of_claims(engine: Engine) {

@@ -74,7 +74,7 @@ fn job(trigger: &TriggerRecord, event: &StoredEvent) -> NewJob {
 
 fn ended(claimed: &ClaimedJob, end: JobEnd, status: AttemptStatus) -> JobReport {
     let attempt = AttemptRecord {
-        job_id: claimed.job.job.job_id,
+        job_id: claimed.job_id,
         attempt: claimed.job.attempts,
         status,
         executed_at: at(1),

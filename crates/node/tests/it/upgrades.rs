@@ -101,7 +101,7 @@ async fn reactions(name: &str, database: &TestDatabase, store: &Arc<dyn LineStor
     let queue = bowline_deliveries::tables::open(&store.engine());
     let jobs = queue.jobs(JobFilter { limit: 99, ..JobFilter::default() }).await.unwrap();
     assert_eq!(jobs.is_empty(), !matches!(name, "triggers" | "line and a chain"), "{name}");
-    assert!(jobs.iter().all(|job| job.job.owner.kind == TRIGGER), "{name}");
+    assert!(jobs.iter().all(|job| job.owner.kind == TRIGGER), "{name}");
     let key = BreakerKey::Owner(trigger_owner(trigger));
     let state = async || {
         let found = queue.breakers(Some(vec![key.clone()])).await.unwrap().remove(0);

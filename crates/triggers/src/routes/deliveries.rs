@@ -239,7 +239,7 @@ pub(super) async fn get(
     let tenant_id = member.any(Permission::Read)?;
     room.reserve(SHOWN_BYTES).await?;
     let job = find(&state, tenant_id, id).await?;
-    if !member.principal.scope.includes_store(job.job.stream.store_id) {
+    if !member.principal.scope.includes_store(job.stream.store_id) {
         return Err(ApiError::new(
             Code::DeliveryNotFound,
             format!("delivery {id} is not for an event of that store"),
@@ -247,7 +247,7 @@ pub(super) async fn get(
     }
     let attempts = state.triggers.jobs().attempts(id).await?;
     let event = event_of(state.line.store.as_ref(), &job.job).await?;
-    let event = Some(json_or_text(event.as_deref().unwrap_or(&job.job.event)));
+    let event = Some(json_or_text(event.as_deref().unwrap_or(&job.event)));
     let log = Some(attempts.iter().map(attempt).collect());
     let (delivery, last) = (summary(&job), attempts.iter().max_by_key(|made| made.attempt));
     let view = Box::pin(state.deliveries.reconstruct_request(job, last)).await?;
@@ -277,7 +277,7 @@ pub(super) async fn redeliver(
     }
     forget_letters(&state, &again).await;
     let job = find(&state, tenant_id, id).await?;
-    state.record(&member, job.job.tenant_id, "delivery.repeated", id).await;
+    state.record(&member, job.tenant_id, "delivery.repeated", id).await;
     tracing::info!(component = "api", job_id = %id, by = member.who(), "Delivery is repeated");
     Ok(data(summary(&job)))
 }
@@ -365,7 +365,7 @@ pub(super) fn state_of(word: &str) -> Result<JobState, ApiError> {
 }
 
 pub(super) fn mark_of(job: &JobRecord) -> String {
-    format!("{}-{}", job.created_at.micros(), job.job.job_id.simple())
+    format!("{}-{}", job.created_at.micros(), job.job_id.simple())
 }
 
 pub(super) fn parse_mark(text: &str) -> Result<(Timestamp, Uuid), ApiError> {

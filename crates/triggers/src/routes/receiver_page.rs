@@ -82,7 +82,7 @@ async fn show(
     let mut jobs = state.triggers.jobs().jobs(filter).await?;
     let has_more = jobs.len() > MESSAGES;
     jobs.truncate(MESSAGES);
-    let attempts = state.triggers.jobs().attempts_at(jobs.iter().map(|job| job.job.job_id).collect()).await?;
+    let attempts = state.triggers.jobs().attempts_at(jobs.iter().map(|job| job.job_id).collect()).await?;
     let next = jobs.last().filter(|_| has_more).map(mark_of);
     Ok(answer(StatusCode::OK, page(&token, &visitor, &jobs, &attempts, next.as_deref())))
 }

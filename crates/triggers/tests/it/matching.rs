@@ -135,7 +135,7 @@ pub(crate) async fn a_full_queue_holds_matching_up(place: Arc<TestStore>) {
             process.tables.jobs.claim_jobs(Claim::Next { limit: 10 }, "w", lease, now).await.unwrap();
         delivered += claimed.len();
         let end = |job: bowline_deliveries::tables::ClaimedJob| JobReport {
-            job_id: job.job.job.job_id,
+            job_id: job.job_id,
             claim: job.claim,
             end: JobEnd::Succeeded,
             attempt: None,
@@ -154,7 +154,7 @@ async fn deliver_all(process: &Process, jobs: usize) {
         let claimed =
             process.tables.jobs.claim_jobs(Claim::Next { limit: 50 }, "w", lease, now).await.unwrap();
         let end = |job: &bowline_deliveries::tables::ClaimedJob| JobReport {
-            job_id: job.job.job.job_id,
+            job_id: job.job_id,
             claim: job.claim,
             end: JobEnd::Succeeded,
             attempt: None,
@@ -297,13 +297,13 @@ pub(crate) async fn an_organization_whose_jobs_are_barred_holds_up_no_other(plac
         }
         let end = |job: bowline_deliveries::tables::ClaimedJob| {
             let later = bowline_types::Timestamp::from_micros(now.micros() + 3_600_000_000);
-            let is_barred = job.job.job.tenant_id == barred;
+            let is_barred = job.tenant_id == barred;
             let end = if is_barred {
                 JobEnd::Barred { due_at: later, by: BreakerKey::Owner(trigger_owner(Uuid::nil())) }
             } else {
                 JobEnd::Succeeded
             };
-            JobReport { job_id: job.job.job.job_id, claim: job.claim, end, attempt: None, error: None }
+            JobReport { job_id: job.job_id, claim: job.claim, end, attempt: None, error: None }
         };
         let reports: Vec<JobReport> = claimed.into_iter().map(end).collect();
         delivered += reports.iter().filter(|report| report.end == JobEnd::Succeeded).count();
@@ -323,7 +323,7 @@ pub(crate) async fn an_organization_whose_jobs_are_barred_holds_up_no_other(plac
     for job in dead {
         let error = job.last_error.unwrap();
         assert!(
-            job.job.tenant_id == barred
+            job.tenant_id == barred
                 && error.starts_with("TENANT_QUEUE_FULL: the organization has more than 16 waiting jobs"),
             "{error}"
         );

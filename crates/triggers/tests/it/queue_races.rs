@@ -78,7 +78,7 @@ impl Stage {
 }
 
 fn report(claimed: &ClaimedJob, end: JobEnd) -> JobReport {
-    let (job_id, claim) = (claimed.job.job.job_id, claimed.claim);
+    let (job_id, claim) = (claimed.job_id, claimed.claim);
     JobReport { job_id, claim, end, attempt: None, error: None }
 }
 
@@ -103,14 +103,14 @@ async fn play(part: usize, store: Tables, stage: Arc<Stage>, stream: StreamId) -
             }
             5 => {
                 let handed = store.jobs.hand_over(100, now).await?;
-                let ids = shuffled(handed.into_iter().map(|job| job.job.job_id));
+                let ids = shuffled(handed.into_iter().map(|job| job.job_id));
                 store.jobs.take_back(Some(ids)).await?;
                 store.jobs.hand_over(100, now).await?;
                 store.jobs.take_back(None).await?;
             }
             6 | 7 => {
                 let claimed = store.jobs.claim_jobs(Claim::Next { limit: 40 }, "w", LEASE, now).await?;
-                let held = shuffled(claimed.iter().map(|claimed| (claimed.job.job.job_id, claimed.claim)));
+                let held = shuffled(claimed.iter().map(|claimed| (claimed.job_id, claimed.claim)));
                 store.jobs.extend_claims(held, LEASE * 3, now).await?;
                 let ends = [
                     JobEnd::Dead,

@@ -23,7 +23,7 @@ async fn deliver(process: &Process, jobs: Vec<Uuid>) {
     let (now, lease, count) = (SystemClock.now(), Duration::from_secs(60), jobs.len());
     let claimed = process.tables.jobs.claim_jobs(Claim::These(jobs), "w", lease, now).await.unwrap();
     let reports = claimed.iter().map(|claimed| JobReport {
-        job_id: claimed.job.job.job_id,
+        job_id: claimed.job_id,
         claim: claimed.claim,
         end: JobEnd::Succeeded,
         attempt: None,

@@ -128,7 +128,7 @@ async fn a_job_that_was_lost_takes_no_breakers_probe() {
     assert_eq!(lost.report.end, JobEnd::Retry { due_at: now, counts: false });
     assert_eq!(probes().await, 0, "no other job could try the breaker out");
     // A job whose claim is held takes it.
-    runner.held_claims.take(claimed.job.job.job_id, claimed.claim, Instant::now() + Duration::from_secs(60));
+    runner.held_claims.take(claimed.job_id, claimed.claim, Instant::now() + Duration::from_secs(60));
     run_attempt(runner, job).await;
     assert_eq!(reports.recv().await.unwrap().report.end, JobEnd::Dead);
     assert_eq!(probes().await, 1);
