@@ -2,6 +2,8 @@
 //!
 //! Only integers cross it. A text or a list of bytes crosses as a pointer into the guest's memory and a length.
 
+use crate::trap::Trap;
+
 /// The type of a value that crosses the border.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueType {
@@ -48,4 +50,69 @@ pub struct Abi {
     pub modules: &'static [&'static str],
     /// The functions. [`Host::call`](crate::Host::call) gets a function's position in this list.
     pub functions: &'static [HostFunction],
+}
+
+/// A pointer and a length that a guest passed.
+#[derive(Debug, Clone, Copy)]
+pub struct Span {
+    /// The offset in the guest's memory; not yet checked against its bounds.
+    pub pointer: u32,
+    /// The length in bytes.
+    pub length: u32,
+}
+
+/// The arguments of a function. The engine has checked their types.
+#[derive(Debug, Clone, Copy)]
+pub struct Arguments<'a>(pub &'a [Value]);
+
+impl Arguments<'_> {
+    /// A 32-bit integer.
+    pub fn i32(self, at: usize) -> Result<i32, Trap> {
+        match self.0.get(at) {
+            Some(Value::I32(number)) => Ok(*number),
+            _ => Err(Trap::Host(format!("argument {at} of a host function has the wrong type"))),
+        }
+    }
+
+    /// A 64-bit integer.
+    pub fn i64(self, at: usize) -> Result<i64, Trap> {
+        match self.0.get(at) {
+            Some(Value::I64(number)) => Ok(*number),
+            _ => Err(Trap::Host(format!("argument {at} of a host function has the wrong type"))),
+        }
+    }
+
+    /// A pointer.
+    pub fn pointer(self, at: usize) -> Result<u32, Trap> {
+        Ok(self.i32(at)?.cast_unsigned())
+    }
+
+    /// A pointer and the length after it.
+    pub fn span(self, at: usize) -> Result<Span, Trap> {
+        Ok(Span { pointer: self.pointer(at)?, length: self.pointer(at + 1)? })
+    }
+}
+
+/// Declares a host's functions from lines such as `Send = "send" (I32, I32) -> I32;`. It defines the enum `Function`,
+/// its variants as `ALL`, and `FUNCTIONS` for an [`Abi`], all in the same order.
+#[macro_export]
+macro_rules! host_functions {
+    ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal ($($parameter:ident),*) $(-> $result:ident)?;)+) => {
+        /// A function that the host offers.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(super) enum Function {
+            $($(#[doc = $doc])+ $variant,)+
+        }
+
+        /// In the order of the table, so that a position leads to its variant.
+        const ALL: &[Function] = &[$(Function::$variant),+];
+
+        const FUNCTIONS: &[$crate::HostFunction] = &[$($crate::HostFunction {
+            name: $name,
+            parameters: &[$($crate::ValueType::$parameter),*],
+            result: $crate::host_functions!(@result $($result)?),
+        }),+];
+    };
+    (@result) => { None };
+    (@result $result:ident) => { Some($crate::ValueType::$result) };
 }

@@ -18,9 +18,10 @@ mod rules;
 mod schedule;
 mod session;
 mod symbols;
+mod ticker;
 mod trap;
 
-pub use abi::{Abi, HostFunction, Value, ValueType};
+pub use abi::{Abi, Arguments, HostFunction, Span, Value, ValueType};
 pub use audit::{AuditCode, AuditError, Audited, ExportedFunction, admit, audit, audit_under};
 pub use engine::{
     CacheFigures, CallOutcome, Engine, EngineError, EngineSettings, Instance, Module, ModuleError, Outcome,
@@ -31,6 +32,7 @@ pub use meter::meter;
 pub use rules::{Rules, SignatureRule};
 pub use schedule::Schedule;
 pub use symbols::Symbols;
+pub use ticker::{Ticker, TickerGuard, TickerSettings};
 pub use trap::Trap;
 
 /// What another engine needs to execute metered modules exactly as [`Engine`] does.

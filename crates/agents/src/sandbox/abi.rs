@@ -13,7 +13,7 @@
 //! means that no memory is left. This file refuses to offer functions that wait: an answer from outside comes as a
 //! message.
 
-use bowline_wasm::{Abi, HostFunction, Schedule, ValueType};
+use bowline_wasm::{Abi, Schedule, ValueType, host_functions};
 
 /// The version that modules read as `api_version` in each message.
 pub(super) const API_VERSION: u32 = 1;
@@ -66,29 +66,7 @@ pub(super) const EXPORTS: [Export; 7] = [
     export(IMPORT_STATE, &[ValueType::I32, ValueType::I32], "(i32, i32) -> i32", false),
 ];
 
-/// Declares the functions once: its variant in the host, its name, and its types.
-macro_rules! functions {
-    ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal ($($parameter:ident),*) $(-> $result:ident)?;)+) => {
-        /// A function of the table below.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(super) enum Function {
-            $($(#[doc = $doc])+ $variant,)+
-        }
-
-        /// In the order of the table, so that a position leads to its variant.
-        const ALL: &[Function] = &[$(Function::$variant),+];
-
-        const FUNCTIONS: &[HostFunction] = &[$(HostFunction {
-            name: $name,
-            parameters: &[$(ValueType::$parameter),*],
-            result: functions!(@result $($result)?),
-        }),+];
-    };
-    (@result) => { None };
-    (@result $result:ident) => { Some(ValueType::$result) };
-}
-
-functions! {
+host_functions! {
     /// Draft: sends a message.
     Send = "send" (I32, I32) -> I32;
     /// Draft without a receiver: answers the message in hand.

@@ -12,15 +12,19 @@ use std::sync::Arc;
 use bowline_runtime::OpaqueArc;
 use bowline_ves::Hash;
 use bowline_wasm::{
-    CacheFigures, Engine, EngineError, EngineSettings, Limits, Module, ModuleError, ValueType,
+    CacheFigures, Engine, EngineError, EngineSettings, Limits, Module, ModuleError, Ticker, TickerSettings,
+    ValueType,
 };
 
 use super::abi::{ABI, EXPORTS, Export, PRICES};
 #[cfg(feature = "components")]
 use super::general::{self, GeneralEngine, GeneralModule};
-use super::ticker::Ticker;
 use crate::config::Config;
 use crate::model::Resources;
+
+/// Calls are short and frequent, so the clock sleeps only after half a second without one.
+pub(super) const TICKER: TickerSettings =
+    TickerSettings { thread_name: "agents-ticker", tick_ms: 10, idle_ticks_max: 50 };
 
 /// The limits of a module on the metered engine. Each agent's manifest limits its memory further.
 const LIMITS: Limits = Limits {
@@ -115,7 +119,7 @@ impl Sandbox {
         #[cfg(feature = "components")]
         let general_ticking = general.clone();
         let ticking = engine.clone();
-        let ticker = Ticker::start(move || {
+        let ticker = Ticker::start(TICKER, move || {
             ticking.tick();
             #[cfg(feature = "components")]
             general_ticking.tick();

@@ -14,7 +14,6 @@ mod keys;
 mod resident;
 #[cfg(test)]
 mod tests;
-mod ticker;
 
 use std::sync::Arc;
 use std::time::Duration;

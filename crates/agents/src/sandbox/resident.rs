@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 use bowline_wasm::Trap;
 
 use super::abi::{EXPORT_STATE, HANDLE_TIMER, IMPORT_STATE, INIT, SHUTDOWN};
-use super::engine::{AgentModule, Code};
+use super::engine::{AgentModule, Code, TICKER};
 use super::envelope;
 use super::host::{AgentHost, Phase};
 use super::instance::{self, AgentInstance, Call};
-use super::ticker::ticks_in;
 use super::{AgentKeys, CallFailure, CallReport, Effects, Event, Identity, LogLevel};
 use crate::model::{CALL_MS_MAX, Resources};
 
@@ -217,7 +216,7 @@ impl CallBudget {
     pub(super) fn ticks(&self) -> u64 {
         let spent =
             if self.gas_max - self.gas < TIMELESS_GAS { Duration::ZERO } else { self.began.elapsed() };
-        ticks_in(self.time_max.saturating_sub(spent))
+        TICKER.ticks_in(self.time_max.saturating_sub(spent))
     }
 
     #[cfg(feature = "components")]

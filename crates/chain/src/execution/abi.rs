@@ -17,7 +17,7 @@
 //! [`REENTRANT`] allows re-entry. A call of an unknown name goes to [`MAIN`], and `entry` returns that name.
 //! No function can differ between nodes: no network, no randomness, no clock but the block's.
 
-use bowline_wasm::{Abi, HostFunction, Schedule, ValueType};
+use bowline_wasm::{Abi, Schedule, host_functions};
 
 /// The export of a contract that takes tokens with a call.
 pub const PAYABLE: &str = "accumen_payable";
@@ -31,29 +31,7 @@ pub const MAIN: &str = "main";
 /// The prefix of exports that the chain reserves. They can't be called.
 pub(super) const RESERVED_PREFIX: &str = "accumen_";
 
-/// Declares the functions once: the variant by which the host knows one, its name, and its types.
-macro_rules! functions {
-    ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal ($($parameter:ident),*) $(-> $result:ident)?;)+) => {
-        /// A function of the table below.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(super) enum Function {
-            $($(#[doc = $doc])+ $variant,)+
-        }
-
-        /// In the order of the table, so that a position leads to its variant.
-        const ALL: &[Function] = &[$(Function::$variant),+];
-
-        const FUNCTIONS: &[HostFunction] = &[$(HostFunction {
-            name: $name,
-            parameters: &[$(ValueType::$parameter),*],
-            result: functions!(@result $($result)?),
-        }),+];
-    };
-    (@result) => { None };
-    (@result $result:ident) => { Some(ValueType::$result) };
-}
-
-functions! {
+host_functions! {
     /// Key, buffer: the value of a key.
     Get = "accuwasm_get" (I32, I32, I32, I32) -> I32;
     /// Key, value.

@@ -5,13 +5,14 @@
 //! code, in advance; the metered module and the host functions charge the rest.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bowline_wasm::{Module, Value};
 
+use super::TICKER;
 use super::abi::{MAIN, PAYABLE, REENTRANT, RESERVED_PREFIX};
 use super::records::ContractRecord;
 use super::session::{Run, Session, Stop};
-use super::ticker::ticks_until;
 use crate::model::{Address, ChainCode};
 use crate::state::{Key, keys};
 
@@ -135,7 +136,8 @@ fn execute(run: &Arc<Run>, mut session: Session, module: &Module, frame: Frame, 
     session.stack.push(frame.contract.clone());
     let has_own = module.exports(&frame.entry) || !module.exports(MAIN);
     let export = if has_own { frame.entry.clone() } else { MAIN.to_owned() };
-    let ticks = run.deadline.map(ticks_until);
+    let ticks =
+        run.deadline.map(|deadline| TICKER.ticks_in(deadline.saturating_duration_since(Instant::now())));
     let (outcome, backtrace) =
         module.call_with_backtrace(Call { run: Arc::clone(run), session, frame }, &export, &[], gas, ticks);
     let Call { mut session, frame, .. } = outcome.host;

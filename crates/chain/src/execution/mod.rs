@@ -19,7 +19,6 @@ mod log_rate;
 mod questions;
 mod records;
 mod session;
-mod ticker;
 mod trace;
 mod turns;
 
@@ -27,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_ves::Hash;
-use bowline_wasm::{Engine, ModuleError, Schedule};
+use bowline_wasm::{Engine, ModuleError, Schedule, Ticker, TickerSettings};
 use rayon::{ThreadPool, ThreadPoolBuilder};
 
 pub use self::abi::{ABI, MAIN, PAYABLE, REENTRANT, abi_of};
@@ -45,7 +44,6 @@ pub use self::records::{
     contracts, genesis, scope, storage,
 };
 pub use self::session::LogLine;
-pub use self::ticker::TICK_MS;
 pub use self::trace::{CallTrace, Trace};
 pub(crate) use self::turns::Asker;
 
@@ -53,10 +51,15 @@ use self::block::BlockRun;
 use self::compiler::Compiler;
 use self::envelope::Rules;
 use self::figures::{Counters, value};
-use self::ticker::Ticker;
 use self::turns::Turns;
 use crate::model::{Account, ChainCode, ChainId, DecodeError, Failure, Height, Receipt, SignedTransaction};
 use crate::state::{StateError, View, Writes};
+
+/// Milliseconds per tick, which is the precision of deadlines.
+pub const TICK_MS: u64 = 20;
+
+const TICKER: TickerSettings =
+    TickerSettings { thread_name: "chain-ticker", tick_ms: TICK_MS, idle_ticks_max: 1 };
 
 /// The histograms of a transaction's time, in seconds: one, under the names of the original's runbook and of its other documents.
 pub const TRANSACTION_SECONDS_NAMES: [&str; 2] =
@@ -180,8 +183,9 @@ impl Executor {
     /// The system gives no threads.
     pub fn new(engine: Engine, settings: ExecutionSettings) -> Result<Self, ExecutionFault> {
         let settings = ExecutionSettings { workers: settings.workers.max(1), ..settings };
-        let ticker =
-            Ticker::start(engine.clone()).map_err(|error| ExecutionFault::Threads(error.to_string()))?;
+        let ticking = engine.clone();
+        let ticker = Ticker::start(TICKER, move || ticking.tick())
+            .map_err(|error| ExecutionFault::Threads(error.to_string()))?;
         let compiler = Compiler::start().map_err(|error| ExecutionFault::Threads(error.to_string()))?;
         let versions: Result<_, _> = bowline_wasm::Rules::ALL
             .iter()

@@ -1,44 +1,14 @@
-//! The border between a module's memory and the host: arguments, error codes, reading with a limit and a price,
+//! The border between a module's memory and the host: error codes, reading with a limit and a price,
 //! filling a buffer.
 //!
 //! A length is checked against the memory and its limit before gas is taken, and gas is taken before anything is
 //! copied. This file refuses to know what the bytes mean.
+//!
+//! Agents and contracts do not share this code: their ABIs report exceeded limits and short buffers differently.
 
-use bowline_wasm::{Guest, Trap, Value};
+use bowline_wasm::{Guest, Span, Trap};
 
 use crate::sandbox::abi::PRICES;
-
-/// A pointer and a length that a module gave.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
-    pub(super) pointer: u32,
-    pub(super) length: u32,
-}
-
-/// The arguments of a function. The engine has checked their types.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Arguments<'a>(pub(super) &'a [Value]);
-
-impl Arguments<'_> {
-    pub(super) fn i32(self, at: usize) -> Result<i32, Trap> {
-        match self.0.get(at) {
-            Some(Value::I32(number)) => Ok(*number),
-            _ => Err(Trap::Host(format!("argument {at} of a host function has the wrong type"))),
-        }
-    }
-
-    pub(super) fn i64(self, at: usize) -> Result<i64, Trap> {
-        match self.0.get(at) {
-            Some(Value::I64(number)) => Ok(*number),
-            _ => Err(Trap::Host(format!("argument {at} of a host function has the wrong type"))),
-        }
-    }
-
-    /// A pointer and the length after it.
-    pub(super) fn span(self, at: usize) -> Result<Span, Trap> {
-        Ok(Span { pointer: self.i32(at)?.cast_unsigned(), length: self.i32(at + 1)?.cast_unsigned() })
-    }
-}
 
 /// Why the host refuses a module's call, with the number that the module gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

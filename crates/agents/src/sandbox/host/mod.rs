@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::{Duration, Instant};
 
-use bowline_wasm::{Guest, Host, Trap, Value};
+use bowline_wasm::{Arguments, Guest, Host, Span, Trap, Value};
 
-use self::border::{Answer, Arguments, Refusal, Span, Stop, fill, read};
+use self::border::{Answer, Refusal, Stop, fill, read};
 use super::abi::{self, Function, PRICES};
 use super::{AgentKeys, Effects, Identity, LogLevel, LogLine};
 

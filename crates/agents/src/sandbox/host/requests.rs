@@ -3,11 +3,11 @@
 //! Each is checked against the agent's own manifest and the limits of a call. This file refuses to look for a receiver;
 //! the router does. The module gets an error as a number, and the agent's log has its text.
 
-use bowline_wasm::Guest;
+use bowline_wasm::{Guest, Span};
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::border::{Answer, Refusal, Span, Stop, fill, read};
+use super::border::{Answer, Refusal, Stop, fill, read};
 use super::{AgentHost, no_randomness};
 use crate::model::{CONTENT_BYTES_MAX, Content, Delivery, Draft};
 use crate::sandbox::{LogLevel, Send, TimerChange, ToolCall};

@@ -3,9 +3,9 @@
 //! All of them are in memory, so nothing here waits for a disk. This file refuses to make a change final: the end of
 //! the call does, and a failed call undoes it.
 
-use bowline_wasm::{Guest, Trap};
+use bowline_wasm::{Guest, Span, Trap};
 
-use super::border::{Answer, Refusal, Span, fill, read};
+use super::border::{Answer, Refusal, fill, read};
 use super::{AgentHost, KEY_BYTES_MAX};
 use crate::sandbox::abi::PRICES;
 

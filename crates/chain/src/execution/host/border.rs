@@ -1,9 +1,11 @@
-//! The border between a contract's memory and the host: arguments, reading with a limit and a price, filling a buffer.
+//! The border between a contract's memory and the host: reading with a limit and a price, filling a buffer.
 //!
 //! A length is checked against the memory and its limit before gas is taken, and gas is taken before anything is
 //! copied. This file refuses to know what the bytes mean.
+//!
+//! Agents and contracts do not share this code: their ABIs report exceeded limits and short buffers differently.
 
-use bowline_wasm::{Guest, Trap, Value};
+use bowline_wasm::{Guest, Span, Trap, Value};
 
 use super::Answer;
 use crate::execution::call::Call;
@@ -15,49 +17,12 @@ pub(super) const ABSENT: i32 = -1;
 /// The smallest answer that means "the buffer is too small", since -1 means something else.
 const NEEDED_MIN: usize = 2;
 
-/// A pointer and a length that a contract gave.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
-    pub(super) pointer: u32,
-    pub(super) length: u32,
-}
-
 /// A kind of argument: its name, its limit in bytes and its gas per byte.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Part {
     pub(super) what: &'static str,
     pub(super) bytes_max: usize,
     pub(super) byte_price: u64,
-}
-
-/// The arguments of a function. The engine has checked their types.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Arguments<'a>(pub(super) &'a [Value]);
-
-impl Arguments<'_> {
-    pub(super) fn i32(self, at: usize) -> Result<i32, Trap> {
-        match self.0.get(at) {
-            Some(Value::I32(number)) => Ok(*number),
-            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
-        }
-    }
-
-    pub(super) fn i64(self, at: usize) -> Result<i64, Trap> {
-        match self.0.get(at) {
-            Some(Value::I64(number)) => Ok(*number),
-            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
-        }
-    }
-
-    /// A pointer.
-    pub(super) fn pointer(self, at: usize) -> Result<u32, Trap> {
-        Ok(self.i32(at)?.cast_unsigned())
-    }
-
-    /// A pointer and the length after it.
-    pub(super) fn span(self, at: usize) -> Result<Span, Trap> {
-        Ok(Span { pointer: self.pointer(at)?, length: self.pointer(at + 1)? })
-    }
 }
 
 /// Copies bytes out of the contract's memory.

@@ -7,11 +7,11 @@
 use std::mem;
 
 use bowline_ves::{AgentPublicKey, Signature};
-use bowline_wasm::{Guest, Trap, Value};
+use bowline_wasm::{Arguments, Guest, Span, Trap, Value};
 use sha2::{Digest, Sha256};
 
 use super::Answer;
-use super::border::{ABSENT, Arguments, Part, Span, read, read_address, read_text};
+use super::border::{ABSENT, Part, read, read_address, read_text};
 use crate::execution::call::{self, Call, CallKind, Frame};
 use crate::execution::records::{AccountState, contract_account};
 use crate::execution::session::Stop;

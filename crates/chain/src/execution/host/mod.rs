@@ -9,9 +9,8 @@ mod context;
 mod reports;
 mod storage;
 
-use bowline_wasm::{Guest, Host, Trap, Value};
+use bowline_wasm::{Arguments, Guest, Host, Trap, Value};
 
-use self::border::Arguments;
 use super::abi::{self, Function};
 use super::call::Call;
 

@@ -4,10 +4,10 @@
 //! operation that no rule allows, or that exceeds a rule's limit per block, ends the call. Every output is
 //! charged by the byte and has a limit.
 
-use bowline_wasm::{Guest, Trap};
+use bowline_wasm::{Arguments, Guest, Span, Trap};
 
 use super::Answer;
-use super::border::{Arguments, Part, Span, read, read_address, read_text};
+use super::border::{Part, read, read_address, read_text};
 use super::storage::read_length;
 use crate::execution::call::Call;
 use crate::execution::journal::volatile_key;

@@ -3,10 +3,10 @@
 //! Every state key includes the contract's address, so a contract can't reach another's storage. A query
 //! can't write. An iterator pays for the entries that it skips as for those that it returns.
 
-use bowline_wasm::{Guest, Trap, Value};
+use bowline_wasm::{Arguments, Guest, Trap, Value};
 
 use super::Answer;
-use super::border::{ABSENT, Arguments, Part, read};
+use super::border::{ABSENT, Part, read};
 use crate::execution::call::{Call, Cursor};
 use crate::execution::journal::Allowance;
 use crate::model::limits::{STORAGE_KEY_BYTES_MAX, STORAGE_VALUE_BYTES_MAX};

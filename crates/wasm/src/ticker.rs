@@ -1,8 +1,7 @@
-//! The clock of deadlines: raises the engine's epoch at a fixed rate, and sleeps while no agent has been called for
-//! half a second.
+//! The deadline clock: increments an engine's epoch at a fixed rate, and sleeps while no guest is running.
 //!
-//! Calls take microseconds, so a call costs this file two additions and wakes nothing while the clock runs. This file
-//! refuses to decide what a missed deadline means.
+//! Calls take microseconds, so a call costs two atomic additions and wakes nothing while the clock runs. Ticks never
+//! affect gas, and the host decides what a missed deadline means.
 
 use std::io;
 use std::sync::Arc;
@@ -10,11 +9,23 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// The length of a tick: a call ends at most this long after its deadline.
-const TICK: Duration = Duration::from_millis(10);
+/// How a host's [`Ticker`] runs.
+#[derive(Debug, Clone, Copy)]
+pub struct TickerSettings {
+    /// The name of the thread.
+    pub thread_name: &'static str,
+    /// The length of a tick, which is the precision of deadlines. It MUST NOT be zero.
+    pub tick_ms: u64,
+    /// Consecutive ticks without a running call after which the thread sleeps.
+    pub idle_ticks_max: u32,
+}
 
-/// Ticks without a call under way after which the clock sleeps.
-const IDLE_TICKS: u32 = 50;
+impl TickerSettings {
+    /// The smallest number of ticks that is longer than `time`.
+    pub fn ticks_in(self, time: Duration) -> u64 {
+        (u64::try_from(time.as_millis()).unwrap_or(u64::MAX) / self.tick_ms).saturating_add(1)
+    }
+}
 
 #[derive(Debug, Default)]
 struct TickerState {
@@ -26,35 +37,36 @@ struct TickerState {
 
 /// The thread that ticks. It ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct Ticker {
+pub struct Ticker {
     state: Arc<TickerState>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// A guard: a call is under way while it lives.
 #[derive(Debug)]
-pub(super) struct Running<'a>(&'a TickerState);
+pub struct TickerGuard<'a>(&'a TickerState);
 
 impl Ticker {
     /// Starts the thread, which raises the epoch at each tick.
     ///
     /// # Errors
     /// The system refuses a thread.
-    pub(super) fn start(raise: impl Fn() + Send + 'static) -> io::Result<Self> {
+    pub fn start(settings: TickerSettings, raise: impl Fn() + Send + 'static) -> io::Result<Self> {
         let state = Arc::new(TickerState::default());
         let ticking = Arc::clone(&state);
-        let thread =
-            thread::Builder::new().name("agents-ticker".to_owned()).spawn(move || ticking.tick(raise))?;
+        let thread = thread::Builder::new()
+            .name(settings.thread_name.to_owned())
+            .spawn(move || ticking.tick(settings, raise))?;
         Ok(Self { state, thread: Some(thread) })
     }
 
     /// Deadlines are checked while the returned guard lives.
-    pub(super) fn running(&self) -> Running<'_> {
+    pub fn running(&self) -> TickerGuard<'_> {
         self.state.running.fetch_add(1, Ordering::SeqCst);
         if self.state.is_asleep.load(Ordering::SeqCst) {
             self.wake();
         }
-        Running(&self.state)
+        TickerGuard(&self.state)
     }
 
     fn wake(&self) {
@@ -64,7 +76,7 @@ impl Ticker {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for TickerGuard<'_> {
     fn drop(&mut self) {
         self.0.running.fetch_sub(1, Ordering::SeqCst);
     }
@@ -82,13 +94,14 @@ impl Drop for Ticker {
 }
 
 impl TickerState {
-    fn tick(&self, raise: impl Fn()) {
+    fn tick(&self, settings: TickerSettings, raise: impl Fn()) {
+        self.sleep();
         let mut idle_ticks = 0;
         while !self.is_closed.load(Ordering::SeqCst) {
-            thread::sleep(TICK);
+            thread::sleep(Duration::from_millis(settings.tick_ms));
             raise();
             idle_ticks = if self.is_idle() { idle_ticks + 1 } else { 0 };
-            if idle_ticks >= IDLE_TICKS {
+            if idle_ticks >= settings.idle_ticks_max {
                 self.sleep();
                 idle_ticks = 0;
             }
@@ -110,16 +123,13 @@ impl TickerState {
     }
 }
 
-/// The number of ticks after which at least this time has passed.
-pub(super) fn ticks_in(time: Duration) -> u64 {
-    u64::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX - 1) + 1
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Instant;
 
     use super::*;
+
+    const SETTINGS: TickerSettings = TickerSettings { thread_name: "ticker", tick_ms: 10, idle_ticks_max: 2 };
 
     fn wait_until(is_met: impl Fn() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -133,19 +143,21 @@ mod tests {
     fn a_call_wakes_the_clock_that_has_fallen_asleep() {
         let ticks = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&ticks);
-        let ticker = Ticker::start(move || {
+        let ticker = Ticker::start(SETTINGS, move || {
             counted.fetch_add(1, Ordering::SeqCst);
         });
         let ticker = ticker.unwrap();
-        wait_until(|| ticker.state.is_asleep.load(Ordering::SeqCst));
-        let seen = ticks.load(Ordering::SeqCst);
-        let _running = ticker.running();
-        wait_until(|| ticks.load(Ordering::SeqCst) > seen + 1);
+        for _ in 0..2 {
+            wait_until(|| ticker.state.is_asleep.load(Ordering::SeqCst));
+            let seen = ticks.load(Ordering::SeqCst);
+            let _running = ticker.running();
+            wait_until(|| ticks.load(Ordering::SeqCst) > seen + 1);
+        }
     }
 
     #[test]
     fn a_deadline_never_comes_early() {
-        let millis = [0, 9, 10, 5_000].map(|millis| ticks_in(Duration::from_millis(millis)));
+        let millis = [0, 9, 10, 5_000].map(|millis| SETTINGS.ticks_in(Duration::from_millis(millis)));
         assert_eq!(millis, [1, 1, 2, 501]);
     }
 }
