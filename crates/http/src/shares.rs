@@ -2,6 +2,8 @@
 //!
 //! What an account may hold follows from what is free ([`share_max`]). An eighth is left to operators, who must get in while
 //! everything else is full. This file knows no unit.
+//!
+//! Unlike `bowline_runtime::Quota`, it lets requests wait, grants partial reservations and tracks stalled accounts.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -17,6 +17,7 @@ mod failure_streak;
 mod json_lines;
 mod memory_budget;
 mod opaque_arc;
+mod quota;
 mod readings;
 mod recent;
 mod recorder;
@@ -40,6 +41,7 @@ pub use eviction::evict_if_full;
 pub use failure_streak::FailureStreak;
 pub use memory_budget::{MemoryBudget, MemoryPermit};
 pub use opaque_arc::OpaqueArc;
+pub use quota::{Quota, QuotaPermit, fits_share};
 pub use readings::{Distribution, Reading, Readings};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]

@@ -1,6 +1,8 @@
 //! A budget of memory for work that waits for room and is never refused, so that its result does not depend on the load.
 //!
 //! A tenant's work queues behind its own before it enters the common queue, and no piece of work takes all the room.
+//!
+//! A [`Quota`](crate::Quota) rejects work instead, and has no queue.
 
 use std::sync::Arc;
 

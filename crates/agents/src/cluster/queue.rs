@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bowline_durable::Integrity;
+use bowline_runtime::Quota;
 use bowline_types::TenantId;
 use bowline_ves::Hash;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Draft, FailureReason, Party, SendError};
-use crate::router::{Origin, Quota};
+use crate::router::Origin;
 use crate::store::{StoreFault, json_record, read_json_record};
 
 /// Next to the agents' folder.

@@ -3,6 +3,8 @@
 //! An organization may hold at most twice the free room, so one that floods the node leaves room for the
 //! others. Callers MUST release each reservation exactly once, or the node loses that room for good. This
 //! file knows no messages.
+//!
+//! Every message passes through here, so it uses atomics instead of the lock of a `bowline_runtime::Quota`.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

@@ -10,12 +10,11 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, Quota};
 use bowline_types::{TenantId, Timestamp};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use super::quota::Quota;
 use super::task::{Proposal, Task, TaskRequest, TaskState};
 use super::tender::{Meaning, Tender, meaning};
 use super::{Answers, Origin, Router, Sent};

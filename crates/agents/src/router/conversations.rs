@@ -10,11 +10,11 @@ use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bowline_runtime::fits_share;
 use bowline_types::{TenantId, Timestamp};
 use foldhash::fast::RandomState;
 use serde::{Deserialize, Serialize};
 
-use super::quota;
 use super::shards::{SHARDS, Shards};
 use crate::model::{ConversationId, Message, Party, Performative};
 
@@ -214,7 +214,7 @@ impl Conversations {
             return;
         }
         (known.bytes, *bytes) = (known.bytes + grown, *bytes + grown);
-        while !quota::is_admitted(known.bytes, SHARD_BYTES_MAX.saturating_sub(*bytes), 1) {
+        while !fits_share(known.bytes, SHARD_BYTES_MAX.saturating_sub(*bytes), 1) {
             let Some(freed) = known.forget_oldest(id) else { break };
             (known.bytes, *bytes) = (known.bytes - freed, *bytes - freed);
             self.count.fetch_sub(1, Ordering::Relaxed);

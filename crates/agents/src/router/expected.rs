@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use bowline_runtime::Quota;
 use bowline_types::TenantId;
 
-use super::quota::Quota;
 use super::shards::Shards;
 use crate::model::{Content, Message, Party};
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_cluster::{CallError, Service};
+use bowline_runtime::Quota;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -18,7 +19,6 @@ use tokio::time::{sleep, timeout};
 
 use super::Router;
 use super::addressing::refusal;
-use super::quota::Quota;
 use crate::host::MailboxSlot;
 use crate::model::{FailureReason, Message, SendError};
 use crate::store::{message_of, write_message};

@@ -8,10 +8,10 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bowline_runtime::Quota;
 use bowline_types::TenantId;
 use tokio::sync::Notify;
 
-use super::quota::Quota;
 use super::shards::Shards;
 use crate::model::{ConversationId, Message};
 

@@ -8,10 +8,10 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use bowline_runtime::Quota;
 use bowline_types::TenantId;
 use tokio::sync::OnceCell;
 
-use super::quota::Quota;
 use super::{Origin, PendingReply, Router, identify};
 use crate::model::{Draft, Message, MessageId, Party, SendError};
 

@@ -3,6 +3,8 @@
 //!
 //! One address may have every slot, since all readers may be behind one proxy. A reader that loses its slot continues with its last
 //! id, and misses nothing.
+//!
+//! A `bowline_runtime::Quota` cannot do this, because it never revokes a slot.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

@@ -8,12 +8,11 @@ mod callers;
 mod calls;
 mod config;
 mod pages;
-mod reader_slots;
 mod readiness;
 mod stream;
 mod websocket;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,13 +23,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bowline_http::{ApiError, Error, OpenLimits, Params, Server, ServerLimits, open_framed, open_to_pages};
-use bowline_runtime::{MetricsHandle, Tasks};
+use bowline_runtime::{MetricsHandle, Quota, Tasks};
 use serde_json::json;
 
 use self::callers::Callers;
 pub(crate) use self::callers::network;
 pub use self::config::ServerConfig;
-use self::reader_slots::ReaderSlots;
 use crate::metrics;
 use crate::rpc::Refusal;
 use crate::service::Chain;
@@ -64,7 +62,8 @@ const OPERATORS: OpenLimits = OpenLimits {
 struct Open {
     chain: Chain,
     callers: Arc<Callers>,
-    readers: ReaderSlots,
+    /// Event stream slots by network. There are fewer slots than connections, so that calls can still connect.
+    readers: Quota<IpAddr>,
 }
 
 /// The listeners, bound and not yet serving.
@@ -80,7 +79,7 @@ impl Listeners {
         let open = Open {
             chain: chain.clone(),
             callers: Arc::new(Callers::new(&config.server)),
-            readers: ReaderSlots::new(config.server.connections_max.div_ceil(2)),
+            readers: Quota::new(config.server.connections_max.div_ceil(2) as u64),
         };
         let clients = |routes: Router| {
             let framed = open_framed(routes.layer(middleware::from_fn(measured)), CLIENTS);

@@ -4,7 +4,7 @@
 //! `from`. Each reader takes a slot. If its address has used up its share of slots, it is refused with 503.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use axum::Extension;
@@ -15,9 +15,9 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use bowline_http::Upgraded;
+use bowline_runtime::QuotaPermit;
 
-use super::reader_slots::ReaderSlot;
-use super::{Asked, Open, parameters, websocket};
+use super::{Asked, Open, network, parameters, websocket};
 use crate::feed::{FeedWish, Message, Subscriber, last_id};
 use crate::model::ChainCode;
 use crate::rpc::Refusal;
@@ -43,7 +43,7 @@ pub(super) async fn follow(
     let wish = parameters(wish)?;
     let full =
         || Refusal::new(ChainCode::Unavailable, "no event stream slots are available for your address");
-    let slot = open.readers.take(peer.ip()).ok_or_else(full)?;
+    let slot = open.readers.permit(network(peer.ip())).ok_or_else(full)?;
     let subscriber = Subscriber::new(&open.chain, wish, last_id(&headers)).await?;
     let reader = Reader { subscriber, chain: open.chain, _slot: slot };
     Ok(match socket {
@@ -56,7 +56,7 @@ pub(super) async fn follow(
 pub(super) struct Reader {
     subscriber: Subscriber,
     pub(super) chain: Chain,
-    _slot: ReaderSlot,
+    _slot: QuotaPermit<IpAddr>,
 }
 
 /// A reader's next item.

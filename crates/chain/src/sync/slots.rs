@@ -4,9 +4,9 @@
 //! So no number of outside addresses can lock the chain's nodes out. The caller decides which nodes belong to
 //! the chain.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bowline_runtime::{Quota, QuotaPermit};
 
 use crate::model::Account;
 
@@ -18,7 +18,7 @@ pub(super) const OF_ADDRESS_MAX: usize = 8;
 const OF_NODE_MAX: usize = 4;
 
 /// A reader of blocks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum SyncClient {
     /// A node of the chain.
     Node(Account),
@@ -27,48 +27,30 @@ pub(super) enum SyncClient {
 }
 
 /// The number of slots of each client.
-#[derive(Debug, Clone, Default)]
-pub(super) struct SyncSlots(Arc<Mutex<BTreeMap<SyncClient, usize>>>);
+#[derive(Debug, Clone)]
+pub(super) struct SyncSlots {
+    nodes: Quota<SyncClient>,
+    strangers: Quota<SyncClient>,
+}
 
 /// A reader's slot, until it is dropped.
-#[derive(Debug)]
-pub(super) struct SyncSlot {
-    slots: SyncSlots,
-    client: SyncClient,
+pub(super) type SyncSlot = QuotaPermit<SyncClient>;
+
+impl Default for SyncSlots {
+    fn default() -> Self {
+        Self {
+            nodes: Quota::new(u64::MAX).with_account_max(OF_NODE_MAX as u64),
+            strangers: Quota::new(STRANGERS_MAX as u64).with_account_max(OF_ADDRESS_MAX as u64),
+        }
+    }
 }
 
 impl SyncSlots {
     /// A slot for a reader; `None` if its slots are all taken.
     pub(super) fn take(&self, client: SyncClient) -> Option<SyncSlot> {
-        let mut taken = self.lock();
-        let own = taken.get(&client).copied().unwrap_or(0);
-        let has_room = match client {
-            SyncClient::Node(_) => own < OF_NODE_MAX,
-            SyncClient::Stranger(_) => {
-                let strangers = taken.iter().filter(|(one, _)| matches!(one, SyncClient::Stranger(_)));
-                own < OF_ADDRESS_MAX && strangers.map(|(_, count)| count).sum::<usize>() < STRANGERS_MAX
-            }
-        };
-        if !has_room {
-            return None;
-        }
-        taken.insert(client, own + 1);
-        Some(SyncSlot { slots: self.clone(), client })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SyncClient, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for SyncSlot {
-    fn drop(&mut self) {
-        let mut taken = self.slots.lock();
-        let own = taken.get(&self.client).copied().unwrap_or(0);
-        if own > 1 {
-            taken.insert(self.client, own - 1);
-        } else {
-            taken.remove(&self.client);
+        match client {
+            SyncClient::Node(_) => self.nodes.permit(client),
+            SyncClient::Stranger(_) => self.strangers.permit(client),
         }
     }
 }
@@ -86,7 +68,6 @@ mod tests {
         assert!(take("192.0.2.1").is_none() && take("192.0.2.2").is_some());
         drop(taken);
         assert!(take("192.0.2.1").is_some());
-        assert!(slots.lock().is_empty());
     }
 
     #[test]
