@@ -177,7 +177,7 @@ pub(crate) async fn programs_get_json_and_deletions_are_confirmed(site: Arc<Test
     }
     person.types("man pages").await.must(0);
     let page = std::fs::read_to_string(site.path("pages/bowline-append.1")).unwrap();
-    assert!(page.starts_with(".TH BOWLINE-APPEND 1"), "{page}");
+    assert!(page.contains("\n.TH BOWLINE-APPEND 1"), "{page}");
     assert!(
         person.types("completions bash").await.must(0).stdout.contains("bash-completion/completions/bowline")
     );
