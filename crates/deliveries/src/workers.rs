@@ -21,7 +21,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::{Shutdown, Tasks};
+use bowline_runtime::{Backoff, Shutdown, Tasks};
 use bowline_types::{TenantId, Timestamp};
 use metrics::gauge;
 use tokio::sync::mpsc;
@@ -290,8 +290,10 @@ impl Workers {
         let now = self.now();
         let tenants: HashSet<TenantId> = self.waiting.iter().map(PreparedJob::tenant_id).collect();
         for tenant_id in tenants {
-            let pause =
-                self.paused.get(&tenant_id).map_or(BUSY_PAUSE, |pause| (*pause * 2).min(BUSY_PAUSE_MAX));
+            let pause = self
+                .paused
+                .get(&tenant_id)
+                .map_or(BUSY_PAUSE, |pause| Backoff::new(*pause, BUSY_PAUSE_MAX).delay(1));
             self.paused.insert(tenant_id, pause);
         }
         for job in std::mem::take(&mut self.waiting) {

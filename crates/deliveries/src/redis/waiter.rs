@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bowline_runtime::Backoff;
 use futures_util::StreamExt;
 use redis::Client;
 use tokio::sync::watch;
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 pub(super) const CHANNEL: &str = "action_jobs_wake";
 
 /// Between two tries to listen, at least and at most.
-const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(5)];
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 /// Waits for new jobs; one a worker.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ impl QueueWaiter {
 }
 
 pub(super) async fn listen(client: Client, heard: watch::Sender<u64>, timeout: Duration) {
-    let [mut pause, pause_max] = PAUSES;
+    let mut backoff = BACKOFF;
     let wake = || heard.send_modify(|count| *count = count.wrapping_add(1));
     loop {
         let subscribed = tokio::time::timeout(timeout, async {
@@ -44,7 +45,7 @@ pub(super) async fn listen(client: Client, heard: watch::Sender<u64>, timeout: D
             Ok::<_, redis::RedisError>(pubsub)
         });
         if let Ok(Ok(mut pubsub)) = subscribed.await {
-            pause = PAUSES[0];
+            backoff.reset();
             wake();
             let mut messages = pubsub.on_message();
             while messages.next().await.is_some() {
@@ -52,7 +53,6 @@ pub(super) async fn listen(client: Client, heard: watch::Sender<u64>, timeout: D
             }
             tracing::debug!(component = "queue", "Redis tells of no new jobs until the connection is back");
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(pause_max);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_runtime::Backoff;
 use bowline_store::StoreError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -33,8 +34,7 @@ const GATHER_SUCCESSES: Duration = Duration::from_millis(25);
 pub(crate) const WAITING_MAX: usize = 1_024;
 
 /// The first and the longest pause between two tries at a store that does not answer.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// Reports that are written alone at a time: each may wait for a row that another transaction holds.
 const ALONE_MAX: usize = 4;
@@ -88,7 +88,7 @@ impl ReportWriter {
     /// Writes a group. If the store refuses it, for whichever row, all of it comes back: each one is to be written alone.
     async fn write(&self, group: Vec<Conclusion>) -> Vec<Conclusion> {
         let reports: Vec<_> = group.iter().map(|conclusion| conclusion.report.clone()).collect();
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         loop {
             match self.context.jobs.report_jobs(reports.clone(), self.context.clock.now()).await {
                 Ok(counted) => {
@@ -102,15 +102,14 @@ impl ReportWriter {
                     }
                 }
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
     /// Writes one report, however long its row is locked or the store is unavailable: a report that is dropped delivers its job
     /// again. A row that can't be written is tried once more without what the receiver said.
     async fn write_alone(self: Arc<Self>, mut conclusion: Conclusion, turns: Arc<Semaphore>) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         loop {
             // The semaphore is never closed.
             let turn = turns.acquire().await;
@@ -123,8 +122,7 @@ impl ReportWriter {
             let (job_id, report) = (conclusion.report.job_id, &mut conclusion.report);
             if error.retryable() {
                 log_trouble(&error);
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
             } else if report.attempt.take().is_some() {
                 tracing::error!(component = "triggers", %job_id, %error, "An attempt can't be kept, its job's end is written without it");
                 report.error = report.error.take().map(|_| "the attempt cannot be recorded".to_owned());
