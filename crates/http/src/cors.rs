@@ -2,6 +2,9 @@
 //!
 //! The credentials of such a page come in headers that it sets itself. No answer allows its browser to add cookies, which are for the
 //! node's own pages. A page of an origin that is not listed is refused by its browser: it gets no header that lets it read an answer.
+//!
+//! `tower-http`'s layer is not used because it responds to every `OPTIONS` request with 200. Here only a listed origin's preflight
+//! is intercepted, and it gets 204.
 
 use std::sync::Arc;
 
