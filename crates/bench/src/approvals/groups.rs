@@ -1,4 +1,4 @@
-//! Many groups and many deadlines: approvals that each wait for one of 3,000 groups, an inbox among them, and then all of their
+//! Many groups and many deadlines: approvals that each wait for one of up to 3,000 groups, an inbox among them, and then all of their
 //! deadlines at the same moment.
 //!
 //! The clock is set forward past the deadlines. Each one becomes a signed, durable event.
@@ -41,19 +41,20 @@ pub(super) struct Measured {
 /// Measures in a new organization with `count` approvals. The store's projector runs, and no other approval has a deadline.
 pub(super) async fn measure(office: Office, clock: &ForwardClock, count: usize) -> Result<Measured> {
     let group = |number: usize| format!("GROUP_{number}");
+    let groups = count.clamp(1, GROUPS);
     let mut members = Vec::new();
-    for first in (0..GROUPS).step_by(GROUPS_PER_PERSON) {
+    for first in (0..groups).step_by(GROUPS_PER_PERSON) {
         let roles: BTreeSet<String> = (first..first + GROUPS_PER_PERSON).map(group).collect();
         members.push(office.hire(format!("member{first}"), roles).await?);
     }
-    let mut workflows = Vec::with_capacity(GROUPS);
-    for number in 0..GROUPS {
+    let mut workflows = Vec::with_capacity(groups);
+    for number in 0..groups {
         workflows.push(office.publish([STAFF, &group(number)]).await?);
     }
     let (office, workflows) = (&office, &workflows);
     let submitted = stream::iter(0..count).map(|number| async move {
         let who = office.person(number);
-        let id = office.begin_with(who, workflows[number % GROUPS]).await?.id;
+        let id = office.begin_with(who, workflows[number % groups]).await?.id;
         office.step(who, id, 1).await.map(drop)
     });
     submitted.buffer_unordered(FILLING).try_collect::<()>().await?;
