@@ -321,7 +321,7 @@ pub(crate) async fn an_organization_whose_jobs_are_barred_holds_up_no_other(plac
     assert_eq!(process.jobs(Some(JobState::Succeeded)).await.len(), 100);
     assert!(dead.len() >= 50, "{}", dead.len());
     for job in dead {
-        let error = job.last_error.unwrap();
+        let error = job.last_error.as_ref().unwrap();
         assert!(
             job.tenant_id == barred
                 && error.starts_with("TENANT_QUEUE_FULL: the organization has more than 16 waiting jobs"),
