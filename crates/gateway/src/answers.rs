@@ -64,6 +64,28 @@ pub struct EntityHistory {
     pub has_more: bool,
 }
 
+/// A page of an entity's events for StateSet's CLI.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SyncEntityHistory {
+    /// The entity's type.
+    pub entity_type: String,
+    /// The entity's id.
+    pub entity_id: String,
+    /// Sequenced events that also have `source_agent` and `receipt_hash`.
+    #[schema(value_type = Vec<Object>)]
+    pub events: Vec<Value>,
+    /// The number of events on the page.
+    pub count: u64,
+    /// The first sequence number of the next page; null on the last page.
+    pub next: Option<u64>,
+    /// The number of events in the whole history.
+    pub total: u64,
+    /// The `base_version` for the entity's next event; equal to `total`.
+    pub current_version: u64,
+    /// Whether more events follow.
+    pub has_more: bool,
+}
+
 /// The head of a stream.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StreamHead {

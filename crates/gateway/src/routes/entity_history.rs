@@ -62,7 +62,7 @@ pub(super) async fn history(
 #[utoipa::path(get, path = "/api/v1/entities/{entity_type}/{entity_id}", operation_id = "sync_entity_history", tag = "read",
     params(("entity_type" = String, Path, description = "The type"), ("entity_id" = String, Path, description = "The entity"),
         HistoryQuery),
-    responses((status = 200, description = "The page", body = answers::EntityHistory)))]
+    responses((status = 200, description = "The page", body = answers::SyncEntityHistory)))]
 pub(super) async fn sync_history(
     State(api): State<Api>,
     reader: Reader,
