@@ -72,6 +72,8 @@ export class ChainClient {
   readonly #url: URL;
   readonly #headers: Readonly<Record<string, string>>;
   readonly #timeoutMs: number;
+  /** The latest submission of each wallet. The next one waits for it, so that they do not pick the same nonce. */
+  readonly #submissions = new WeakMap<Wallet, Promise<string>>();
 
   constructor(url = "http://127.0.0.1:8666", options: { apiKey?: string; timeoutMs?: number } = {}) {
     this.#url = new URL(url);
@@ -90,7 +92,10 @@ export class ChainClient {
       await this.submit(signed);
       return signed.id;
     };
-    return this.wait(await this.#retry(attempt, (error) => hasCode(error, NONCE)));
+    const submit = (): Promise<string> => this.#retry(attempt, (error) => hasCode(error, NONCE));
+    const submission = this.#submissions.get(wallet)?.then(submit, submit) ?? submit();
+    this.#submissions.set(wallet, submission);
+    return this.wait(await submission);
   }
 
   /** Resolves once the node has the transaction. Any error but `OutcomeUnknown` means that it was rejected. */

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import random
+import threading
 import time
 import urllib.error
 import urllib.request
@@ -23,6 +24,8 @@ _UNCERTAIN = (None, -32603, -33017)
 #: The default gas limit covers execution, and the transport and deployment of each byte.
 _CALL_GAS, _BYTE_GAS = 5_000_000, 21
 _REQUEST_SECS, _BACKOFF_FIRST_SECS, _BACKOFF_MAX_SECS = 30.0, 0.05, 1.0
+# Threads that send with one key submit one at a time, so that they do not pick the same nonce.
+_NONCE_LOCKS = [threading.Lock() for _ in range(256)]
 
 
 class ChainError(Exception):
@@ -60,16 +63,18 @@ class ChainClient:
         status, backoff = self._read("status"), _Backoff(self._timeout)
         gas = min(status["gasLimit"], _CALL_GAS + _BYTE_GAS * len(action.encoded)) if gas_limit is None else gas_limit
         price = status["priceMin"] if gas_price is None else gas_price
-        while True:
-            nonce = self._read("getAccount", account=wallet.account)["nextNonce"]
-            signed = wallet.sign(action, chain=status["chainId"], nonce=nonce, gas_limit=gas, gas_price=price)
-            try:
-                self.submit(signed)
-            except ChainError as error:
-                if error.code != _NONCE or not backoff.wait():
-                    raise
-            else:
-                return self.wait(signed.id)
+        with _NONCE_LOCKS[hash(wallet.account) % len(_NONCE_LOCKS)]:
+            while True:
+                nonce = self._read("getAccount", account=wallet.account)["nextNonce"]
+                signed = wallet.sign(action, chain=status["chainId"], nonce=nonce, gas_limit=gas, gas_price=price)
+                try:
+                    self.submit(signed)
+                except ChainError as error:
+                    if error.code != _NONCE or not backoff.wait():
+                        raise
+                else:
+                    break
+        return self.wait(signed.id)
 
     def submit(self, signed: SignedTransaction) -> None:
         """Returns once the node has the transaction. Any error but `OutcomeUnknown` means that it was rejected."""
