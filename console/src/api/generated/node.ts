@@ -4570,6 +4570,16 @@ export interface components {
       merkle_root: string;
       start_sequence: number;
     };
+    SyncEntityHistory: {
+      count: number;
+      current_version: number;
+      entity_id: string;
+      entity_type: string;
+      events: Record<string, unknown>[];
+      has_more: boolean;
+      next?: number | null;
+      total: number;
+    };
     SyncHead: {
       head_sequence: number;
     };
@@ -7259,7 +7269,7 @@ export interface operations {
     responses: {
       200: {
         content: {
-          "application/json": components["schemas"]["EntityHistory"];
+          "application/json": components["schemas"]["SyncEntityHistory"];
         };
       };
     };
