@@ -1,4 +1,6 @@
 //! The description of the API: complete without a node, and each name in it once.
+//!
+//! The gateway's own paths are listed here, so adding or removing one is a deliberate change.
 
 use std::collections::BTreeSet;
 
