@@ -3,13 +3,12 @@
 //!
 //! A tenant that is alone has all cores. Operators are never limited, and their requests limit no tenant.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bowline_runtime::{RecentTenants, background};
+use bowline_runtime::{FairSemaphore, RecentTenants, background};
 use bowline_types::TenantId;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use crate::shares::Account;
 
@@ -22,15 +21,8 @@ const TURN_MAX: Duration = Duration::from_millis(500);
 /// The turns of all tenants.
 #[derive(Debug)]
 pub(crate) struct BulkTurns {
-    per_tenant: usize,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    recent: RecentTenants,
-    /// The turns of tenants that hold one or wait for one.
-    lanes: HashMap<TenantId, Weak<Semaphore>>,
+    permits: FairSemaphore<TenantId>,
+    recent: Mutex<RecentTenants>,
 }
 
 /// A turn of bulk work, held until it is dropped, or for half a second.
@@ -42,28 +34,28 @@ pub struct BulkTurn {
 
 impl BulkTurns {
     pub(crate) fn new(cores: usize) -> Self {
-        Self { per_tenant: cores.saturating_sub(1).max(1), state: Mutex::default() }
+        Self { permits: FairSemaphore::per_key(cores.saturating_sub(1).max(1)), recent: Mutex::default() }
     }
 
     /// Notes a request of an account; whether it gives way to others.
     pub(crate) fn note(&self, account: Account) -> bool {
         let Account::Tenant(tenant_id) = account else { return false };
-        let mut state = self.lock();
-        state.recent.note(tenant_id);
-        state.recent.has_neighbour(tenant_id) && background::is_bulky(tenant_id)
+        let mut recent = self.lock();
+        recent.note(tenant_id);
+        recent.has_neighbour(tenant_id) && background::is_bulky(tenant_id)
     }
 
     /// Notes bulk work of an account. Beside another tenant, the calling task goes on in the background.
     pub(crate) async fn give_way(&self, account: Account) {
-        background::move_task(self.lane(account).is_some()).await;
+        background::move_task(self.limited_tenant(account).is_some()).await;
     }
 
     /// The same with the account's next turn, in the order of arrival. A turn begins after the present rest of bulky writes.
     pub(crate) async fn next(&self, account: Account) -> BulkTurn {
-        let lane = self.lane(account);
-        background::move_task(lane.is_some()).await;
-        let Some(lane) = lane else { return BulkTurn::default() };
-        let permit = lane.acquire_owned().await;
+        let limited = self.limited_tenant(account);
+        background::move_task(limited.is_some()).await;
+        let Some(tenant_id) = limited else { return BulkTurn::default() };
+        let permit = self.permits.acquire(tenant_id).await;
         if let Some(end) = background::rest_end() {
             tokio::time::sleep_until(end).await;
         }
@@ -75,25 +67,18 @@ impl BulkTurns {
         BulkTurn { _end: Some(end) }
     }
 
-    /// The turns of an account; none if it is not limited now.
-    fn lane(&self, account: Account) -> Option<Arc<Semaphore>> {
+    /// Records bulk work, and returns the account's tenant if it must yield to another one.
+    fn limited_tenant(&self, account: Account) -> Option<TenantId> {
         let Account::Tenant(tenant_id) = account else { return None };
-        let mut state = self.lock();
-        if !state.recent.has_neighbour(tenant_id) {
+        if !self.lock().has_neighbour(tenant_id) {
             return None;
         }
         background::note_bulk(tenant_id);
-        if let Some(lane) = state.lanes.get(&tenant_id).and_then(Weak::upgrade) {
-            return Some(lane);
-        }
-        let lane = Arc::new(Semaphore::new(self.per_tenant));
-        state.lanes.retain(|_, lane| lane.strong_count() > 0);
-        state.lanes.insert(tenant_id, Arc::downgrade(&lane));
-        Some(lane)
+        Some(tenant_id)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, RecentTenants> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -108,9 +93,9 @@ mod tests {
     async fn after_bulk_work_a_tenant_gives_way_while_another_one_is_there() {
         let turns = BulkTurns::new(2);
         let [busy, other] = [(); 2].map(|()| Account::Tenant(TenantId::random()));
-        assert!(!turns.note(busy) && turns.lane(busy).is_none(), "it is alone");
+        assert!(!turns.note(busy) && turns.limited_tenant(busy).is_none(), "it is alone");
         assert!(!turns.note(other) && !turns.note(busy), "neither has done bulk work beside the other");
-        assert!(turns.lane(busy).is_some() && turns.note(busy));
+        assert!(turns.limited_tenant(busy).is_some() && turns.note(busy));
         assert!(!turns.note(other) && !turns.note(Account::Operators));
 
         tokio::time::advance(Duration::from_secs(5)).await;

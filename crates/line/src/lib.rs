@@ -27,7 +27,6 @@ mod retries;
 mod service;
 mod shared;
 mod submission;
-mod turnstile;
 mod upper_levels;
 mod verifier;
 

@@ -4,11 +4,11 @@
 //! The room is counted in events, from a request's arrival to its answer. Of that a tenant has its share ([`share_max`]): two
 //! thirds of the queue if it is alone, less beside others. While bulky tenants rest ([`background::rest_end`]), the turns pass them by.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bowline_runtime::{RecentTenants, background};
+use bowline_runtime::{FairQueue, RecentTenants, background};
 use bowline_types::{TenantId, share_max};
 use metrics::gauge;
 use tokio::sync::Notify;
@@ -49,11 +49,10 @@ struct Waiting<T> {
     events: usize,
     /// Events whose turn has not come.
     unserved: usize,
-    /// Their requests.
-    unserved_requests: usize,
-    tenants: HashMap<TenantId, Lane<T>>,
-    /// The tenants with requests, the next one first.
-    turns: VecDeque<TenantId>,
+    /// Their requests, each with its number of events.
+    requests: FairQueue<TenantId, (usize, T)>,
+    /// Each tenant's part of `events`.
+    tenants: HashMap<TenantId, usize>,
     recent: RecentTenants,
     /// The events that [`Turns::filled`] waits for, or 0 while any request will do. Fewer wake nothing.
     awaited: usize,
@@ -62,15 +61,8 @@ struct Waiting<T> {
 
 impl<T> Waiting<T> {
     fn is_filled(&self) -> bool {
-        self.unserved >= self.awaited || self.unserved_requests >= FILLING_REQUESTS || self.is_closed
+        self.unserved >= self.awaited || self.requests.len() >= FILLING_REQUESTS || self.is_closed
     }
-}
-
-/// A tenant's requests with their numbers of events.
-#[derive(Debug)]
-struct Lane<T> {
-    events: usize,
-    requests: VecDeque<(usize, T)>,
 }
 
 /// A queue with room for so many events.
@@ -78,9 +70,8 @@ pub(crate) fn queue<T>(events_max: usize) -> (Queue<T>, Turns<T>) {
     let waiting = Waiting {
         events: 0,
         unserved: 0,
-        unserved_requests: 0,
+        requests: FairQueue::default(),
         tenants: HashMap::new(),
-        turns: VecDeque::new(),
         recent: RecentTenants::default(),
         awaited: 0,
         is_closed: false,
@@ -109,21 +100,16 @@ impl<T> Queue<T> {
             return Err(NotQueued::Closed);
         }
         let free = self.0.events_max.saturating_sub(waiting.events);
-        let own = waiting.tenants.get(&tenant_id).map_or(0, |lane| lane.events);
+        let own = waiting.tenants.get(&tenant_id).copied().unwrap_or(0);
         if (own + events) as u64 > share_max(own as u64, free as u64) {
             return Err(NotQueued::Full);
         }
         waiting.recent.note(tenant_id);
         waiting.events += events;
         waiting.unserved += events;
-        waiting.unserved_requests += 1;
         gauge!(PENDING).set(waiting.events as f64);
-        let lane = waiting.tenants.entry(tenant_id).or_insert_with(Lane::empty);
-        lane.events += events;
-        lane.requests.push_back((events, request));
-        if lane.requests.len() == 1 {
-            waiting.turns.push_back(tenant_id);
-        }
+        waiting.tenants.insert(tenant_id, own + events);
+        waiting.requests.push_back(tenant_id, (events, request));
         let is_awaited = waiting.is_filled();
         drop(waiting);
         if is_awaited {
@@ -150,7 +136,7 @@ impl<T> Turns<T> {
             }
             let (is_empty, is_closed) = {
                 let waiting = self.0.lock();
-                (waiting.turns.is_empty(), waiting.is_closed)
+                (waiting.requests.is_empty(), waiting.is_closed)
             };
             match (is_empty, is_closed) {
                 (true, true) => return None,
@@ -185,19 +171,11 @@ impl<T> Turns<T> {
     pub(crate) fn next_if(&self, events_max: usize, fits: impl FnOnce(&T) -> bool) -> Option<Turn<T>> {
         let mut waiting = self.0.lock();
         let is_resting = !waiting.is_closed && background::rest_end().is_some();
-        let place =
-            waiting.turns.iter().position(|tenant_id| !(is_resting && background::is_bulky(*tenant_id)))?;
-        let tenant_id = waiting.turns[place];
-        let lane = waiting.tenants.get_mut(&tenant_id)?;
-        let (events, request) =
-            lane.requests.pop_front_if(|(events, request)| *events <= events_max && fits(request))?;
-        let has_more = !lane.requests.is_empty();
+        let (tenant_id, (events, request)) = waiting.requests.pop_if(
+            |tenant_id| !(is_resting && background::is_bulky(*tenant_id)),
+            |(events, request)| *events <= events_max && fits(request),
+        )?;
         waiting.unserved = waiting.unserved.saturating_sub(events);
-        waiting.unserved_requests = waiting.unserved_requests.saturating_sub(1);
-        waiting.turns.remove(place);
-        if has_more {
-            waiting.turns.push_back(tenant_id);
-        }
         drop(waiting);
         Some(Turn { request, room: Room { queue: Arc::clone(&self.0), tenant_id, events } })
     }
@@ -208,18 +186,10 @@ impl<T> Turns<T> {
         let Turn { request, mut room } = turn;
         let mut waiting = self.0.lock();
         waiting.unserved += events_left;
-        waiting.unserved_requests += 1;
-        waiting.events = waiting.events.saturating_sub(room.events.saturating_sub(events_left));
-        gauge!(PENDING).set(waiting.events as f64);
-        let lane = waiting.tenants.entry(room.tenant_id).or_insert_with(Lane::empty);
-        lane.events = lane.events.saturating_sub(room.events.saturating_sub(events_left));
-        lane.requests.push_front((events_left, request));
-        if lane.requests.len() == 1 {
-            waiting.turns.push_back(room.tenant_id);
-        }
+        waiting.requests.push_front(room.tenant_id, (events_left, request));
         drop(waiting);
-        // The queue counts the unwritten events again, so this guard frees nothing.
-        room.events = 0;
+        // The unwritten events stay counted, so this guard frees only the others.
+        room.events = room.events.saturating_sub(events_left);
     }
 
     /// Whether another tenant than that of the turn has queued a request lately.
@@ -242,19 +212,13 @@ impl<T> Drop for Turns<T> {
     fn drop(&mut self) {
         self.close();
         let mut waiting = self.0.lock();
-        waiting.turns.clear();
-        let dropped = std::mem::take(&mut waiting.tenants);
+        waiting.tenants.clear();
+        let dropped = std::mem::take(&mut waiting.requests);
         waiting.events = waiting.events.saturating_sub(std::mem::take(&mut waiting.unserved));
         gauge!(PENDING).set(waiting.events as f64);
         // Outside the lock: what a request does when it ends is not this queue's business.
         drop(waiting);
         drop(dropped);
-    }
-}
-
-impl<T> Lane<T> {
-    const fn empty() -> Self {
-        Self { events: 0, requests: VecDeque::new() }
     }
 }
 
@@ -286,9 +250,8 @@ impl<T> Drop for Room<T> {
         waiting.events = waiting.events.saturating_sub(self.events);
         gauge!(PENDING).set(waiting.events as f64);
         if let Entry::Occupied(mut own) = waiting.tenants.entry(self.tenant_id) {
-            let lane = own.get_mut();
-            lane.events = lane.events.saturating_sub(self.events);
-            if lane.events == 0 && lane.requests.is_empty() {
+            *own.get_mut() = own.get().saturating_sub(self.events);
+            if *own.get() == 0 {
                 own.remove();
             }
         }
@@ -315,7 +278,7 @@ mod tests {
             queue.push(tenant, 1, request).unwrap();
         }
         assert_eq!(order(&turns), ["a1", "b1", "c1", "a2", "b2", "a3"]);
-        assert!(turns.0.lock().tenants.is_empty() && turns.0.lock().turns.is_empty());
+        assert!(turns.0.lock().tenants.is_empty() && turns.0.lock().requests.is_empty());
     }
 
     #[test]

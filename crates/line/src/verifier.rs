@@ -9,7 +9,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bowline_runtime::{Clock, RecentTenants};
+use bowline_runtime::{Clock, FairSemaphore, RecentTenants};
 use bowline_store::StoreError;
 use bowline_store::key_bundles::{self, MlDsaSignatures, SignatureRecord};
 use bowline_types::Timestamp;
@@ -25,7 +25,6 @@ use crate::config::Config;
 use crate::keys::{KeyName, KeyRing, RingKey};
 use crate::metrics::{EVENTS_VERIFIED, count_rejection};
 use crate::policy;
-use crate::turnstile::Turnstile;
 
 /// Largest batch that the calling thread verifies: about 150 µs.
 const INLINE_EVENTS_MAX: usize = 4;
@@ -81,7 +80,7 @@ pub struct Verifier {
     clock: Arc<dyn Clock>,
     grace: Duration,
     requires_version_2: bool,
-    turns: Turnstile,
+    turns: FairSemaphore<TenantId>,
     recent: Arc<Mutex<RecentTenants>>,
 }
 
@@ -119,7 +118,7 @@ impl Verifier {
     pub(crate) fn new(keys: KeyRing, clock: Arc<dyn Clock>, config: &Config) -> Self {
         let grace = Duration::from_secs(config.agent_key_grace_secs);
         let requires_version_2 = config.require_signed_execution_controls;
-        let turns = Turnstile::new(TURNS_PER_CORE * rayon::current_num_threads());
+        let turns = FairSemaphore::new(TURNS_PER_CORE * rayon::current_num_threads());
         Self { keys, clock, grace, requires_version_2, turns, recent: Arc::default() }
     }
 
@@ -224,7 +223,7 @@ impl Verifier {
         while envelopes.len() > 0 {
             let part: Vec<Envelope> = envelopes.by_ref().take(TURN_EVENTS_MAX).collect();
             let (keys, (answer, verdict)) = (Arc::clone(&keys), tokio::sync::oneshot::channel());
-            let turn = self.turns.pass(tenant_id).await;
+            let turn = self.turns.acquire(tenant_id).await;
             let has_neighbour = self.recent().has_neighbour(tenant_id);
             let job = move || {
                 // A panic that leaves this closure would end the process; caught, it fails one request.

@@ -3,6 +3,9 @@
 //!
 //! Only a [`movable`] task goes there. What it begins there stays there: the tasks that it spawns, and its blocking calls. A process
 //! that has not started the background, such as a simulated run, does everything in one runtime.
+//!
+//! Unlike a [`FairSemaphore`](crate::FairSemaphore), this state is static: it divides the cores of the whole process, and the
+//! free functions that reach it are a released interface.
 
 mod rest;
 

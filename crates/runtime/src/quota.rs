@@ -18,11 +18,12 @@ pub struct Quota<K = TenantId> {
     usage: Arc<Mutex<Usage<K>>>,
 }
 
-/// One unit of a [`Quota`], held until it is dropped.
+/// Units of a [`Quota`], held until this is dropped.
 #[derive(Debug)]
 pub struct QuotaPermit<K: Copy + Eq + Hash> {
     quota: Quota<K>,
     account: K,
+    units: u64,
 }
 
 #[derive(Debug)]
@@ -46,6 +47,11 @@ impl<K: Copy + Eq + Hash> Quota<K> {
         Self { total, account_max: None, usage: Arc::new(Mutex::new(usage)) }
     }
 
+    /// A quota with this many units for each account, and no overall limit.
+    pub fn per_account(units: u64) -> Self {
+        Self::new(u64::MAX).with_account_max(units)
+    }
+
     /// Limits each account to a fixed number of units instead of a share of what is free.
     pub fn with_account_max(self, units: u64) -> Self {
         Self { account_max: Some(units), ..self }
@@ -63,10 +69,12 @@ impl<K: Copy + Eq + Hash> Quota<K> {
 
     /// Takes one unit, if the account may have it.
     pub fn permit(&self, account: K) -> Option<QuotaPermit<K>> {
-        if !self.take(account, 1) {
-            return None;
-        }
-        Some(QuotaPermit { quota: self.clone(), account })
+        self.permit_many(account, 1)
+    }
+
+    /// Takes all of the units, if the account may have them.
+    pub fn permit_many(&self, account: K, units: u64) -> Option<QuotaPermit<K>> {
+        self.take(account, units).then(|| QuotaPermit { quota: self.clone(), account, units })
     }
 
     /// Takes units even beyond the limits, for something that already exists.
@@ -91,6 +99,11 @@ impl<K: Copy + Eq + Hash> Quota<K> {
         self.admits(&self.lock(), account, units)
     }
 
+    /// The units that an account holds.
+    pub fn held(&self, account: K) -> u64 {
+        self.lock().accounts.get(&account).copied().unwrap_or(0)
+    }
+
     fn admits(&self, usage: &Usage<K>, account: K, units: u64) -> bool {
         let own = usage.accounts.get(&account).copied().unwrap_or(0);
         let free = self.total.saturating_sub(usage.units);
@@ -107,7 +120,7 @@ impl<K: Copy + Eq + Hash> Quota<K> {
 
 impl<K: Copy + Eq + Hash> Drop for QuotaPermit<K> {
     fn drop(&mut self) {
-        self.quota.give_back(self.account, 1);
+        self.quota.give_back(self.account, self.units);
     }
 }
 

@@ -4,17 +4,15 @@
 //! organization with many modules holds up no other one. A request that has ended gives up its place. This file refuses
 //! to compile.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bowline_runtime::{FairPermit, FairSemaphore, Quota, QuotaPermit};
 use bowline_types::TenantId;
-use tokio::sync::{Mutex as TenantLock, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Deployments of one organization that may wait or be checked: each has its module in memory.
-const DEPLOYMENTS_MAX: usize = 16;
+const DEPLOYMENTS_MAX: u64 = 16;
 
 /// Turns at a time on the smallest machine: with a single one, one organization's module would hold up all others.
 const TURNS_MIN: usize = 2;
@@ -22,23 +20,23 @@ const TURNS_MIN: usize = 2;
 /// The turns of all organizations.
 #[derive(Debug)]
 pub(super) struct CompileTurns {
-    processors: Arc<Semaphore>,
-    /// Each deployment that waits or is checked has a reference to its organization's lock.
-    tenants: Mutex<HashMap<TenantId, Arc<TenantLock<()>>>>,
+    pending: Quota,
+    tenants: FairSemaphore<TenantId>,
+    processors: FairSemaphore<TenantId>,
 }
 
 /// The turn of one deployment. Both parts are free again once they are dropped.
 #[derive(Debug)]
 pub(super) struct CompileTurn {
-    pub(super) tenant: OwnedMutexGuard<()>,
-    pub(super) processor: OwnedSemaphorePermit,
+    pub(super) tenant: (QuotaPermit<TenantId>, FairPermit<TenantId>),
+    pub(super) processor: FairPermit<TenantId>,
 }
 
 impl CompileTurns {
     /// Turns on a machine with this many processors.
     pub(super) fn new(processors: usize) -> Self {
-        let processors = Arc::new(Semaphore::new((processors / 2).max(TURNS_MIN)));
-        Self { processors, tenants: Mutex::default() }
+        let processors = FairSemaphore::new((processors / 2).max(TURNS_MIN));
+        Self { pending: Quota::per_account(DEPLOYMENTS_MAX), tenants: FairSemaphore::per_key(1), processors }
     }
 
     /// The organization's next turn. None if the request ends or the time is over before, or if too many wait.
@@ -48,23 +46,12 @@ impl CompileTurns {
         request_ended: &CancellationToken,
         time_max: Duration,
     ) -> Option<CompileTurn> {
-        let (tenant, processors) = (self.tenant(tenant_id)?, Arc::clone(&self.processors));
+        let pending = self.pending.permit(tenant_id)?;
         let turn = async move {
-            let tenant = tenant.lock_owned().await;
-            // The semaphore is never closed, so there is always a permit.
-            let processor = processors.acquire_owned().await.ok()?;
-            Some(CompileTurn { tenant, processor })
+            let tenant = (pending, self.tenants.acquire(tenant_id).await);
+            CompileTurn { tenant, processor: self.processors.acquire(tenant_id).await }
         };
-        timeout(time_max, request_ended.run_until_cancelled(turn)).await.ok()??
-    }
-
-    /// The lock of an organization; none if too many of its deployments have a reference to it.
-    fn tenant(&self, tenant_id: TenantId) -> Option<Arc<TenantLock<()>>> {
-        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
-        tenants.retain(|_, lock| Arc::strong_count(lock) > 1);
-        let lock = tenants.entry(tenant_id).or_default();
-        // One reference is the map's own.
-        (Arc::strong_count(lock) <= DEPLOYMENTS_MAX).then(|| Arc::clone(lock))
+        timeout(time_max, request_ended.run_until_cancelled(turn)).await.ok()?
     }
 }
 

@@ -5,11 +5,12 @@
 //! before those with messages, and passes a closed gate. The agent's [`AgentSchedule`](super::schedule::AgentSchedule)
 //! knows whether it is in the queue; a surplus entry costs one check. This file refuses to call an agent.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use bowline_runtime::FairQueue;
 use bowline_types::TenantId;
 
 use super::agent::Agent;
@@ -35,20 +36,12 @@ pub(super) struct RunQueue {
 
 #[derive(Debug)]
 struct Lines {
-    commands: TenantLine,
-    events: TenantLine,
+    commands: FairQueue<TenantId, Arc<Agent>>,
+    events: FairQueue<TenantId, Arc<Agent>>,
     busy: BusyThreads,
     /// Threads that wait for an agent.
     idle: usize,
     is_closed: bool,
-}
-
-/// Agents that wait. Their organizations take turns.
-#[derive(Debug, Default)]
-struct TenantLine {
-    /// The organizations that have agents here, the next one first.
-    turns: VecDeque<TenantId>,
-    agents: HashMap<TenantId, VecDeque<Arc<Agent>>>,
 }
 
 /// The threads that have an agent.
@@ -69,8 +62,8 @@ impl RunQueue {
         let tenant_id = agent.tenant_id();
         let mut lines = self.lines();
         match urgency {
-            Urgency::Event => lines.events.push(agent),
-            Urgency::Command => lines.commands.push(agent),
+            Urgency::Event => lines.events.push_back(tenant_id, agent),
+            Urgency::Command => lines.commands.push_back(tenant_id, agent),
         }
         // If no free thread may take the agent, the next busy one that is done finds it.
         let is_awaited = lines.idle > 0 && (lines.busy.is_within_share(tenant_id) || lines.has_spare());
@@ -88,7 +81,7 @@ impl RunQueue {
             lines.busy.release(tenant_id);
         }
         loop {
-            let passage = match lines.is_closed || lines.events.turns.is_empty() {
+            let passage = match lines.is_closed || lines.events.is_empty() {
                 true => Passage::Barred(None),
                 false => gate.passage(Instant::now()),
             };
@@ -133,8 +126,8 @@ impl RunQueue {
 impl Lines {
     fn new(threads: usize) -> Self {
         Self {
-            commands: TenantLine::default(),
-            events: TenantLine::default(),
+            commands: FairQueue::default(),
+            events: FairQueue::default(),
             busy: BusyThreads { threads, by_tenant: HashMap::new() },
             idle: 0,
             is_closed: false,
@@ -148,43 +141,18 @@ impl Lines {
         let mut events = is_passing.then_some(events);
         let within = |tenant_id: &TenantId| busy.is_within_share(*tenant_id);
         let beyond = |_: &TenantId| has_spare;
-        let agent = commands
+        let (tenant_id, agent) = commands
             .pop(within)
             .or_else(|| events.as_mut()?.pop(within))
             .or_else(|| commands.pop(beyond))
             .or_else(|| events.as_mut()?.pop(beyond))?;
-        busy.occupy(agent.tenant_id());
+        busy.occupy(tenant_id);
         Some(agent)
     }
 
     /// Whether an organization may have a thread beyond its share. At the end of the process no others come.
     fn has_spare(&self) -> bool {
         self.is_closed || self.busy.has_spare()
-    }
-}
-
-impl TenantLine {
-    fn push(&mut self, agent: Arc<Agent>) {
-        let tenant_id = agent.tenant_id();
-        let waiting = self.agents.entry(tenant_id).or_default();
-        if waiting.is_empty() {
-            self.turns.push_back(tenant_id);
-        }
-        waiting.push_back(agent);
-    }
-
-    /// The next agent of an admitted organization, which has its next turn after all others.
-    fn pop(&mut self, admits: impl Fn(&TenantId) -> bool) -> Option<Arc<Agent>> {
-        let at = self.turns.iter().position(admits)?;
-        let tenant_id = self.turns.remove(at)?;
-        let Entry::Occupied(mut waiting) = self.agents.entry(tenant_id) else { return None };
-        let agent = waiting.get_mut().pop_front();
-        if waiting.get().is_empty() {
-            waiting.remove();
-        } else {
-            self.turns.push_back(tenant_id);
-        }
-        agent
     }
 }
 
@@ -225,7 +193,7 @@ mod tests {
         let (node, mut lines) = (node(1_000), Lines::new(4));
         let [greedy, other] = [(); 2].map(|()| TenantId::random());
         let add = |lines: &mut Lines, tenant_id| {
-            lines.events.push(agent(record("a", tenant_id, 1), Manifest::default(), &node));
+            lines.events.push_back(tenant_id, agent(record("a", tenant_id, 1), Manifest::default(), &node));
         };
         let take = |lines: &mut Lines| lines.take(true).map(|agent| agent.tenant_id());
         (0..9).for_each(|_| add(&mut lines, greedy));

@@ -3,12 +3,8 @@
 //! A call takes its permits from the narrowest scope to the widest, so an agent's backlog never queues ahead of other agents. Only
 //! an organization's quota of pending calls can reject one.
 
-use std::collections::HashMap;
-use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-
+use bowline_runtime::{FairPermit, FairSemaphore, Quota, QuotaPermit};
 use bowline_types::{AgentId, TenantId};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const AGENT_CALLS_MAX: usize = 10;
 const TENANT_CALLS_MAX: usize = 100;
@@ -21,38 +17,33 @@ const OVERHEAD_KIB: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct CallQueue {
-    agents: KeyedSemaphores<AgentId>,
-    tenants: KeyedSemaphores<TenantId>,
-    pending_kib: KeyedSemaphores<TenantId>,
-    node: Arc<Semaphore>,
+    agents: FairSemaphore<AgentId>,
+    tenants: FairSemaphore<TenantId>,
+    pending_calls: Quota<AgentId>,
+    pending_kib: Quota,
 }
 
 /// A pending call. Dropping it releases its quota and its permits.
 #[derive(Debug)]
 pub(super) struct Ticket {
-    scopes: [Arc<Semaphore>; 3],
-    permits: Vec<OwnedSemaphorePermit>,
-}
-
-#[derive(Debug)]
-struct KeyedSemaphores<K> {
-    permits: usize,
-    in_use: Mutex<HashMap<K, Weak<Semaphore>>>,
+    agent: (FairSemaphore<AgentId>, AgentId),
+    tenant: (FairSemaphore<TenantId>, TenantId),
+    permits: Option<(FairPermit<AgentId>, FairPermit<TenantId>)>,
+    _pending: (QuotaPermit<AgentId>, QuotaPermit<TenantId>),
 }
 
 impl CallQueue {
     pub(super) fn new() -> Self {
         Self {
-            agents: KeyedSemaphores::new(AGENT_CALLS_MAX),
-            tenants: KeyedSemaphores::new(TENANT_CALLS_MAX),
-            pending_kib: KeyedSemaphores::new(PENDING_KIB_MAX),
-            node: Arc::new(Semaphore::new(NODE_CALLS_MAX)),
+            agents: FairSemaphore::per_key(AGENT_CALLS_MAX),
+            tenants: FairSemaphore::with_policy(NODE_CALLS_MAX, |_, usage| usage.held < TENANT_CALLS_MAX),
+            pending_calls: Quota::per_account(u64::MAX),
+            pending_kib: Quota::per_account(PENDING_KIB_MAX as u64),
         }
     }
 
     pub(super) fn has_calls_of(&self, agent: AgentId) -> bool {
-        let in_use = self.agents.in_use.lock().unwrap_or_else(PoisonError::into_inner);
-        in_use.get(&agent).is_some_and(|semaphore| semaphore.strong_count() > 0)
+        self.pending_calls.held(agent) > 0
     }
 
     pub(super) fn enqueue(
@@ -61,14 +52,15 @@ impl CallQueue {
         agent: AgentId,
         bytes: usize,
     ) -> Result<Ticket, String> {
-        let kib = u32::try_from(bytes / 1_024 + OVERHEAD_KIB).unwrap_or(u32::MAX);
-        let quota = self.pending_kib.get(tenant_id).try_acquire_many_owned(kib);
-        let quota = quota.map_err(|_| {
+        let memory = self.pending_kib.permit_many(tenant_id, (bytes / 1_024 + OVERHEAD_KIB) as u64);
+        let pending = self.pending_calls.permit(agent).zip(memory).ok_or_else(|| {
             format!("the organization's pending tool calls exceed {} MiB", PENDING_KIB_MAX >> 10)
         })?;
         Ok(Ticket {
-            scopes: [self.agents.get(agent), self.tenants.get(tenant_id), Arc::clone(&self.node)],
-            permits: vec![quota],
+            agent: (self.agents.clone(), agent),
+            tenant: (self.tenants.clone(), tenant_id),
+            permits: None,
+            _pending: pending,
         })
     }
 }
@@ -76,26 +68,8 @@ impl CallQueue {
 impl Ticket {
     /// Waits until the call may start.
     pub(super) async fn ready(&mut self) {
-        for scope in &self.scopes {
-            // The semaphores are never closed.
-            self.permits.extend(Arc::clone(scope).acquire_owned().await);
-        }
-    }
-}
-
-impl<K: Eq + Hash> KeyedSemaphores<K> {
-    fn new(permits: usize) -> Self {
-        Self { permits, in_use: Mutex::default() }
-    }
-
-    fn get(&self, key: K) -> Arc<Semaphore> {
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
-        in_use.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            in_use.retain(|_, semaphore| semaphore.strong_count() > 0);
-            let semaphore = Arc::new(Semaphore::new(self.permits));
-            in_use.insert(key, Arc::downgrade(&semaphore));
-            semaphore
-        })
+        let ((agents, agent), (tenants, tenant_id)) = (&self.agent, &self.tenant);
+        self.permits = Some((agents.acquire(*agent).await, tenants.acquire(*tenant_id).await));
     }
 }
 

@@ -3,14 +3,11 @@
 //! A question that waits for its turn holds no thread. The API handlers take turns for their callers; the
 //! executor knows no askers. This file never sees a question's content.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bowline_runtime::{FairPermit, FairSemaphore, Quota, QuotaPermit};
 use bowline_types::TenantId;
 use bowline_ves::Hash;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::ExecutionFault;
 
@@ -27,45 +24,25 @@ pub(crate) enum Asker {
 
 /// The turns of all askers.
 #[derive(Debug, Clone)]
-pub(crate) struct Turns(Arc<Inner>);
-
-#[derive(Debug)]
-struct Inner {
-    /// Turns of one asker at a time.
-    each_max: usize,
-    /// Questions that may wait or be answered at once; one asker has half of them.
+pub(crate) struct Turns {
+    running: FairSemaphore<Asker>,
+    /// Queries that wait or run. One asker may have half of `questions_max`.
+    pending: Quota<Asker>,
     questions_max: usize,
-    askers: Mutex<HashMap<Asker, Questions>>,
-}
-
-/// The questions of one asker.
-#[derive(Debug)]
-struct Questions {
-    turns: Arc<Semaphore>,
-    /// Those that wait or are answered.
-    count: usize,
 }
 
 /// The right of one question to be answered, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Turn {
-    /// There is always one: the semaphore is never closed.
-    _permit: Option<OwnedSemaphorePermit>,
-    _question: Question,
-}
-
-/// A question that is counted until this is dropped.
-#[derive(Debug)]
-struct Question {
-    of: Turns,
-    asker: Asker,
+    _running: FairPermit<Asker>,
+    _pending: QuotaPermit<Asker>,
 }
 
 impl Turns {
     /// Turns for a pool of `threads` threads.
     pub(super) fn new(threads: usize, questions_max: usize) -> Self {
-        let each_max = (threads / 2).max(1);
-        Self(Arc::new(Inner { each_max, questions_max, askers: Mutex::default() }))
+        let pending = Quota::new(questions_max as u64).with_account_max(questions_max.div_ceil(2) as u64);
+        Self { running: FairSemaphore::per_key((threads / 2).max(1)), pending, questions_max }
     }
 
     /// Waits for the asker's next turn. Hold it until the work ends, even if the asker disconnects.
@@ -73,45 +50,17 @@ impl Turns {
     /// # Errors
     /// `Busy`: too many questions wait, of this asker or of all.
     pub(crate) async fn next(&self, asker: Asker) -> Result<Turn, ExecutionFault> {
-        let (question, turns) = self.enter(asker)?;
-        Ok(Turn { _permit: turns.acquire_owned().await.ok(), _question: question })
+        let Some(pending) = self.pending.permit(asker) else {
+            let own_max = self.questions_max.div_ceil(2);
+            let is_own_limit = self.pending.held(asker) >= own_max as u64;
+            return Err(ExecutionFault::Busy(if is_own_limit { own_max } else { self.questions_max }));
+        };
+        Ok(Turn { _running: self.running.acquire(asker).await, _pending: pending })
     }
 
     /// Questions that wait for their asker's turn, and for no thread yet.
     pub(super) fn waiting(&self) -> usize {
-        let each_max = self.0.each_max;
-        self.lock().values().map(|questions| questions.count.saturating_sub(each_max)).sum()
-    }
-
-    fn enter(&self, asker: Asker) -> Result<(Question, Arc<Semaphore>), ExecutionFault> {
-        let Inner { each_max, questions_max, .. } = *self.0;
-        let mut askers = self.lock();
-        let own = askers.get(&asker).map_or(0, |questions| questions.count);
-        let all: usize = askers.values().map(|questions| questions.count).sum();
-        for (count, max) in [(own, questions_max.div_ceil(2)), (all, questions_max)] {
-            if count >= max {
-                return Err(ExecutionFault::Busy(max));
-            }
-        }
-        let first = || Questions { turns: Arc::new(Semaphore::new(each_max)), count: 0 };
-        let questions = askers.entry(asker).or_insert_with(first);
-        questions.count += 1;
-        Ok((Question { of: self.clone(), asker }, Arc::clone(&questions.turns)))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Asker, Questions>> {
-        self.0.askers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for Question {
-    fn drop(&mut self) {
-        if let Entry::Occupied(mut questions) = self.of.lock().entry(self.asker) {
-            questions.get_mut().count -= 1;
-            if questions.get().count == 0 {
-                questions.remove();
-            }
-        }
+        self.running.waiting()
     }
 }
 
@@ -137,7 +86,7 @@ mod tests {
         assert!(turns.next(other).now_or_never().is_some_and(|turn| turn.is_ok()));
         drop(held);
         drop(third.await.unwrap());
-        assert!(turns.lock().is_empty());
+        assert_eq!((turns.pending.held(greedy), turns.waiting()), (0, 0));
     }
 
     #[tokio::test]

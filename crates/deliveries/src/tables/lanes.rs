@@ -5,6 +5,8 @@
 //! more than the highest tag that was claimed. So a tenant without waiting jobs is served next, however many jobs others
 //! have; a job overtakes its own tenant's jobs of lower priority; and a tenant gets a turn a lane, which is why lanes have
 //! a limit. Nothing here reads a store.
+//!
+//! Unlike a `bowline_runtime::FairQueue`, this order is stored with the jobs, so it survives restarts and spans processes.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //! An organization has a limited number of lanes. If it has more streams, those with work queue, and for each of them a lane gives
 //! way; of a stream without a lane only its cursor and the end of its first watch are kept. Nothing that a lane does may leave its stream unmatched until a restart: one
 //! that breaks off rests and is started again.
+//!
+//! This supervises and preempts long-running tasks. Organizations do not compete for lanes, so it needs no `bowline_runtime::FairQueue`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::future::Future;
