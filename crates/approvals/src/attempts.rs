@@ -3,6 +3,8 @@
 //! A counter is never dropped before its window ends, so filling the table unlocks nothing. When the table is full, new keys share
 //! a fixed number of overflow counters, which can only overcount. Rejected attempts allocate nothing, so one source can neither
 //! fill the table nor lock out other sources.
+//!
+//! This is a lockout, which `governor` cannot express: its keyed state is unbounded, and a success cannot refund an attempt.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -3,6 +3,8 @@
 //! It never changes the approval's outcome: an approval is approved whether a chain knows it or not. The chain gets only a
 //! fingerprint of the decision. An hour after it was registered, the contract is asked whether it still has it: a chain may go back
 //! behind a block.
+//!
+//! The retry delay is part of the state machine that verifiers replay, so it is fixed here and not taken from `Backoff`.
 
 use std::fmt;
 

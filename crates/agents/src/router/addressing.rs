@@ -8,12 +8,12 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use bowline_runtime::RateLimit;
 use bowline_types::{AgentId, TenantId};
 
 use super::Origin;
 use super::conversations::PARTICIPANTS_MAX;
 use super::network::{Directory, Receiver};
-use super::rate_window::RateWindow;
 use super::rules;
 use super::selection::{self, Turns};
 use crate::model::{AgentState, Capability, Draft, FailureReason, Party, Recipient, Selection, SendError};
@@ -44,12 +44,12 @@ pub(super) enum Receivers<A> {
 #[derive(Debug)]
 pub(super) struct Addressing {
     turns: Turns,
-    searches: RateWindow,
+    searches: RateLimit,
 }
 
 impl Addressing {
     pub(super) fn new() -> Self {
-        Self { turns: Turns::default(), searches: RateWindow::new(SEARCHES_PER_SEC) }
+        Self { turns: Turns::default(), searches: RateLimit::per_second(SEARCHES_PER_SEC) }
     }
 
     /// The receivers of a draft. A draft that names none answers the message in hand.

@@ -19,7 +19,6 @@ mod links;
 mod listeners;
 mod network;
 mod queued;
-mod rate_window;
 mod replies;
 mod reservation;
 mod rules;
@@ -34,7 +33,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_runtime::{Clock, Shutdown};
+use bowline_runtime::{Clock, RateLimit, Shutdown};
 use bowline_types::{TenantId, Timestamp};
 use tokio::time::MissedTickBehavior;
 
@@ -50,7 +49,6 @@ pub(crate) use self::links::SERVICE as LINK_SERVICE;
 pub(crate) use self::listeners::Answers;
 use self::listeners::Listeners;
 use self::network::{ThisNode, Transport as _};
-use self::rate_window::RateWindow;
 pub(crate) use self::replies::RepeatError;
 use self::replies::ReplyCache;
 use self::reservation::MissedCopies;
@@ -87,7 +85,7 @@ struct Inner {
     links: Links,
     replies: ReplyCache,
     counts: Counts,
-    cut_lines: RateWindow,
+    cut_lines: RateLimit,
 }
 
 /// The sender of a draft, and its cause.
@@ -132,7 +130,7 @@ impl Router {
             links: Links::new(),
             replies: ReplyCache::new(),
             counts: Counts::default(),
-            cut_lines: RateWindow::new(CUT_LINES_PER_SEC),
+            cut_lines: RateLimit::per_second(CUT_LINES_PER_SEC),
         }))
     }
 

@@ -5,6 +5,8 @@
 //! the next windows run serially. Nonces, fees and the block's gas are always settled serially, so one
 //! sender's transactions don't conflict. A transaction enters the block if its gas limit fits the remaining
 //! gas; its unused gas is free again. This file knows nothing about individual actions.
+//!
+//! After conflicts, speculation backs off by a number of transactions, whereas `bowline_runtime::Backoff` measures time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
