@@ -75,7 +75,7 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 15] = [
+const TARGETS: [&str; 16] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -91,6 +91,7 @@ const TARGETS: [&str; 15] = [
     "proof_bundle",
     "transaction",
     "user_file",
+    "wire",
 ];
 /// Bytes of an input, at most.
 const INPUT_BYTES_MAX: u32 = 32_768;

@@ -3,6 +3,7 @@
 //! An answer without a required field counts as a failure of its endpoint. No value is guessed.
 
 use bowline_ves::Hash;
+use bowline_wire::rpc_client::ErrorObject;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -87,38 +88,17 @@ pub enum Fate {
     Void,
 }
 
-/// An answer by JSON-RPC.
-#[derive(Debug, Deserialize)]
-pub(crate) struct Answer {
-    result: Option<Value>,
-    error: Option<ErrorObject>,
-}
-
-#[derive(Debug, Deserialize)]
-struct ErrorObject {
-    code: i64,
-    #[serde(default)]
-    message: String,
-}
-
-impl Answer {
-    /// The result, or the network's refusal.
-    ///
-    /// # Errors
-    /// The endpoint gave neither, or failed itself.
-    pub(crate) fn outcome(self) -> Result<Result<Value, Refusal>, String> {
-        let ErrorObject { code, message } = match (self.error, self.result) {
-            (Some(error), _) => error,
-            (None, Some(result)) => return Ok(Ok(result)),
-            (None, None) => return Err("the response has neither a result nor an error".to_owned()),
-        };
-        let message = shortened(&message);
-        match u16::try_from(PROTOCOL_ERROR.saturating_sub(code)).map(Status::new) {
-            Ok(status) if !status.is_success() && !status.is_of_server() => {
-                Ok(Err(Refusal { status, message }))
-            }
-            _ => Err(format!("{message} (code {code})")),
-        }
+/// Separates the network's rejections from failures of the endpoint itself.
+pub(crate) fn classify(outcome: Result<Value, ErrorObject>) -> Result<Result<Value, Refusal>, String> {
+    let ErrorObject { code, message, .. } = match outcome {
+        Ok(Value::Null) => return Err("the result is null".to_owned()),
+        Ok(result) => return Ok(Ok(result)),
+        Err(error) => error,
+    };
+    let message = shortened(&message);
+    match u16::try_from(PROTOCOL_ERROR.saturating_sub(code)).map(Status::new) {
+        Ok(status) if !status.is_success() && !status.is_of_server() => Ok(Err(Refusal { status, message })),
+        _ => Err(format!("{message} (code {code})")),
     }
 }
 
@@ -261,7 +241,8 @@ mod tests {
     use super::*;
 
     fn outcome(answer: Value) -> Result<Result<Value, Refusal>, String> {
-        serde_json::from_value::<Answer>(answer).unwrap().outcome()
+        let response: bowline_wire::rpc_client::Response = serde_json::from_value(answer).unwrap();
+        classify(response.outcome().map_err(|error| error.to_string())?)
     }
 
     #[test]

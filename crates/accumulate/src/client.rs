@@ -11,12 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{BreakerPolicy, BreakerState, CircuitBreaker, Clock};
-use bowline_types::{JSON_TREE_BYTES_MAX, Secret, json_tree_bytes, parse_foreign};
+use bowline_types::Secret;
+use bowline_wire::response::ResponseError;
+use bowline_wire::rpc_client;
 use reqwest::Url;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::answers::{Answer, shortened};
+use crate::answers::{classify, shortened};
 use crate::error::{ClientError, Refusal};
 
 /// Most endpoints of one network.
@@ -209,37 +211,22 @@ impl Endpoint {
 
     /// The endpoint's answer, or the reason why it has none.
     async fn call(&self, call: &Call) -> Result<Result<Value, Refusal>, String> {
-        let request = json!({"jsonrpc": "2.0", "id": 1, "method": call.method, "params": call.params});
-        let sent = self.client.post(self.url.clone()).json(&request).send().await;
-        let mut response = sent.map_err(without_address)?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(without_address)? {
-            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(format!("the response exceeds {ANSWER_BYTES_MAX} bytes"));
+        let sent =
+            rpc_client::call(self.client.post(self.url.clone()), call.method, &call.params, ANSWER_BYTES_MAX);
+        match sent.await.map_err(without_address)? {
+            (_, Ok(outcome)) => classify(outcome),
+            (status, Err(_)) if !status.is_success() => Err(format!("HTTP status {status}")),
+            (_, Err(problem)) => {
+                Err(format!("cannot read the response: {}", shortened(&problem.to_string())))
             }
-            body.extend_from_slice(&chunk);
-        }
-        // Parsed into values, eight megabytes of text can take hundreds of times as much memory.
-        if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
-            return Err("the response has too many values".to_owned());
-        }
-        match parse_foreign::<Answer>(&body) {
-            Ok(answer) => answer.outcome(),
-            Err(_) if !response.status().is_success() => Err(format!("HTTP status {}", response.status())),
-            Err(problem) => Err(format!("cannot read the response: {}", shortened(&problem.to_string()))),
         }
     }
 }
 
 /// The innermost cause of a failed request.
-pub(crate) fn without_address(error: reqwest::Error) -> String {
-    if error.is_timeout() {
-        return "the request timed out".to_owned();
+pub(crate) fn without_address(error: impl Into<ResponseError>) -> String {
+    match error.into() {
+        ResponseError::Transport(error) if error.is_timeout() => "the request timed out".to_owned(),
+        error => shortened(&error.to_string()),
     }
-    let error = error.without_url();
-    let mut cause: &dyn std::error::Error = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    shortened(&cause.to_string())
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Backoff, Clock};
+use bowline_wire::sse;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use metrics::counter;
@@ -17,12 +18,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::config::{Config, NodeConfig};
 use crate::event::NodeEvent;
-use crate::frames::{Found, Frames};
 use crate::handle::{Handle, NodeState};
 use crate::metrics::UNUSABLE;
 use crate::metrics::original::{Fault, received};
 use crate::port::Port;
 use crate::tables::digest;
+
+/// Bytes of an id, which is a node's count of its events.
+const ID_BYTES_MAX: usize = 20;
 
 /// The delay before a stream is opened again; it doubles with each failure.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
@@ -147,14 +150,15 @@ impl Feed {
         self.handle.is(self.index, NodeState::Connected, None);
         tracing::info!(component = "casper", node = self.name, "Node connected");
         let mut chunks = response.bytes_stream();
-        let mut frames = Frames::new(self.config.event_mib_max << 20);
+        let mut frames = sse::Parser::new(self.config.event_mib_max << 20);
         let (mut api_version, mut before) = (None, 0);
         loop {
             let chunk = tokio::time::timeout(silence, chunks.next()).await.map_err(late)?;
             let Some(chunk) = chunk else { return Err(End::Away("the node ended its stream".to_owned())) };
-            frames.push(&chunk?);
-            while let Some(found) = frames.next() {
-                let Found::Frame(frame) = found else {
+            for event in frames.push(&chunk?) {
+                let Some(frame) =
+                    event.ok().filter(|event| event.id.as_ref().is_none_or(|id| id.len() <= ID_BYTES_MAX))
+                else {
                     counter!(UNUSABLE).increment(1);
                     Fault::Unusable.count();
                     let mib_max = self.config.event_mib_max;

@@ -19,7 +19,6 @@ mod config;
 mod event;
 mod expansion;
 mod feed;
-mod frames;
 mod handle;
 mod index;
 mod legacy;

@@ -2,9 +2,9 @@
 //!
 //! Each chunk goes to the caller and none is kept. A body that breaks off is an error, never a short body.
 
+use bowline_wire::sse;
 use bytes::Bytes;
-use eventsource_stream::Eventsource as _;
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{Stream, StreamExt as _, stream};
 use reqwest::Response;
 
 use crate::ApiError;
@@ -63,9 +63,19 @@ impl Incoming {
     /// # Errors
     /// An item is [`ApiError::Broken`] if the connection broke, or if the body is no event stream.
     pub fn messages(self) -> impl Stream<Item = Result<Message, ApiError>> + Send + Unpin {
-        self.response.bytes_stream().eventsource().map(|message| match message {
-            Ok(message) => Ok(Message { kind: message.event, id: message.id, data: message.data }),
-            Err(error) => Err(ApiError::Broken { problem: error.to_string() }),
+        // The server's payload limit is configurable, so the client imposes none.
+        let mut parser = sse::Parser::new(usize::MAX);
+        self.response.bytes_stream().flat_map(move |chunk| {
+            stream::iter(match chunk {
+                Ok(chunk) => parser.push(&chunk).into_iter().map(message).collect(),
+                Err(error) => vec![Err(ApiError::Broken { problem: error.to_string() })],
+            })
         })
     }
+}
+
+fn message(event: Result<sse::Event, sse::InvalidEvent>) -> Result<Message, ApiError> {
+    let event = event.map_err(|error| ApiError::Broken { problem: error.to_string() })?;
+    let kind = if event.kind.is_empty() { "message".to_owned() } else { event.kind };
+    Ok(Message { kind, id: event.last_id, data: event.data })
 }

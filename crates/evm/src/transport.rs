@@ -7,8 +7,9 @@ use std::task::{Context, Poll};
 use alloy_json_rpc::{ErrorPayload, Id, RequestPacket, Response, ResponsePacket, ResponsePayload, RpcError};
 use alloy_transport::{TransportError, TransportErrorKind, TransportFut};
 use bowline_types::check_json;
+use bowline_wire::response::{ResponseError, read_body};
+use bowline_wire::rpc_client;
 use reqwest::{Client, Url};
-use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::refusals::mentions_range_limit;
@@ -55,15 +56,9 @@ impl BoundedHttp {
 
     async fn ask(self, request: RequestPacket) -> Result<ResponsePacket, TransportError> {
         let sent = self.client.post(self.url).json(&request).send().await;
-        let mut response = sent.map_err(|error| failed(&error))?;
+        let response = sent.map_err(|error| failed(error.into()))?;
         let status = response.status();
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| failed(&error))? {
-            if body.len() + chunk.len() > self.answer_bytes_max {
-                return Err(TransportErrorKind::custom(TooLong(self.answer_bytes_max)));
-            }
-            body.extend_from_slice(&chunk);
-        }
+        let body = read_body(response, self.answer_bytes_max).await.map_err(failed)?;
         if status == reqwest::StatusCode::PAYLOAD_TOO_LARGE {
             return Err(TransportErrorKind::custom(TooLong(self.answer_bytes_max)));
         }
@@ -93,52 +88,30 @@ impl tower::Service<RequestPacket> for BoundedHttp {
     }
 }
 
-/// An answer as endpoints write it: some put `"error": null` beside a result.
-#[derive(Deserialize)]
-struct Answer {
-    id: Option<Id>,
-    #[serde(default, deserialize_with = "present")]
-    result: Option<Box<RawValue>>,
-    error: Option<ErrorPayload>,
-}
-
-/// A value that is there, also if it is `null`.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::deserialize(deserializer).map(Some)
-}
-
 /// The answer to a request, of which there is one at a time.
 fn answer(body: &[u8]) -> serde_json::Result<ResponsePacket> {
-    let Answer { id, result, error } = serde_json::from_slice(body)?;
-    let payload = match (error, result) {
-        (Some(error), _) => {
+    let response: rpc_client::Response<Box<RawValue>, ErrorPayload> = serde_json::from_slice(body)?;
+    let payload = match response.outcome()? {
+        Err(error) => {
             // The data of a refusal is made into values later.
             let data = error.data.as_deref().map_or("", RawValue::get);
             check_json(data.as_bytes()).map_err(serde::de::Error::custom)?;
             ResponsePayload::Failure(error)
         }
-        (None, Some(result)) => ResponsePayload::Success(result),
-        (None, None) => {
-            return Err(serde::de::Error::custom("the response has neither a result nor an error"));
-        }
+        Ok(result) => ResponsePayload::Success(result),
     };
-    Ok(ResponsePacket::Single(Response { id: id.unwrap_or(Id::None), payload }))
+    Ok(ResponsePacket::Single(Response { id: Id::None, payload }))
 }
 
 /// The innermost cause, without the address.
-fn failed(error: &reqwest::Error) -> TransportError {
-    if error.is_timeout() && !error.is_connect() {
-        return TransportErrorKind::custom(TimedOut);
+fn failed(error: ResponseError) -> TransportError {
+    match error {
+        ResponseError::Transport(error) if error.is_timeout() && !error.is_connect() => {
+            TransportErrorKind::custom(TimedOut)
+        }
+        ResponseError::TooLong(bytes_max) => TransportErrorKind::custom(TooLong(bytes_max)),
+        error => TransportErrorKind::custom_str(&error.to_string()),
     }
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    let text = match std::ptr::addr_eq(cause, error) {
-        true => "the request failed".to_owned(),
-        false => cause.to_string(),
-    };
-    TransportErrorKind::custom_str(&text)
 }
 
 #[cfg(test)]

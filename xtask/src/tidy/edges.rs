@@ -30,6 +30,7 @@ const STORE: &str = "bowline-store";
 const HTTP: &str = "bowline-http";
 const EVM: &str = "bowline-evm";
 const WASM: &str = "bowline-wasm";
+const WIRE: &str = "bowline-wire";
 const ACCUMULATE: &str = "bowline-accumulate";
 const LINE: &str = "bowline-line";
 const SCHEMAS: &str = "bowline-schemas";
@@ -63,16 +64,17 @@ const LAYERS: &[Row] = &[
     Row { name: ROUTE_MACROS, layer: 0, may_use: &[] },
     Row { name: "bowline-workspace-hack", layer: 0, may_use: &[RUNTIME] },
     Row { name: FILES, layer: 0, may_use: &[TYPES] },
+    Row { name: WIRE, layer: 0, may_use: &[TYPES] },
     Row { name: DURABLE, layer: 0, may_use: &[] },
     Row { name: NEIGHBOURS, layer: 0, may_use: &[] },
     Row { name: STORE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
     Row { name: PROJECTION, layer: 1, may_use: &[TYPES, RUNTIME, STORE] },
     Row { name: CONFORMANCE, layer: 1, may_use: &[TYPES, VES, STORE, NEIGHBOURS] },
     Row { name: HTTP, layer: 1, may_use: &[TYPES, VES, RUNTIME, STORE, ROUTE_MACROS] },
-    Row { name: EVM, layer: 1, may_use: &[TYPES, RUNTIME] },
+    Row { name: EVM, layer: 1, may_use: &[TYPES, WIRE, RUNTIME] },
     Row { name: WASM, layer: 1, may_use: &[VES] },
     Row { name: "bowline-wasm-oracle", layer: 1, may_use: &[WASM] },
-    Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
+    Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, WIRE, VES, RUNTIME] },
     Row { name: LINE, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: CAUSATION, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE] },
     Row { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
@@ -107,7 +109,7 @@ const LAYERS: &[Row] = &[
         name: APPROVALS,
         layer: 3,
         may_use: &[
-            TYPES,
+            TYPES, WIRE,
             FILES,
             VES,
             RUNTIME,
@@ -129,7 +131,7 @@ const LAYERS: &[Row] = &[
     Row {
         name: CASPER,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
+        may_use: &[TYPES, WIRE, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
     },
     Row {
         name: CENSUS,
@@ -140,7 +142,7 @@ const LAYERS: &[Row] = &[
         name: CHAIN,
         layer: 3,
         may_use: &[
-            TYPES,
+            TYPES, WIRE,
             VES,
             RUNTIME,
             STORE,
@@ -208,12 +210,12 @@ const LAYERS: &[Row] = &[
             GATEWAY,
         ],
     },
-    Row { name: CLIENT, layer: 6, may_use: &[TYPES, VES] },
+    Row { name: CLIENT, layer: 6, may_use: &[TYPES, WIRE, VES] },
     Row {
         name: CLI,
         layer: 6,
         may_use: &[
-            TYPES,
+            TYPES, WIRE,
             FILES,
             VES,
             RUNTIME,

@@ -18,10 +18,10 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Json, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use bowline_types::{json_value, parse_foreign};
+use bowline_types::json_value;
 use bowline_ves::{AgentPublicKey, Hash};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -223,19 +223,12 @@ async fn make_blocks(shared: Arc<Shared>) {
 }
 
 async fn answer(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
-    let refuse = |code: i32, problem: &str| {
-        let error = json!({"code": code, "message": problem});
-        Json(json!({"jsonrpc": "2.0", "id": null, "error": error})).into_response()
-    };
-    // serde would also accept an array as the call's fields.
-    if body.trim_ascii_start().starts_with(b"[") {
-        return refuse(-32_600, "a call is an object, and comes alone");
-    }
-    let request: rpc::Request = match parse_foreign(&body) {
+    let respond = |text: String| ([(header::CONTENT_TYPE, "application/json")], text).into_response();
+    let request = match rpc::Request::parse(&body) {
         Ok(request) => request,
-        Err(problem) => return refuse(-32_700, &problem.to_string()),
+        Err(error) => return respond(rpc::response(None, Err(rpc::Failure::Request(error)))),
     };
-    let id = request.id.clone();
+    let id = request.id;
     let fault = shared.faults.take(&request.method);
     let outcome = match fault.as_ref().map(|fault| fault.kind) {
         Some(FaultKind::Away) => return StatusCode::SERVICE_UNAVAILABLE.into_response(),
@@ -255,7 +248,7 @@ async fn answer(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
         }
         None => rpc::call(&shared, request),
     };
-    Json(rpc::response(&id, outcome)).into_response()
+    respond(rpc::response(id, outcome))
 }
 
 async fn stream(State(shared): State<Arc<Shared>>, upgrade: WebSocketUpgrade) -> Response {

@@ -2,9 +2,12 @@
 //!
 //! Only the methods and queries that [`crate::Client`] uses exist. The ledger executes the transactions.
 
+use bowline_types::parse_foreign;
 use bowline_ves::Hash;
+use bowline_wire::rpc_server::{self, RequestError, error_response, result_prefix};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::Shared;
@@ -19,13 +22,22 @@ use crate::url::AccountUrl;
 const RECORDS_DEFAULT: u64 = 50;
 
 /// A call.
-#[derive(Debug, Deserialize)]
-pub(super) struct Request {
-    #[serde(default)]
-    pub(super) id: Value,
+#[derive(Debug)]
+pub(super) struct Request<'b> {
+    pub(super) id: Option<&'b RawValue>,
     pub(super) method: String,
-    #[serde(default)]
     params: Value,
+}
+
+impl<'b> Request<'b> {
+    pub(super) fn parse(body: &'b [u8]) -> Result<Self, RequestError> {
+        let rpc_server::Request { mut calls, is_batch } = rpc_server::Request::parse(body, 1)?;
+        let call = calls.pop().filter(|_| !is_batch);
+        let call = call.ok_or_else(|| RequestError::Invalid("batches are not supported".to_owned()))??;
+        let params = parse_foreign(call.params.unwrap_or(RawValue::NULL).get().as_bytes());
+        let params = params.map_err(|error| RequestError::Parse(error.to_string()))?;
+        Ok(Self { id: call.id, method: call.method()?, params })
+    }
 }
 
 #[derive(Deserialize)]
@@ -69,6 +81,7 @@ pub(super) enum Failure {
     Refused(Refusal),
     /// There is no such method.
     NoMethod,
+    Request(RequestError),
 }
 
 impl From<Refusal> for Failure {
@@ -78,19 +91,21 @@ impl From<Refusal> for Failure {
 }
 
 /// The JSON-RPC response for a result or a failure.
-pub(super) fn response(id: &Value, outcome: Result<Value, Failure>) -> Value {
+pub(super) fn response(id: Option<&RawValue>, outcome: Result<Value, Failure>) -> String {
     let (code, message, data) = match outcome {
-        Ok(result) => return json!({"jsonrpc": "2.0", "id": id, "result": result}),
+        Ok(result) => return format!("{}{result}}}", result_prefix(id)),
+        Err(Failure::Request(RequestError::Parse(problem))) => (-32_700, problem, Value::Null),
+        Err(Failure::Request(RequestError::Invalid(problem))) => (-32_600, problem, Value::Null),
         Err(Failure::NoMethod) => (-32_601, "Method not found".to_owned(), Value::Null),
         Err(Failure::Refused(refusal)) => {
             (-33_000 - i32::from(refusal.status.number()), refusal.message.clone(), error_body(&refusal))
         }
     };
-    json!({"jsonrpc": "2.0", "id": id, "error": {"code": code, "message": message, "data": data}})
+    error_response(id, &json!({"code": code, "message": message, "data": data}))
 }
 
 /// Executes a call.
-pub(super) fn call(shared: &Shared, request: Request) -> Result<Value, Failure> {
+pub(super) fn call(shared: &Shared, request: Request<'_>) -> Result<Value, Failure> {
     let Request { method, params, .. } = request;
     match method.as_str() {
         "network-status" => {

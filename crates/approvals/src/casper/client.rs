@@ -9,12 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bowline_runtime::{BreakerPolicy, CircuitBreaker, Clock};
-use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes, parse_foreign};
+use bowline_types::Timestamp;
+use bowline_wire::response::ResponseError;
+use bowline_wire::rpc_client::{self, ErrorObject};
 use casper_types::Deploy;
 use metrics::{counter, gauge};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Notify, broadcast, watch};
 use tokio::time::Instant;
@@ -117,20 +119,6 @@ struct Inner {
     heard: broadcast::Sender<Heard>,
 }
 
-#[derive(Deserialize)]
-struct Answer {
-    result: Option<Value>,
-    error: Option<Fault>,
-}
-
-#[derive(Deserialize)]
-struct Fault {
-    code: i64,
-    message: String,
-    #[serde(default)]
-    data: Value,
-}
-
 impl Endpoint {
     fn new(
         name: &str,
@@ -161,22 +149,10 @@ impl Endpoint {
     }
 
     async fn post(&self, method: &str, params: &Value) -> Result<Value, CallError> {
-        let call = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-        let mut response = self.http.post(&self.url).json(&call).send().await.map_err(lost)?;
-        let status = response.status();
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(lost)? {
-            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(CallError::away(format!("the response exceeds {ANSWER_BYTES_MAX} bytes")));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
-            return Err(CallError::away("the response has too many values"));
-        }
-        let answer: Option<Answer> = parse_foreign(&body).ok();
-        match answer.filter(|_| !status.is_server_error()) {
-            Some(Answer { error: Some(Fault { code, message, data }), .. }) => {
+        let sent = rpc_client::call(self.http.post(&self.url), method, params, ANSWER_BYTES_MAX);
+        let (status, outcome) = sent.await.map_err(lost)?;
+        match outcome.ok().filter(|_| !status.is_server_error()) {
+            Some(Err(ErrorObject { code, message, data })) => {
                 let message = match data {
                     Value::Null => message,
                     Value::String(data) => format!("{message}: {data}"),
@@ -188,7 +164,7 @@ impl Endpoint {
                     false => Err(CallError::Refused { code, message }),
                 }
             }
-            Some(Answer { result: Some(result), .. }) => Ok(result),
+            Some(Ok(result)) if !result.is_null() => Ok(result),
             _ => Err(CallError::away(format!("HTTP status {status} without a JSON-RPC response"))),
         }
     }
@@ -417,12 +393,8 @@ impl Casper {
 }
 
 /// The innermost cause, without the address, which may hold a key.
-fn lost(error: reqwest::Error) -> CallError {
-    let may_have_arrived = !error.is_connect() && !error.is_builder();
-    let error = error.without_url();
-    let mut cause: &dyn std::error::Error = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    CallError::Away { problem: cause.to_string(), may_have_arrived }
+fn lost(error: ResponseError) -> CallError {
+    let was_not_sent =
+        matches!(&error, ResponseError::Transport(error) if error.is_connect() || error.is_builder());
+    CallError::Away { problem: error.to_string(), may_have_arrived: !was_not_sent }
 }

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use bowline_runtime::{Backoff, Shutdown};
 use bowline_ves::Hash;
-use bytes::BytesMut;
+use bowline_wire::sse;
 use metrics::counter;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio_util::codec::{Decoder as _, LinesCodec};
 
 use super::client::{Casper, Switches};
 use crate::metrics::SSE_RECEIVED;
@@ -138,29 +137,24 @@ impl Casper {
         *was_open = true;
         self.set_connected(true);
         self.tell(Heard::Opened);
-        // An event is one line of the stream, and its id another one.
-        let mut lines = LinesCodec::new_with_max_length(EVENT_BYTES_MAX);
-        let mut buffer = BytesMut::new();
+        let mut parser = sse::Parser::new(EVENT_BYTES_MAX);
         loop {
-            match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
-                Ok(Ok(Some(chunk))) => buffer.extend_from_slice(&chunk),
+            let events = match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
+                Ok(Ok(Some(chunk))) => parser.push(&chunk),
                 Ok(Ok(None)) => return "the sidecar ended the stream".to_owned(),
                 Ok(Err(error)) => return error.without_url().to_string(),
                 Err(_) => return format!("the sidecar was silent for {} s", SILENCE_MAX.as_secs()),
-            }
-            loop {
-                match lines.decode(&mut buffer) {
-                    Ok(Some(line)) => self.take(&line),
-                    Ok(None) => break,
-                    // Too long, or no text: the codec goes on behind the line.
+            };
+            for event in events {
+                match event {
+                    Ok(event) => self.take(event.data.trim_start()),
                     Err(_) => counter!(SSE_RECEIVED).increment(1),
                 }
             }
         }
     }
 
-    fn take(&self, line: &str) {
-        let Some(data) = line.strip_prefix("data:").map(str::trim_start) else { return };
+    fn take(&self, data: &str) {
         if data.starts_with("{\"ApiVersion\"") {
             return;
         }

@@ -28,11 +28,11 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bowline_store::StoreError;
+use bowline_wire::rpc_server::{Call, Request, RequestError, error_response, result_prefix};
 use futures_util::stream;
 use metrics::{counter, histogram};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -143,55 +143,33 @@ fn refuse(status: StatusCode, message: &str) -> Response {
     (status, axum::Json(json!({ "message": message }))).into_response()
 }
 
-/// One call.
-#[derive(Debug, Deserialize)]
-struct Call<'a> {
-    #[serde(borrow, default, deserialize_with = "present")]
-    jsonrpc: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "present")]
-    id: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "present")]
-    method: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "present")]
-    params: Option<&'a RawValue>,
+impl From<RequestError> for Refusal {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Parse(problem) => Self::new(Code::Parse, problem),
+            RequestError::Invalid(problem) => Self::new(Code::InvalidRequest, problem),
+        }
+    }
 }
 
-/// A member that may be null, which is not the same as absent.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(deserializer).map(Some)
+fn require_version(call: Call<'_>) -> Result<Call<'_>, Refusal> {
+    match call.jsonrpc.map(RawValue::get) {
+        Some(r#""2.0""#) => Ok(call),
+        _ => Err(Refusal::new(Code::InvalidRequest, "the member jsonrpc must be \"2.0\"")),
+    }
 }
 
-impl<'a> Call<'a> {
-    fn parse(text: &'a str) -> Result<Self, Refusal> {
-        // The members would also be read from a list without their names.
-        if !text.starts_with('{') {
-            return Err(Refusal::new(Code::InvalidRequest, "a call is an object"));
-        }
-        let call: Self = serde_json::from_str(text)
-            .map_err(|error| Refusal::new(Code::InvalidRequest, error.to_string()))?;
-        if call.jsonrpc.map(RawValue::get) != Some(r#""2.0""#) {
-            return Err(Refusal::new(Code::InvalidRequest, "the member jsonrpc must be \"2.0\""));
-        }
-        Ok(call)
-    }
+/// Whether an ID is a string, an integer or null.
+fn is_valid_id(id: &str) -> bool {
+    id.parse::<i64>().is_ok() || id.parse::<u64>().is_ok() || id == "null" || id.starts_with('"')
+}
 
-    /// Its id, if that is a string, an integer or null.
-    fn id(&self) -> Option<&'a str> {
-        let id = self.id?.get();
-        let is_integer = id.parse::<i64>().is_ok() || id.parse::<u64>().is_ok();
-        (is_integer || id == "null" || id.starts_with('"')).then_some(id)
-    }
-
-    /// Its method, with the name that metrics have for it: the text itself may spell a name in many ways.
-    fn method(&self) -> Result<(Method, String), Refusal> {
-        let name: Option<String> = self.method.and_then(|name| serde_json::from_str(name.get()).ok());
-        let Some(name) = name else {
-            return Err(Refusal::new(Code::InvalidRequest, "the member method must be a string"));
-        };
-        match Method::named(&name) {
-            Some(method) => Ok((method, name)),
-            None => Err(Refusal::new(Code::MethodNotFound, format!("{name:?} is not a known method"))),
-        }
+/// A call's method, and its unescaped name for metrics.
+fn method_of(call: &Call<'_>) -> Result<(Method, String), Refusal> {
+    let name = call.method()?;
+    match Method::named(&name) {
+        Some(method) => Ok((method, name)),
+        None => Err(Refusal::new(Code::MethodNotFound, format!("{name:?} is not a known method"))),
     }
 }
 
@@ -219,30 +197,17 @@ async fn answer(
         Ok(body) => body,
         Err(rejection) => return refuse(rejection.status(), &rejection.body_text()),
     };
-    let text = match std::str::from_utf8(&body) {
-        Ok(text) => text.trim_matches([' ', '\t', '\r', '\n']),
-        Err(error) => return whole(&Refusal::new(Code::Parse, error.to_string())),
-    };
-    let is_batch = text.starts_with('[');
-    let calls: Result<Vec<&RawValue>, _> = match is_batch {
-        true => serde_json::from_str(text),
-        false => serde_json::from_str(text).map(|call| vec![call]),
-    };
-    let calls = match calls {
-        Ok(calls) if (1..=BATCH_CALLS_MAX).contains(&calls.len()) => calls,
-        Ok(_) => {
-            let problem = format!("a batch has 1 to {BATCH_CALLS_MAX} calls");
-            return whole(&Refusal::new(Code::InvalidRequest, problem));
-        }
-        Err(error) => return whole(&Refusal::new(Code::Parse, error.to_string())),
+    let Request { calls, is_batch } = match Request::parse(&body, BATCH_CALLS_MAX) {
+        Ok(request) => request,
+        Err(error) => return respond(vec![(None, Err(error.into()))], false),
     };
     let calls: Vec<Result<Call<'_>, Refusal>> =
-        calls.into_iter().map(|call| Call::parse(call.get())).collect();
+        calls.into_iter().map(|call| require_version(call?)).collect();
     let is_without_id = |call: &Result<Call<'_>, Refusal>| matches!(call, Ok(Call { id: None, .. }));
     if calls.iter().all(is_without_id) {
         return refuse(StatusCode::BAD_REQUEST, "The request is missing the 'id' field");
     }
-    let methods = calls.iter().flatten().filter_map(|call| Some(call.method().ok()?.0));
+    let methods = calls.iter().flatten().filter_map(|call| Some(method_of(call).ok()?.0));
     if let Err(wait) = rpc.limits.admit(peer.ip(), methods) {
         let mut response =
             refuse(StatusCode::TOO_MANY_REQUESTS, "Too many requests of this method from this address");
@@ -251,7 +216,7 @@ async fn answer(
     }
     let (mut outcomes, mut result_bytes) = (Vec::with_capacity(calls.len()), 0);
     for call in &calls {
-        let id = call.as_ref().ok().and_then(Call::id);
+        let id = call.as_ref().ok().and_then(|call| call.id).filter(|id| is_valid_id(id.get()));
         let outcome = match call {
             Ok(call) if call.id.is_some() && id.is_none() => {
                 Err(Refusal::new(Code::InvalidRequest, "the member id must be a string, an integer or null"))
@@ -268,14 +233,14 @@ async fn answer(
             continue;
         }
         result_bytes += outcome.as_ref().map_or(0, |answered| answered.result.len());
-        outcomes.push((id.unwrap_or("null").to_owned(), outcome));
+        outcomes.push((id, outcome));
     }
     respond(outcomes, is_batch)
 }
 
 impl Rpc {
     async fn outcome(&self, call: &Call<'_>) -> Outcome {
-        let (method, name) = call.method()?;
+        let (method, name) = method_of(call)?;
         if !method.is_served(self.is_speculative) {
             let problem = "this method has an address of its own: the settings name both";
             return Err(Refusal::new(Code::MethodNotFound, problem));
@@ -343,20 +308,8 @@ impl Rpc {
     }
 }
 
-/// The answer to a request of which not even the calls are known.
-fn whole(refusal: &Refusal) -> Response {
-    respond(vec![("null".to_owned(), Err(refusal.clone()))], false)
-}
-
-#[derive(Serialize)]
-struct Envelope<'a> {
-    jsonrpc: &'static str,
-    id: &'a RawValue,
-    error: &'a Refusal,
-}
-
 /// Envelopes around results that are not copied.
-fn respond(outcomes: Vec<(String, Outcome)>, is_batch: bool) -> Response {
+fn respond(outcomes: Vec<(Option<&RawValue>, Outcome)>, is_batch: bool) -> Response {
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let [(_, Ok(answered))] = &outcomes[..] {
@@ -368,15 +321,11 @@ fn respond(outcomes: Vec<(String, Outcome)>, is_batch: bool) -> Response {
     for (id, outcome) in outcomes {
         match outcome {
             Ok(answered) => {
-                parts.push(format!(r#"{separator}{{"jsonrpc":"2.0","id":{id},"result":"#).into());
+                parts.push(format!("{separator}{}", result_prefix(id)).into());
                 parts.push(answered.result);
                 parts.push(Bytes::from_static(b"}"));
             }
-            Err(refusal) => {
-                let id = RawValue::from_string(id).unwrap_or_default();
-                let envelope = serde_json::to_string(&Envelope { jsonrpc: "2.0", id: &id, error: &refusal });
-                parts.push(format!("{separator}{}", envelope.unwrap_or_default()).into());
-            }
+            Err(refusal) => parts.push(format!("{separator}{}", error_response(id, &refusal)).into()),
         }
         separator = ",";
     }

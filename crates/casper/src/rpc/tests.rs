@@ -64,7 +64,7 @@ fn assert_matches_schema(method: Method, result: &Value) {
 #[test]
 fn a_call_has_the_names_of_its_members() {
     assert!(Call::parse(r#"{"jsonrpc":"2.0","id":1,"method":"info_get_status"}"#).is_ok());
-    let refused = Call::parse(r#"["2.0",1,"info_get_status",[]]"#).unwrap_err();
+    let refused = Refusal::from(Call::parse(r#"["2.0",1,"info_get_status",[]]"#).unwrap_err());
     assert_eq!(refused.code, Code::InvalidRequest);
 }
 
@@ -380,7 +380,7 @@ fn keys_of_every_kind_and_length_are_read_or_refused() {
 #[test]
 fn a_method_has_one_name_however_a_caller_spells_it() {
     let call = r#"{"jsonrpc":"2.0","id":1,"method":"chain\u005fget\u005fblock"}"#;
-    let (method, name) = Call::parse(call).unwrap().method().unwrap();
+    let (method, name) = method_of(&Call::parse(call).unwrap()).unwrap();
     assert_eq!((method, name.as_str()), (Method::ChainGetBlock, "chain_get_block"));
 }
 

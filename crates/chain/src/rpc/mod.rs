@@ -13,17 +13,14 @@ mod refusal;
 mod simulate;
 mod write;
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bowline_http::MustPass;
+use bowline_wire::rpc_server::{self, RequestError, error_response, result_prefix};
 use futures_util::future::{BoxFuture, join_all};
-use serde::de::{Error as _, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
-use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use self::method::Method;
@@ -74,50 +71,12 @@ struct Call<'b> {
     is_notification: bool,
 }
 
-/// The members of a call.
-#[derive(Deserialize)]
-struct Members<'b> {
-    #[serde(borrow, default)]
-    jsonrpc: Option<&'b RawValue>,
-    #[serde(borrow, default, deserialize_with = "present")]
-    id: Option<&'b RawValue>,
-    method: String,
-    #[serde(borrow, default)]
-    params: Option<&'b RawValue>,
-}
-
-/// A member that may be null, which is not the same as absent.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(deserializer).map(Some)
-}
-
-/// The texts of a batch's calls, of which no more are kept than a batch may have.
-struct Calls<'b>(Vec<&'b RawValue>);
-
-impl<'de: 'b, 'b> Deserialize<'de> for Calls<'b> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Gather;
-        impl<'de> Visitor<'de> for Gather {
-            type Value = Calls<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a list of calls")
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-                let mut calls = Vec::new();
-                while let Some(call) = list.next_element::<&'de RawValue>()? {
-                    if calls.len() == BATCH_CALLS_MAX {
-                        return Err(A::Error::custom(format!(
-                            "a batch is limited to {BATCH_CALLS_MAX} calls"
-                        )));
-                    }
-                    calls.push(call);
-                }
-                Ok(Calls(calls))
-            }
+impl From<RequestError> for Refusal {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Parse(problem) => Self::new(ChainCode::Parse, problem),
+            RequestError::Invalid(problem) => Self::new(ChainCode::InvalidRequest, problem),
         }
-        deserializer.deserialize_seq(Gather)
     }
 }
 
@@ -130,23 +89,8 @@ impl<'b> Request<'b> {
     /// # Errors
     /// The body is no JSON, or no list of 1 to 1,000 calls.
     pub(crate) fn parse(body: &'b [u8]) -> Result<Self, Refusal> {
-        let refuse = |error: serde_json::Error| {
-            let code = match error.classify() {
-                Category::Data => ChainCode::InvalidRequest,
-                Category::Io | Category::Syntax | Category::Eof => ChainCode::Parse,
-            };
-            Refusal::new(code, error.to_string())
-        };
-        let is_batch = body.trim_ascii_start().starts_with(b"[");
-        let calls = match is_batch {
-            true => serde_json::from_slice(body).map(|Calls(calls)| calls),
-            false => serde_json::from_slice(body).map(|call| vec![call]),
-        };
-        let calls = calls.map_err(refuse)?;
-        if calls.is_empty() {
-            return Err(Refusal::new(ChainCode::InvalidRequest, "the batch is empty"));
-        }
-        Ok(Self { calls: calls.into_iter().map(Call::parse).collect(), is_batch })
+        let rpc_server::Request { calls, is_batch } = rpc_server::Request::parse(body, BATCH_CALLS_MAX)?;
+        Ok(Self { calls: calls.into_iter().map(|call| Call::validate(&call?)).collect(), is_batch })
     }
 
     /// The number of calls, for a rate limit.
@@ -250,20 +194,15 @@ impl Answers {
 }
 
 impl<'b> Call<'b> {
-    fn parse(text: &'b RawValue) -> Result<Self, Refusal> {
-        let refuse = |problem: String| Refusal::new(ChainCode::InvalidRequest, problem);
-        // serde would also accept an array as the call's members.
-        if !text.get().starts_with('{') {
-            return Err(refuse("a call must be an object".to_owned()));
-        }
-        let Members { jsonrpc, id, method, params } =
-            serde_json::from_str(text.get()).map_err(|error| refuse(error.to_string()))?;
+    fn validate(call: &rpc_server::Call<'b>) -> Result<Self, Refusal> {
+        let (id, method) = (call.id, call.method()?);
         if id.is_some_and(|id| id.get().len() > ID_BYTES_MAX || !is_plain(id.get())) {
             let problem =
                 format!("id must be a string, a finite number or null, and at most {ID_BYTES_MAX} bytes");
-            return Err(refuse(problem));
+            return Err(Refusal::new(ChainCode::InvalidRequest, problem));
         }
-        let is_notification = id.is_none() && jsonrpc.is_some();
+        let is_notification = id.is_none() && call.jsonrpc.is_some();
+        let params = call.params.filter(|params| params.get() != "null");
         Ok(Self { id, method, params, is_notification })
     }
 }
@@ -337,22 +276,16 @@ fn unknown(name: &str) -> Refusal {
 
 /// Writes the answer to a call. A result may be long, and is copied once.
 fn write_answer(text: &mut String, call: &Result<Call<'_>, Refusal>, outcome: &Outcome) {
-    let id = call.as_ref().ok().and_then(|call| call.id).map_or("null", RawValue::get);
-    text.extend([r#"{"jsonrpc":"2.0","id":"#, id]);
+    let id = call.as_ref().ok().and_then(|call| call.id);
     match outcome {
-        Ok(result) => text.extend([r#","result":"#, result.get(), "}"]),
-        Err(refusal) => text.extend([r#","error":"#, error(refusal).as_str(), "}"]),
+        Ok(result) => text.extend([result_prefix(id).as_str(), result.get(), "}"]),
+        Err(refusal) => text.push_str(&error_response(id, refusal)),
     }
-}
-
-/// A refusal is made of texts and numbers, which can be serialized.
-fn error(refusal: &Refusal) -> String {
-    serde_json::to_string(refusal).unwrap_or_default()
 }
 
 /// The answer to a request that can't be parsed or is refused whole. The caller counts the error.
 pub(crate) fn refuse(status: StatusCode, refusal: &Refusal) -> Response {
-    json(status, format!(r#"{{"jsonrpc":"2.0","id":null,"error":{}}}"#, error(refusal)))
+    json(status, error_response(None, refusal))
 }
 
 fn json(status: StatusCode, text: String) -> Response {

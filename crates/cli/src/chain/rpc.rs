@@ -6,9 +6,10 @@
 use bowline_chain::ChainCode;
 use bowline_client::{ApiError, Call, Client, Url};
 use bowline_types::{Secret, parse_foreign};
+use bowline_wire::rpc_client;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure};
@@ -48,12 +49,7 @@ impl RpcError {
     }
 }
 
-#[derive(Deserialize)]
-struct Answer {
-    #[serde(default)]
-    result: Value,
-    error: Option<RpcError>,
-}
+type Response = rpc_client::Response<Value, RpcError>;
 
 /// A call without a result.
 #[derive(Debug)]
@@ -96,7 +92,7 @@ impl Rpc {
             Err(ApiError::Refused { message, .. }) if message.starts_with('{') => message,
             answered => answered?,
         };
-        parse_foreign::<Answer>(text.as_bytes()).map_err(unexpected)?.outcome()
+        outcome(parse_foreign(text.as_bytes()).map_err(unexpected)?)
     }
 
     /// Calls a method once for each of the parameters, in their order, by as few requests as the node takes.
@@ -109,12 +105,12 @@ impl Rpc {
         for params in all.chunks(BATCH_CALLS_MAX) {
             let calls: Vec<Value> = params.iter().map(|params| body(method, params)).collect();
             let text = self.client.text(&self.post(&calls)?).await?;
-            let answers: Vec<Answer> = parse_foreign(text.as_bytes()).map_err(unexpected)?;
+            let answers: Vec<Response> = parse_foreign(text.as_bytes()).map_err(unexpected)?;
             if answers.len() != params.len() {
                 let problem = format!("{} calls returned {} responses", params.len(), answers.len());
                 return Err(CallError::Api(ApiError::Unexpected { problem }));
             }
-            outcomes.extend(answers.into_iter().map(Answer::outcome));
+            outcomes.extend(answers.into_iter().map(outcome));
         }
         Ok(outcomes)
     }
@@ -139,16 +135,12 @@ impl Rpc {
 
 /// One call; its name gets the prefix.
 fn body(method: &str, params: &Value) -> Value {
-    json!({ "jsonrpc": "2.0", "id": 1, "method": format!("accumen.{method}"), "params": params })
+    rpc_client::request(&format!("accumen.{method}"), params)
 }
 
-impl Answer {
-    fn outcome<T: DeserializeOwned>(self) -> Result<T, CallError> {
-        match self.error {
-            Some(refusal) => Err(CallError::Refused(refusal)),
-            None => serde_json::from_value(self.result).map_err(unexpected),
-        }
-    }
+fn outcome<T: DeserializeOwned>(response: Response) -> Result<T, CallError> {
+    let result = response.outcome().map_err(unexpected)?.map_err(CallError::Refused)?;
+    serde_json::from_value(result).map_err(unexpected)
 }
 
 fn unexpected(error: serde_json::Error) -> CallError {

@@ -1,0 +1,16 @@
+//! Protocols that several subsystems speak: JSON-RPC and server-sent events.
+//!
+//! This crate frames and bounds messages. Methods, error codes, retries and failover belong to its callers. MCP is the
+//! exception: `rmcp` brings its own JSON-RPC types and event parser.
+
+pub mod response;
+pub mod rpc_client;
+pub mod rpc_server;
+pub mod sse;
+
+use serde::{Deserialize, Deserializer};
+
+/// Deserializes a member for which `null` differs from absence.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
