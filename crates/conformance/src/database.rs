@@ -3,11 +3,13 @@
 //! [`run`] gives a test its database and a deadline, and removes the database even if the test fails. It never skips
 //! a test: without a PostgreSQL server the test fails and says how to get one.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_store::{
-    AppliedMigration, LineStore, PostgresConfig, PostgresStore, Schema, SqliteConfig, SqliteStore, StoreError,
+    AppliedMigration, LineStore, PostgresConfig, PostgresSnapshot, PostgresStore, Schema, Snapshot,
+    SqliteConfig, SqliteSnapshot, SqliteStore, StoreError,
 };
 use sqlx::{Connection, PgConnection};
 use tempfile::TempDir;
@@ -28,16 +30,16 @@ pub enum Engine {
     Postgres,
 }
 
-/// The database of one test, and its tables.
-#[derive(Debug)]
+/// The database of one test, and its tables. Clones refer to the same database.
+#[derive(Debug, Clone)]
 pub struct TestDatabase {
     location: Location,
     schema: Schema,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Location {
-    Folder(TempDir),
+    Folder(Arc<TempDir>),
     Database(ServerDatabase),
 }
 
@@ -87,15 +89,35 @@ pub async fn until<F: Future<Output = bool>>(mut ask: impl FnMut() -> F) {
 }
 
 impl TestDatabase {
-    async fn new(engine: Engine, schema: Schema) -> Self {
+    /// Creates a database, which the caller must [remove](Self::remove).
+    pub async fn new(engine: Engine, schema: Schema) -> Self {
         let location = match engine {
-            Engine::Sqlite => Location::Folder(tempfile::tempdir().unwrap()),
+            Engine::Sqlite => Location::Folder(tempfile::tempdir().unwrap().into()),
             Engine::Postgres => Location::Database(ServerDatabase::migrated(&schema).await),
         };
         Self { location, schema }
     }
 
-    async fn remove(&self) {
+    /// Like [`Self::new`], but without tables until the store is opened.
+    pub async fn unmigrated(engine: Engine, schema: Schema) -> Self {
+        match engine {
+            Engine::Sqlite => Self::new(engine, schema).await,
+            Engine::Postgres => Self { location: Location::Database(ServerDatabase::empty().await), schema },
+        }
+    }
+
+    /// Creates a copy of a closed store.
+    pub async fn copy(&self) -> Self {
+        if let Location::Database(database) = &self.location {
+            return Self { location: Location::Database(database.copy().await), schema: self.schema.clone() };
+        }
+        let copy = Self::new(Engine::Sqlite, self.schema.clone()).await;
+        std::fs::copy(self.file().path, copy.file().path).unwrap();
+        copy
+    }
+
+    /// Drops a PostgreSQL database. An SQLite folder is deleted with the last clone.
+    pub async fn remove(&self) {
         if let Location::Database(database) = &self.location {
             database.remove().await;
         }
@@ -116,15 +138,22 @@ impl TestDatabase {
         }
     }
 
-    /// The file of an SQLite store.
-    pub fn file(&self) -> SqliteConfig {
+    /// The folder of an SQLite store, which can serve as a node's data folder.
+    pub fn folder(&self) -> &Path {
         match &self.location {
-            Location::Folder(folder) => SqliteConfig {
-                schema: self.schema.clone(),
-                ..SqliteConfig::at(folder.path().join("line.db"))
-            },
+            Location::Folder(folder) => folder.path(),
             Location::Database(database) => panic!("{database:?} is not a file"),
         }
+    }
+
+    /// The file of an SQLite store.
+    pub fn file(&self) -> SqliteConfig {
+        SqliteConfig { schema: self.schema.clone(), ..SqliteConfig::at(self.folder().join("bowline.db")) }
+    }
+
+    /// The URL of a PostgreSQL store's database.
+    pub fn url(&self) -> String {
+        self.postgres().url
     }
 
     /// The database of a PostgreSQL store.
@@ -179,13 +208,23 @@ impl TestDatabase {
         [first, second]
     }
 
+    /// Opens a read-only snapshot, as an audit does.
+    pub async fn snapshot(&self) -> Box<dyn Snapshot> {
+        match self.engine() {
+            Engine::Sqlite => Box::new(SqliteSnapshot::open(self.file().path, &self.schema).await.unwrap()),
+            Engine::Postgres => {
+                Box::new(PostgresSnapshot::open(&self.url(), "test", &self.schema).await.unwrap())
+            }
+        }
+    }
+
     /// Runs statements that both engines understand, without the store.
     pub async fn execute(&self, sql: &str) {
         match &self.location {
             Location::Folder(_) => {
                 let connection = rusqlite::Connection::open(self.file().path).unwrap();
                 connection.busy_timeout(Duration::from_secs(STATE_SECS_MAX)).unwrap();
-                connection.execute_batch(sql).unwrap();
+                connection.execute_batch(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
             }
             Location::Database(database) => database.execute(sql).await,
         }

@@ -22,26 +22,34 @@ pub use tripwire::Tripwire;
 
 /// Makes tests of async functions that take an `Arc<TestDatabase>`: `conformance! { SCHEMA; file { name, name, } }`, once on
 /// each engine. `SCHEMA` is an expression for the store's tables.
-#[allow(clippy::crate_in_macro_def, reason = "the tests are functions of the crate that calls it")]
 #[macro_export]
 macro_rules! conformance {
-    ($schema:expr; $($file:ident { $($name:ident,)* })*) => {
+    ($schema:expr; $($tests:tt)*) => {
+        $crate::on_engines! { |engine, test| $crate::run_with(engine, $schema, test); $($tests)* }
+    };
+}
+
+/// Like [`conformance!`], with a function `run(engine, test)` in place of the schema. With `Sqlite:` or `Postgres:` before the
+/// list, it defines the tests for that engine in the current module.
+#[allow(clippy::crate_in_macro_def, reason = "the tests are functions of the crate that calls it")]
+#[macro_export]
+macro_rules! on_engines {
+    ($run:expr; $engine:ident: $($file:ident { $($name:ident,)* })*) => {
+        $($(
+            #[test]
+            fn $name() {
+                let run = $run;
+                run($crate::Engine::$engine, crate::$file::$name);
+            }
+        )*)*
+    };
+    ($run:expr; $($tests:tt)*) => {
         mod sqlite {
-            $($(
-                #[test]
-                fn $name() {
-                    $crate::run_with($crate::Engine::Sqlite, $schema, crate::$file::$name);
-                }
-            )*)*
+            $crate::on_engines! { $run; Sqlite: $($tests)* }
         }
 
         mod postgres {
-            $($(
-                #[test]
-                fn $name() {
-                    $crate::run_with($crate::Engine::Postgres, $schema, crate::$file::$name);
-                }
-            )*)*
+            $crate::on_engines! { $run; Postgres: $($tests)* }
         }
     };
 }

@@ -2,6 +2,8 @@
 //!
 //! [`run`] gives a test its site and a deadline, and removes the site even if the test fails. It never skips:
 //! without a PostgreSQL server or a program that they need, tests fail and say how to get it.
+//!
+//! Unlike a `TestDatabase`, a site has several node processes, each of which creates its own SQLite file.
 
 use std::fs::Permissions;
 use std::future::Future;
@@ -12,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_conformance::ServerDatabase;
-pub(crate) use bowline_conformance::from_xtask;
+pub(crate) use bowline_conformance::{Engine, from_xtask};
 use futures_util::FutureExt as _;
 use tempfile::TempDir;
 
@@ -26,12 +28,6 @@ const SOAK_SECS_MAX: u64 = 4 * 3_600;
 const STATE_SECS_MAX: u64 = 60;
 /// The shortest and the longest pause between two questions for a state.
 const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Engine {
-    Sqlite,
-    Postgres,
-}
 
 /// The folder and the database of one test.
 #[derive(Debug)]

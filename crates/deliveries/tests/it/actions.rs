@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::rig::deliveries;
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 /// The fields of the events that set the actions off.
 const NAMES: TemplateNames<'static> = TemplateNames::These(&["agent_id", "score", "owner"]);
@@ -26,7 +26,7 @@ fn fields(problems: &[FieldProblem]) -> Vec<String> {
 
 #[tokio::test]
 async fn what_can_not_work_is_refused_when_it_is_saved() {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let actions = deliveries(place.open().await, Config::default()).actions();
     let check =
         |kind: &str, config: Value| fields(&actions.check(of(TenantId::NIL, NAMES), kind, &config, None));
@@ -98,7 +98,7 @@ fn kept(
 
 #[tokio::test]
 async fn secrets_are_kept_apart_masked_and_survive_a_change_of_something_else() {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let actions = deliveries(place.open().await, Config::default()).actions();
     let owner = of(TenantId::random(), NAMES);
     let config = json!({
@@ -137,7 +137,7 @@ async fn secrets_are_kept_apart_masked_and_survive_a_change_of_something_else() 
 
 #[tokio::test]
 async fn what_was_kept_in_the_open_is_masked_and_sealed_with_the_next_change() {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let actions = deliveries(place.open().await, Config::default()).actions();
     let owner = of(TenantId::random(), NAMES);
     let open = json!({
@@ -162,7 +162,7 @@ async fn what_was_kept_in_the_open_is_masked_and_sealed_with_the_next_change() {
 
 #[tokio::test]
 async fn a_link_opens_in_every_process_of_the_store_and_is_not_made_up() {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let store = place.open().await;
     let [one, other] = [(); 2].map(|()| deliveries(Arc::clone(&store), Config::default()));
     let link =

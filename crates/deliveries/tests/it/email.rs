@@ -13,7 +13,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use crate::owners::TEST_KIND;
 use crate::rig::{config, deliveries, soon};
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 /// Prints its port, and then a line for each email.
 const SERVER: &str = r#"
@@ -107,7 +107,7 @@ async fn send(config: Config, to: &str) -> TestAttempt {
 }
 
 async fn send_event(config: Config, to: &str, event: Value) -> TestAttempt {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config);
     let settings = json!({
         "to": [to], "subject_template": "score of {{ tag1 }}", "body_template": "It is {{ score }}.\nSincerely, é",

@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 use crate::owners::TEST_KIND;
 use crate::receiver::{Received, Receiver, Reply};
 use crate::rig::{config, deliveries, until};
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 fn server() -> PathBuf {
     let modules = bowline_conformance::from_xtask("BOWLINE_TEST_NPM");
@@ -45,7 +45,7 @@ async fn call(config: Config, settings: Value) -> TestAttempt {
 }
 
 async fn call_with(config: Config, settings: Value, event: Value) -> TestAttempt {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config);
     let which = TestSend::Given { kind: TEST_KIND, action_type: "mcp".to_owned(), config: settings };
     deliveries.test_send(TenantId::random(), which, Some(event)).await.unwrap()
@@ -53,7 +53,7 @@ async fn call_with(config: Config, settings: Value, event: Value) -> TestAttempt
 
 /// Why an action is not taken.
 async fn refusal(config: Config, settings: Value) -> String {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let which = TestSend::Given { kind: TEST_KIND, action_type: "mcp".to_owned(), config: settings };
     let refused = deliveries(place.open().await, config).test_send(TenantId::random(), which, None).await;
     refused.unwrap_err().to_string()

@@ -19,7 +19,7 @@ use tokio::process::{Child, Command};
 
 use crate::owners::TEST_KIND;
 use crate::rig::{Rig, Running, config, deliveries, on_both, soon, until};
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 on_both! { a_job_waits_for_its_server_and_is_published_under_its_subject }
 
@@ -136,7 +136,7 @@ async fn a_job_waits_for_its_server_and_is_published_under_its_subject(engine: E
 
 /// Sends one message under these settings, as a test of an action.
 async fn send(config: Config, settings: Value) -> TestAttempt {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config);
     let which = TestSend::Given { kind: TEST_KIND, action_type: "nats".to_owned(), config: settings };
     deliveries.test_send(TenantId::random(), which, Some(json!({"total": 12}))).await.unwrap()
@@ -197,7 +197,7 @@ async fn a_name_leads_to_no_address_that_is_not_allowed() {
     let blocked = send(closed(), json!({ "url": url, "subject_template": "a" })).await;
     assert_eq!(blocked.code, Some("ADDRESS_BLOCKED"), "{blocked:?}");
 
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let actions = deliveries(place.open().await, closed()).actions();
     let scope = ActionScope { tenant_id: TenantId::NIL, names: TemplateNames::These(&["score"]) };
     for (change, field) in [
@@ -224,7 +224,7 @@ async fn a_name_leads_to_no_address_that_is_not_allowed() {
 
 #[tokio::test]
 async fn a_password_goes_to_no_other_server() {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let actions = deliveries(place.open().await, Config::default()).actions();
     let scope = ActionScope { tenant_id: TenantId::NIL, names: TemplateNames::Any };
     let settings = |host: &str, password: &str| {

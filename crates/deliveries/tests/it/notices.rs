@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::owners::TEST_KIND;
 use crate::receiver::{Received, Receiver, Reply};
 use crate::rig::{Rig, Running, config, deliveries, until};
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 const KEY: &str = "0123456789abcdef0123456789ABCDEF";
 
@@ -34,7 +34,7 @@ fn service(_: usize, received: &Received) -> Reply {
 }
 
 async fn send(kind: &str, settings: Value) -> TestAttempt {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config());
     let which = TestSend::Given { kind: TEST_KIND, action_type: kind.to_owned(), config: settings };
     let event =
@@ -102,7 +102,7 @@ async fn a_refusal_is_told_and_wrong_settings_are_not_saved() {
         let sent = send("slack", json!({"url": services.url(path), "message_template": "hi"})).await;
         assert_eq!((sent.code, sent.http_status), (Some("HTTP_STATUS"), Some(status)), "{sent:?}");
     }
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let actions = deliveries(place.open().await, config()).actions();
     let scope = bowline_deliveries::ActionScope {
         tenant_id: TenantId::NIL,

@@ -79,7 +79,7 @@ impl JobOwners for TestOwners {
 /// Two parts of a node may not own jobs of one kind: which one would answer is chance.
 #[tokio::test]
 async fn a_kind_has_one_part_of_the_node() {
-    let place = crate::test_store::TestStore::new(crate::test_store::Engine::Sqlite).await;
+    let place = crate::test_store::new_database(crate::test_store::Engine::Sqlite).await;
     let store = place.open().await;
     let owners: Vec<Arc<dyn JobOwners>> =
         vec![Arc::new(TestOwners::default()), Arc::new(TestOwners::default())];

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::jobs::{Queue, at, end, ids, insert, made, several};
 use crate::redis_server::RedisServer;
 use crate::rig::{on_both, soon, until_true as until};
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 on_both! {
     the_queue_is_what_waits_in_the_order_of_claims,
@@ -57,7 +57,7 @@ fn claimed_ids(claimed: &[ClaimedJob]) -> Vec<Uuid> {
 }
 
 async fn the_queue_is_what_waits_in_the_order_of_claims(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     let busy = TenantId::random();
@@ -88,7 +88,7 @@ async fn the_queue_is_what_waits_in_the_order_of_claims(engine: Engine) {
 }
 
 async fn relays_that_overtake_each_other_keep_the_order(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 400);
@@ -105,7 +105,7 @@ async fn relays_that_overtake_each_other_keep_the_order(engine: Engine) {
 }
 
 async fn backlogs_of_tenants_have_the_order_of_the_store(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.patient_queue().await;
     for priority in [0, tables::PRIORITY_MIN, tables::PRIORITY_MAX, 0] {
@@ -123,7 +123,7 @@ async fn backlogs_of_tenants_have_the_order_of_the_store(engine: Engine) {
 }
 
 async fn the_list_of_an_earlier_version_is_replaced(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 1);
@@ -138,7 +138,7 @@ async fn the_list_of_an_earlier_version_is_replaced(engine: Engine) {
 }
 
 async fn thousands_of_jobs_take_few_commands(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.patient_queue().await;
     let jobs = several(TenantId::random(), 2_001);
@@ -160,7 +160,7 @@ async fn thousands_of_jobs_take_few_commands(engine: Engine) {
 }
 
 async fn a_worker_that_dies_loses_no_job(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 10);
@@ -197,7 +197,7 @@ async fn a_worker_that_dies_loses_no_job(engine: Engine) {
 }
 
 async fn what_redis_loses_is_handed_over_again(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, mut redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 30);
@@ -228,7 +228,7 @@ async fn what_redis_loses_is_handed_over_again(engine: Engine) {
 }
 
 async fn a_relay_that_dies_between_its_steps_loses_no_job(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 12);
@@ -252,7 +252,7 @@ async fn a_relay_that_dies_between_its_steps_loses_no_job(engine: Engine) {
 }
 
 async fn several_relays_hand_over_each_job_once(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (stores, redis) =
         (place.open_two().await.map(|store| Queue::of(&store)), RedisServer::start(false).await);
     let jobs = several(TenantId::random(), 700);
@@ -292,7 +292,7 @@ async fn insert_handed(store: &Queue, jobs: &[NewJob]) -> Vec<JobRecord> {
 }
 
 async fn an_owner_hands_its_jobs_over_itself(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, mut redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     assert!(!queue.takes_new_jobs().await, "no relay would empty the list");
@@ -316,7 +316,7 @@ async fn an_owner_hands_its_jobs_over_itself(engine: Engine) {
 }
 
 async fn a_restart_on_its_log_keeps_the_list(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, mut redis) = (Queue::of(&place.open().await), RedisServer::start(true).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 20);
@@ -335,7 +335,7 @@ async fn a_restart_on_its_log_keeps_the_list(engine: Engine) {
 }
 
 async fn a_redis_that_is_away_costs_a_refusal(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, mut redis) = (Queue::of(&place.open().await), RedisServer::start(true).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 10);
@@ -368,7 +368,7 @@ async fn a_redis_that_is_away_costs_a_refusal(engine: Engine) {
 }
 
 async fn who_waits_is_woken(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let [mine, other] = [redis.queue().await, redis.queue().await];
     let mut waiter = mine.waiter();
@@ -390,7 +390,7 @@ async fn who_waits_is_woken(engine: Engine) {
 }
 
 async fn dead_letters_are_shown(engine: Engine) {
-    let place = TestStore::new(engine).await;
+    let place = new_database(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
     let jobs = several(TenantId::random(), 4);

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::jobs::Queue;
 use crate::owners::TestOwners;
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, TestDatabase, new_database};
 
 /// What a test waits for at most: less than the longest poll, which would hide that a wake-up is lost.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(45);
@@ -99,7 +99,7 @@ pub(crate) struct Owner {
 
 /// A store whose clock stands until a test moves it.
 pub(crate) struct Rig {
-    pub(crate) place: TestStore,
+    pub(crate) place: TestDatabase,
     pub(crate) store: Arc<dyn LineStore>,
     pub(crate) queue: Queue,
     pub(crate) owners: Arc<TestOwners>,
@@ -111,7 +111,7 @@ pub(crate) struct Rig {
 
 impl Rig {
     pub(crate) async fn new(engine: Engine) -> Self {
-        let place = TestStore::new(engine).await;
+        let place = new_database(engine).await;
         let store = place.open().await;
         let clock = Arc::new(ManualClock::at(SystemClock.now()));
         let stream = StreamId::new(TenantId::random(), StoreId::random());
@@ -127,10 +127,10 @@ impl Rig {
     /// Deliveries of a process that dies with its runtime, database connections and all. An SQLite store is this
     /// process's own, and stays.
     pub(crate) async fn doomed(&self, process: &tokio::runtime::Runtime, config: Config) -> Deliveries {
-        let store = match &self.place {
-            TestStore::Folder(_) => Arc::clone(&self.store),
-            TestStore::Database(name) => {
-                let place = TestStore::Database(name.clone());
+        let store = match self.place.engine() {
+            Engine::Sqlite => Arc::clone(&self.store),
+            Engine::Postgres => {
+                let place = self.place.clone();
                 process.spawn(async move { place.open().await }).await.unwrap()
             }
         };
@@ -146,9 +146,9 @@ impl Rig {
 
     /// Brings jobs' leases closer to their ends by `time`, on the clock that the engine uses.
     pub(crate) async fn leases_age(&self, time: Duration) {
-        match &self.place {
-            TestStore::Folder(_) => self.pass(time),
-            TestStore::Database(_) => {
+        match self.place.engine() {
+            Engine::Sqlite => self.pass(time),
+            Engine::Postgres => {
                 let micros = time.as_micros();
                 let sql = format!(
                     "UPDATE action_jobs SET lease_until = lease_until - {micros} * interval '1 microsecond'"

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::owners::TEST_KIND;
 use crate::receiver::{Received, Receiver, Reply};
 use crate::rig::{config, deliveries};
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 const TOKEN: &str = "123456:ABC-DEF_ghi";
 
@@ -47,7 +47,7 @@ fn node(receiver: &Receiver) -> Config {
 }
 
 async fn send(config: Config, settings: Value) -> TestAttempt {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config);
     let which = TestSend::Given { kind: TEST_KIND, action_type: "telegram".to_owned(), config: settings };
     let event = json!({"tag1": "a.b_c!", "score": -12.5, "token_uri": "https://x.example/<a>&b"});
@@ -108,7 +108,7 @@ async fn a_chats_limit_is_shared_by_processes_and_a_ban_is_obeyed_by_all() {
         bot_api(number, received)
     })
     .await;
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let store = place.open().await;
     let workers = [deliveries(Arc::clone(&store), node(&api)), deliveries(store, node(&api))];
     let send = |worker: usize, chat: &str| {
@@ -142,7 +142,7 @@ async fn a_group_that_became_a_supergroup_gets_the_message() {
 #[tokio::test]
 async fn a_long_value_does_not_keep_a_message_back() {
     let api = Receiver::start(bot_api).await;
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, node(&api));
     let config =
         json!({"chat_id": "1", "message_template": "<b>{{ tag1 }}</b> by {{ owner }}", "parse_mode": "HTML"});

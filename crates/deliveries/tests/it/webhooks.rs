@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::owners::TEST_KIND;
 use crate::receiver::{Receiver, Reply};
 use crate::rig::{config, deliveries};
-use crate::test_store::{Engine, TestStore};
+use crate::test_store::{Engine, new_database};
 
 const SECRETS: [&str; 2] =
     ["whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "whsec_C2FVsBQIhrscChlQIMV+b5sSYspob7oD"];
@@ -26,7 +26,7 @@ fn event() -> Value {
 }
 
 async fn send_under(config: Config, settings: Value) -> TestAttempt {
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config);
     let which = TestSend::Given { kind: TEST_KIND, action_type: "rest".to_owned(), config: settings };
     deliveries.test_send(TenantId::random(), which, Some(event())).await.unwrap()
@@ -159,7 +159,7 @@ async fn redirects_lead_nowhere_private_and_a_post_nowhere() {
 async fn only_what_is_allowed_is_reached_and_errors_tell_no_secrets() {
     let receiver = Receiver::start(|_, _| Reply::status(200)).await;
     let port = receiver.address.port();
-    let place = TestStore::new(Engine::Sqlite).await;
+    let place = new_database(Engine::Sqlite).await;
     let strict = deliveries(place.open().await, Config::default());
     let given = |url: String| TestSend::Given {
         kind: TEST_KIND,
@@ -193,7 +193,7 @@ async fn only_what_is_allowed_is_reached_and_errors_tell_no_secrets() {
 #[tokio::test]
 async fn an_organization_does_not_reach_what_another_one_may() {
     let receiver = Receiver::start(|_, _| Reply::status(200)).await;
-    let (port, place) = (receiver.address.port(), TestStore::new(Engine::Sqlite).await);
+    let (port, place) = (receiver.address.port(), new_database(Engine::Sqlite).await);
     let (ours, named, theirs) = (TenantId::random(), TenantId::random(), TenantId::random());
     let own = |organization, entry: String| OrganizationAllow { organization, allow: vec![entry] };
     let settings = Config {

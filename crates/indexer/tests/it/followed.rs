@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use alloy_primitives::{Address, U256, hex};
 use alloy_sol_types::{SolCall as _, sol};
+use bowline_conformance::{Engine, TestDatabase};
 use bowline_indexer::{Config, ContractConfig, IntervalConfig, TransferConfig};
 use bowline_neighbours::soon;
 use bowline_store::{PostgresSnapshot, Schema};
@@ -17,7 +18,6 @@ use crate::registries::transact;
 use crate::rig::{Rig, Running, breaks, payload, start};
 use crate::second_looks::rescanned;
 use crate::stand_in::{Answer, StandIn};
-use crate::together::Database;
 
 sol! {
     interface Counter {
@@ -63,7 +63,7 @@ pub(crate) async fn on_sqlite(test: impl AsyncFnOnce(&Rig)) {
 }
 
 pub(crate) async fn on_postgres(test: impl AsyncFnOnce(&Rig)) {
-    let database = Database::new().await;
+    let database = TestDatabase::new(Engine::Postgres, Schema::default()).await;
     let store = database.open().await;
     let rig = Rig::with(Arc::clone(&store), tempfile::tempdir().unwrap()).await;
     test(&rig).await;

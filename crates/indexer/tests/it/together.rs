@@ -2,37 +2,15 @@
 
 use std::sync::Arc;
 
-use bowline_conformance::ServerDatabase;
+use bowline_conformance::{Engine, TestDatabase};
 use bowline_indexer::ChainState;
-use bowline_store::{LineStore, PostgresConfig, PostgresStore, Schema};
+use bowline_store::Schema;
 
 use crate::rig::{Rig, start};
 
-/// A database of the test's own; removed at the end if the test gets there, and with the server otherwise.
-pub(crate) struct Database(ServerDatabase);
-
-impl Database {
-    pub(crate) async fn new() -> Database {
-        Database(ServerDatabase::migrated(&Schema::default()).await)
-    }
-
-    pub(crate) fn url(&self) -> String {
-        self.0.url()
-    }
-
-    pub(crate) async fn open(&self) -> Arc<dyn LineStore> {
-        let config = PostgresConfig { connections_max: 6, ..PostgresConfig::at(self.url()) };
-        Arc::new(PostgresStore::open(config).await.unwrap().0)
-    }
-
-    pub(crate) async fn remove(&self) {
-        self.0.remove().await;
-    }
-}
-
 #[tokio::test]
 async fn one_process_works_and_another_one_takes_over() {
-    let database = Database::new().await;
+    let database = TestDatabase::new(Engine::Postgres, Schema::default()).await;
     let (one, two) = (database.open().await, database.open().await);
     let rig = Rig::with(Arc::clone(&one), tempfile::tempdir().unwrap()).await;
     rig.register(0..10).await;

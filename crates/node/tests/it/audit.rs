@@ -10,7 +10,7 @@ use bowline_types::{EvmAddress, EvmHash, StreamId};
 use bowline_ves::{Commitment, Hash, Tree};
 use uuid::Uuid;
 
-use crate::database::{Engine, Filled, TestDatabase, at, fill};
+use crate::database::{Engine, Filled, TestDatabase, at, fill, new_database};
 
 /// What is done to a store, and the findings that it must give and no others.
 struct Damage {
@@ -224,7 +224,7 @@ fn kinds(report: &AuditReport) -> Vec<(FindingKind, Option<u64>)> {
 }
 
 pub(crate) async fn every_fault_is_found_and_nothing_else(engine: Engine) {
-    let good = TestDatabase::new(engine).await;
+    let good = new_database(engine).await;
     let filled = fill(&good).await;
     let report = audited(&good, AuditScope::default()).await;
     assert_eq!(report.findings.kept(), []);
@@ -292,7 +292,7 @@ async fn what_an_index_hides_is_found(good: &TestDatabase, engine: Engine) {
 }
 
 pub(crate) async fn an_audit_keeps_to_its_stream_and_to_its_haste(engine: Engine) {
-    let database = TestDatabase::new(engine).await;
+    let database = new_database(engine).await;
     let filled = fill(&database).await;
     let rows = Rows { stream: filled.small };
     let damage = rows.zeros(8, "sequencer_signature", 64, FindingKind::SequencerSignature);
@@ -355,7 +355,7 @@ async fn anchor(database: &TestDatabase, filled: Filled) {
 }
 
 pub(crate) async fn marks_and_the_sends_that_gave_them_must_agree(engine: Engine) {
-    let good = TestDatabase::new(engine).await;
+    let good = new_database(engine).await;
     let filled = fill(&good).await;
     anchor(&good, filled).await;
     assert_eq!(audited(&good, AuditScope { quick: true, stream: None }).await.findings.kept(), []);

@@ -16,7 +16,7 @@ use bowline_triggers::tables::{
 use bowline_triggers::trigger_owner;
 use uuid::Uuid;
 
-use crate::database::{Engine, Filled, TestDatabase, at, fill};
+use crate::database::{Engine, Filled, TestDatabase, at, fill, new_database};
 
 const SETTINGS: BreakerSettings =
     BreakerSettings { failure_threshold: 1, recovery_secs: 60, half_open_calls_max: 1 };
@@ -211,7 +211,7 @@ const MARKS: [(&str, FindingKind, Option<u64>); 2] = [
 ];
 
 pub(crate) async fn each_damage_to_triggers_and_jobs_is_found(engine: Engine) {
-    let good = TestDatabase::new(engine).await;
+    let good = new_database(engine).await;
     let filled = fill(&good).await;
     react(&good, filled).await;
     assert_eq!(audited(&good, None).await.findings.kept(), []);

@@ -14,7 +14,7 @@ use bowline_store::{AgentKeyName, KeyChange, LineStore, ReadQuery, SnapshotConne
 use bowline_types::{AgentId, Secret, StreamId};
 use sqlx::{Connection as _, PgConnection};
 
-use crate::database::{Engine, TestDatabase, Writer, at, commit, fill};
+use crate::database::{Engine, TestDatabase, Writer, at, commit, fill, new_database};
 
 /// The steps of a restore, in their order.
 const STEPS: [RestoreStep; 6] = [
@@ -37,18 +37,18 @@ pub(crate) async fn back_up(
     keys_of: Option<PathBuf>,
     second: i64,
 ) -> Manifest {
-    let source = match database {
-        TestDatabase::Folder(_) => BackupSource::Sqlite(database.file()),
-        TestDatabase::Database(_) => BackupSource::Postgres(Secret::new(database.url())),
+    let source = match database.engine() {
+        Engine::Sqlite => BackupSource::Sqlite(database.file().path),
+        Engine::Postgres => BackupSource::Postgres(Secret::new(database.url())),
     };
     let options = CreateOptions { source, keys_of, files: None, now: at(second) };
     create_backup(destination, &options, &mut |_, _| ()).await.unwrap()
 }
 
 pub(crate) fn into(database: &TestDatabase, data: &Path, replace: bool) -> RestoreOptions {
-    let to = match database {
-        TestDatabase::Folder(_) => RestoreTo::DataFolder,
-        TestDatabase::Database(_) => {
+    let to = match database.engine() {
+        Engine::Sqlite => RestoreTo::DataFolder,
+        Engine::Postgres => {
             RestoreTo::Database { url: Secret::new(database.url()), application_name: "bowline".to_owned() }
         }
     };
@@ -75,9 +75,9 @@ pub(crate) async fn restore(
 
 /// The folder that a restore into this database needs: its own, or any for a database's keys.
 pub(crate) fn data_of(database: &TestDatabase, spare: &Path) -> PathBuf {
-    match database {
-        TestDatabase::Folder(folder) => folder.path().to_owned(),
-        TestDatabase::Database(_) => spare.join("data"),
+    match database.engine() {
+        Engine::Sqlite => database.folder().to_owned(),
+        Engine::Postgres => spare.join("data"),
     }
 }
 
@@ -112,7 +112,7 @@ async fn assert_sound(database: &TestDatabase) {
 
 pub(crate) async fn what_was_backed_up_is_brought_back_and_goes_on(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+        (tempfile::tempdir().unwrap(), new_database(engine).await, new_database(engine).await);
     let filled = fill(&source).await;
     let destination = folder(&spare.path().join("backups"));
     assert!(newest_backup(&destination).await.unwrap().is_none());
@@ -150,7 +150,7 @@ pub(crate) async fn what_was_backed_up_is_brought_back_and_goes_on(engine: Engin
 
 pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+        (tempfile::tempdir().unwrap(), new_database(engine).await, new_database(engine).await);
     fill(&source).await;
     let destination = folder(&spare.path().join("backups"));
     back_up(&source, &destination, None, 1).await;
@@ -184,10 +184,10 @@ pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(eng
         assert_eq!(heads(&target).await, *expected, "after {step}");
         assert_sound(&target).await;
     }
-    if let TestDatabase::Folder(folder) = &target {
-        let aside = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+    if engine == Engine::Sqlite {
+        let aside = std::fs::read_dir(target.folder()).unwrap().map(|entry| entry.unwrap().path());
         let aside: Vec<_> = aside.filter(|path| path.to_str().unwrap().contains("before-")).collect();
-        std::fs::rename(&aside[0], target.file()).unwrap();
+        std::fs::rename(&aside[0], target.file().path).unwrap();
         assert_eq!(heads(&target).await, old, "what was put aside is the old store");
     }
     source.remove().await;
@@ -196,7 +196,7 @@ pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(eng
 
 pub(crate) async fn what_is_damaged_is_named_and_not_brought_back(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+        (tempfile::tempdir().unwrap(), new_database(engine).await, new_database(engine).await);
     fill(&source).await;
     let backups = spare.path().join("backups");
     let destination = folder(&backups);
@@ -240,7 +240,7 @@ pub(crate) async fn what_is_damaged_is_named_and_not_brought_back(engine: Engine
     let nothing = restore(&destination, &options, None).await;
     assert!(matches!(nothing, Err(BackupError::Missing(None))));
     if engine == Engine::Sqlite {
-        assert!(!target.file().exists());
+        assert!(!target.file().path.exists());
     }
     source.remove().await;
     target.remove().await;
@@ -248,7 +248,7 @@ pub(crate) async fn what_is_damaged_is_named_and_not_brought_back(engine: Engine
 
 pub(crate) async fn a_store_with_faults_is_not_brought_back(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+        (tempfile::tempdir().unwrap(), new_database(engine).await, new_database(engine).await);
     fill(&source).await;
     source.execute("UPDATE ves_events SET payload = '{}' WHERE entity_version = 600").await;
     let destination = folder(&spare.path().join("backups"));
@@ -267,15 +267,15 @@ pub(crate) async fn a_store_with_faults_is_not_brought_back(engine: Engine) {
 #[test]
 fn a_damaged_file_is_not_backed_up() {
     crate::database::run(async {
-        let (spare, database) = (tempfile::tempdir().unwrap(), TestDatabase::new(Engine::Sqlite).await);
+        let (spare, database) = (tempfile::tempdir().unwrap(), new_database(Engine::Sqlite).await);
         fill(&database).await;
         let destination = folder(&spare.path().join("backups"));
         back_up(&database, &destination, None, 1).await;
-        let mut file = std::fs::read(database.file()).unwrap();
+        let mut file = std::fs::read(database.file().path).unwrap();
         let middle = file.len() / 2;
         file[middle..middle + 16_384].fill(0xff);
-        std::fs::write(database.file(), file).unwrap();
-        let source = BackupSource::Sqlite(database.file());
+        std::fs::write(database.file().path, file).unwrap();
+        let source = BackupSource::Sqlite(database.file().path);
         let options = CreateOptions { source, keys_of: None, files: None, now: at(2) };
         let refused = create_backup(&destination, &options, &mut |_, _| ()).await.unwrap_err();
         // Damage of the tables' description shows when the copy is opened, other damage when it is checked.
@@ -285,18 +285,18 @@ fn a_damaged_file_is_not_backed_up() {
 }
 
 pub(crate) async fn a_store_in_use_is_left_alone(engine: Engine) {
-    let (spare, source) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
+    let (spare, source) = (tempfile::tempdir().unwrap(), new_database(engine).await);
     fill(&source).await;
     let destination = folder(&spare.path().join("backups"));
     back_up(&source, &destination, None, 1).await;
     let options = into(&source, &data_of(&source, spare.path()), true);
     let before = heads(&source).await;
-    let refused = match &source {
-        TestDatabase::Folder(folder) => {
-            let _node = DataFolder::open(folder.path()).unwrap();
+    let refused = match source.engine() {
+        Engine::Sqlite => {
+            let _node = DataFolder::open(source.folder()).unwrap();
             restore(&destination, &options, None).await
         }
-        TestDatabase::Database(_) => {
+        Engine::Postgres => {
             // A process of one role has that role's name.
             for role in ["casper-sidecar", "event-processor"] {
                 let url = format!("{}&application_name={role}", source.url());
@@ -320,7 +320,7 @@ pub(crate) async fn a_store_in_use_is_left_alone(engine: Engine) {
 pub(crate) async fn keys_go_along_only_when_asked_and_replace_none(engine: Engine) {
     use std::os::unix::fs::PermissionsExt;
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+        (tempfile::tempdir().unwrap(), new_database(engine).await, new_database(engine).await);
     fill(&source).await;
     let keys = spare.path().join("keys");
     drop(DataFolder::open(&keys).unwrap().admin_key().unwrap());
@@ -344,7 +344,7 @@ pub(crate) async fn keys_go_along_only_when_asked_and_replace_none(engine: Engin
 }
 
 pub(crate) async fn the_newest_stay_and_what_was_not_finished_goes(engine: Engine) {
-    let (spare, source) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
+    let (spare, source) = (tempfile::tempdir().unwrap(), new_database(engine).await);
     fill(&source).await;
     let backups = spare.path().join("backups");
     let destination = folder(&backups);
@@ -385,7 +385,7 @@ pub(crate) const FIRST_SCHEMA: [&str; 2] = [
 
 pub(crate) async fn a_backup_of_an_old_schema_is_migrated_on_its_way(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+        (tempfile::tempdir().unwrap(), new_database(engine).await, new_database(engine).await);
     source.execute(FIRST_SCHEMA[usize::from(engine == Engine::Postgres)]).await;
     let destination = folder(&spare.path().join("backups"));
     assert_eq!(back_up(&source, &destination, None, 1).await.schema_version, 1);

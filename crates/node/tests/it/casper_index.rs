@@ -5,7 +5,7 @@ use bowline_node::{AuditReport, AuditScope, FindingKind, audit};
 use bowline_store::CursorRecord;
 use bowline_types::{StreamId, source_stream};
 
-use crate::database::{Engine, TestDatabase, Writer};
+use crate::database::{Engine, TestDatabase, Writer, new_database};
 
 /// Events with what they are listed by. The signature has no row.
 const EVENTS: [(&str, &str); 4] = [
@@ -36,7 +36,7 @@ async fn audited(database: &TestDatabase, stream: Option<StreamId>) -> AuditRepo
 }
 
 pub(crate) async fn rows_and_events_must_agree(engine: Engine) {
-    let good = TestDatabase::new(engine).await;
+    let good = new_database(engine).await;
     let stream = source_stream(&"casper/test".parse().unwrap());
     let store = good.open().await;
     let writer = Writer::of(store.as_ref(), &[stream.tenant_id]).await;

@@ -4,31 +4,22 @@
 //! say how to get one.
 
 use std::future::Future;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_conformance::ServerDatabase;
+pub(crate) use bowline_conformance::{Engine, TestDatabase};
 use bowline_store::{
-    AgentKeyRecord, AgentKeyStatus, CommitmentOrigin, CursorRecord, InsertCommitment, LineStore,
-    PostgresConfig, PostgresSnapshot, PostgresStore, Snapshot, SqliteConfig, SqliteSnapshot, SqliteStore,
-    TILE_HEIGHT, VerifiedBatch,
+    AgentKeyRecord, AgentKeyStatus, CommitmentOrigin, CursorRecord, InsertCommitment, LineStore, TILE_HEIGHT,
+    VerifiedBatch,
 };
 use bowline_types::{AgentId, BatchId, CommandId, EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{
     Commitment, Draft, Hash, SecretKey, SequencerSigner, Tree, VerifiedEvent, sign_envelope, verify,
 };
-use tempfile::TempDir;
 use uuid::Uuid;
 
 /// Seconds that a whole test may take.
 const TEST_SECS_MAX: u64 = 300;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Engine {
-    Sqlite,
-    Postgres,
-}
 
 pub(crate) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -37,92 +28,13 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
     in_time.expect("the test took too long");
 }
 
-/// Where one store lives.
-#[derive(Debug)]
-pub(crate) enum TestDatabase {
-    Folder(TempDir),
-    Database(ServerDatabase),
+pub(crate) fn run_on<T: Future<Output = ()>>(engine: Engine, test: impl FnOnce(Engine) -> T) {
+    run(test(engine));
 }
 
-impl TestDatabase {
-    pub(crate) async fn new(engine: Engine) -> Self {
-        match engine {
-            Engine::Sqlite => Self::Folder(tempfile::tempdir().unwrap()),
-            Engine::Postgres => Self::Database(ServerDatabase::empty().await),
-        }
-    }
-
-    /// Another database with the same content.
-    pub(crate) async fn copy(&self) -> Self {
-        match self {
-            Self::Folder(_) => {
-                let folder = tempfile::tempdir().unwrap();
-                std::fs::copy(self.file(), folder.path().join("bowline.db")).unwrap();
-                Self::Folder(folder)
-            }
-            Self::Database(database) => Self::Database(database.copy().await),
-        }
-    }
-
-    pub(crate) async fn remove(self) {
-        if let Self::Database(database) = self {
-            database.remove().await;
-        }
-    }
-
-    pub(crate) fn file(&self) -> PathBuf {
-        match self {
-            Self::Folder(folder) => folder.path().join("bowline.db"),
-            Self::Database(database) => panic!("{database:?} is no file"),
-        }
-    }
-
-    pub(crate) fn url(&self) -> String {
-        match self {
-            Self::Folder(folder) => panic!("{folder:?} is no database"),
-            Self::Database(database) => database.url(),
-        }
-    }
-
-    pub(crate) async fn open(&self) -> Arc<dyn LineStore> {
-        match self {
-            Self::Folder(_) => {
-                let schema = bowline_node::schema();
-                let config = SqliteConfig { schema, ..SqliteConfig::at(self.file()) };
-                Arc::new(SqliteStore::open(config).await.unwrap().0)
-            }
-            Self::Database(_) => {
-                let config = PostgresConfig {
-                    connections_max: 4,
-                    schema: bowline_node::schema(),
-                    ..PostgresConfig::at(self.url())
-                };
-                Arc::new(PostgresStore::open(config).await.unwrap().0)
-            }
-        }
-    }
-
-    pub(crate) async fn snapshot(&self) -> Box<dyn Snapshot> {
-        match self {
-            Self::Folder(_) => {
-                Box::new(SqliteSnapshot::open(self.file(), &bowline_node::schema()).await.unwrap())
-            }
-            Self::Database(_) => {
-                Box::new(PostgresSnapshot::open(&self.url(), "test", &bowline_node::schema()).await.unwrap())
-            }
-        }
-    }
-
-    /// Runs statements past the store.
-    pub(crate) async fn execute(&self, sql: &str) {
-        match self {
-            Self::Folder(_) => {
-                let connection = rusqlite::Connection::open(self.file()).unwrap();
-                connection.execute_batch(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
-            }
-            Self::Database(database) => database.execute(sql).await,
-        }
-    }
+/// A database without tables, into which a backup can be restored.
+pub(crate) async fn new_database(engine: Engine) -> TestDatabase {
+    TestDatabase::unmigrated(engine, bowline_node::schema()).await
 }
 
 /// The content that [`fill`] has put into a store.

@@ -1,7 +1,7 @@
 //! What the node's crate does with whole stores, on both engines: auditing them, backing them up, bringing them
 //! back.
 //!
-//! A test is an async function of a [`database::Engine`]; `on_both!` makes `sqlite::name` and `postgres::name` of it.
+//! A test is an async function of a [`database::Engine`]; `on_engines!` makes `sqlite::name` and `postgres::name` of it.
 
 // Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -17,30 +17,8 @@ mod settings;
 mod sources;
 mod upgrades;
 
-macro_rules! tests {
-    ($engine:ident: $($file:ident { $($name:ident,)* })*) => {
-        $($(
-            #[test]
-            fn $name() {
-                crate::database::run(crate::$file::$name(crate::database::Engine::$engine));
-            }
-        )*)*
-    };
-}
-
-macro_rules! on_both {
-    ($($tests:tt)*) => {
-        mod sqlite {
-            tests! { Sqlite: $($tests)* }
-        }
-
-        mod postgres {
-            tests! { Postgres: $($tests)* }
-        }
-    };
-}
-
-on_both! {
+bowline_conformance::on_engines! {
+    crate::database::run_on;
     audit {
         every_fault_is_found_and_nothing_else,
         an_audit_keeps_to_its_stream_and_to_its_haste,

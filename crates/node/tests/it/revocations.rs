@@ -10,7 +10,7 @@ use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
 
 use crate::backups::{FIRST_SCHEMA, back_up, data_of, folder, into, restore};
-use crate::database::{Engine, TestDatabase, at};
+use crate::database::{Engine, TestDatabase, at, new_database};
 
 const TENANT: TenantId = TenantId::from_bytes([1; 16]);
 const AGENT: AgentId = AgentId::from_bytes([5; 16]);
@@ -76,7 +76,7 @@ fn replacing(database: &TestDatabase, spare: &tempfile::TempDir) -> RestoreOptio
 }
 
 pub(crate) async fn what_was_revoked_after_the_backup_stays_revoked(engine: Engine) {
-    let (spare, database) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
+    let (spare, database) = (tempfile::tempdir().unwrap(), new_database(engine).await);
     let store = database.open().await;
     for (key_id, valid_to) in [(1, None), (2, None), (3, None), (4, Some(at(200)))] {
         register(store.as_ref(), agent_key(key_id, valid_to)).await;
@@ -124,7 +124,7 @@ pub(crate) async fn what_was_revoked_after_the_backup_stays_revoked(engine: Engi
 }
 
 pub(crate) async fn a_store_that_cant_be_read_keeps_no_restore_from_going_on(engine: Engine) {
-    let (spare, database) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
+    let (spare, database) = (tempfile::tempdir().unwrap(), new_database(engine).await);
     let store = database.open().await;
     register(store.as_ref(), agent_key(1, None)).await;
     let destination = folder(&spare.path().join("backups"));
@@ -147,7 +147,7 @@ pub(crate) async fn a_store_that_cant_be_read_keeps_no_restore_from_going_on(eng
     store.close().await;
 
     if engine == Engine::Sqlite {
-        std::fs::write(database.file(), [0xff; 8_192]).unwrap();
+        std::fs::write(database.file().path, [0xff; 8_192]).unwrap();
         let restored = restore(&destination, &replacing(&database, &spare), None).await.unwrap();
         assert!(matches!(restored.key_ends, KeyEnds::Unreadable(_)), "{:?}", restored.key_ends);
         let store = database.open().await;
@@ -174,7 +174,7 @@ const REVOKED_IN_FIRST_SCHEMA: [&str; 2] = [
 
 pub(crate) async fn a_store_of_an_old_schema_gives_what_it_has(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+        (tempfile::tempdir().unwrap(), new_database(engine).await, new_database(engine).await);
     let store = source.open().await;
     register(store.as_ref(), agent_key(1, None)).await;
     store.put_api_key(api_key(1)).await.unwrap();

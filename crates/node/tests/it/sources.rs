@@ -12,7 +12,7 @@ use bowline_ves::{Draft, Hash, SecretKey, SequencerSigner, VerifiedEvent, sign_e
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::database::{Engine, TestDatabase, at, fill};
+use crate::database::{Engine, TestDatabase, at, fill, new_database};
 
 const CHAIN: u64 = 84_532;
 
@@ -184,7 +184,7 @@ fn damages(engine: Engine) -> Vec<(String, Option<StreamId>, Option<u64>)> {
 }
 
 pub(crate) async fn a_checkpoint_and_what_it_stands_for_must_agree(engine: Engine) {
-    let good = TestDatabase::new(engine).await;
+    let good = new_database(engine).await;
     let filled = fill(&good).await;
     index(&good).await;
     let report = audited(&good, None).await;
@@ -208,7 +208,7 @@ pub(crate) async fn a_checkpoint_and_what_it_stands_for_must_agree(engine: Engin
 }
 
 pub(crate) async fn a_chains_old_payloads_may_be_gone(engine: Engine) {
-    let database = TestDatabase::new(engine).await;
+    let database = new_database(engine).await;
     index(&database).await;
     let whole = audited(&database, None).await;
     let store = database.open().await;

@@ -21,7 +21,7 @@ use bowline_ves::{Draft, Hash, SecretKey, SequencerSigner, VerifiedEvent, sign_e
 use flate2::read::GzDecoder;
 use rusqlite::types::ValueRef;
 
-use crate::database::{Engine, TestDatabase};
+use crate::database::{Engine, TestDatabase, new_database};
 
 /// The schema that the former build wrote.
 const WRITTEN: i64 = 16;
@@ -46,8 +46,8 @@ pub(crate) async fn a_former_builds_store_is_taken_over_whole(engine: Engine) {
     match engine {
         Engine::Sqlite => {
             for (name, packed, counts) in FILES {
-                let database = TestDatabase::new(engine).await;
-                std::fs::write(database.file(), unpacked(packed)).unwrap();
+                let database = new_database(engine).await;
+                std::fs::write(database.file().path, unpacked(packed)).unwrap();
                 take_over(name, &database, counts).await;
                 if name == "triggers" {
                     take_over_chain(&database).await;
@@ -56,7 +56,7 @@ pub(crate) async fn a_former_builds_store_is_taken_over_whole(engine: Engine) {
             }
         }
         Engine::Postgres => {
-            let database = TestDatabase::new(engine).await;
+            let database = new_database(engine).await;
             database.execute(&String::from_utf8(unpacked(DUMP)).unwrap()).await;
             database.execute(&chain_rows()).await;
             take_over("line and a chain", &database, [16, 1, 1]).await;

@@ -42,7 +42,7 @@ fn a_closed_store_is_one_file_that_can_be_copied() {
                 Err(error) => assert!(matches!(error, StoreError::Unavailable(_)), "{error}"),
             }
         }
-        assert!(!config.path.with_file_name("line.db-wal").exists(), "the log was not folded in");
+        assert!(!config.path.with_file_name("bowline.db-wal").exists(), "the log was not folded in");
         std::fs::copy(&config.path, &copy).unwrap();
         let copied = open(SqliteConfig { migrate: false, ..SqliteConfig::at(copy) }).await;
         assert_eq!(whole(&copied, stream).await.len(), 500);

@@ -14,7 +14,7 @@ use sqlx::AssertSqlSafe;
 use crate::events::{append, event};
 use crate::handle::input;
 use crate::matching::matched_up_to;
-use crate::support::{Process, TestStore, until};
+use crate::support::{Process, TestStore, until, waiting_with};
 
 /// A stream of each of so many organizations, which have a trigger for all of their events.
 async fn organizations(process: &Process, count: usize) -> Vec<StreamId> {
@@ -102,8 +102,9 @@ pub(crate) async fn locked_rows_of_one_organization_hold_up_no_other(place: Arc<
     round(&process, &streams).await;
     let others_matched = all_matched(&process, &streams[2..], 2);
     let both_wait_alone = until("two lone steps", || async {
-        assert_eq!(place.waiting_with("FOR UPDATE").await, 0, "a group waits");
-        place.waiting_with("INTO job_tags").await + place.waiting_with("UPDATE follower_cursors").await == 2
+        assert_eq!(waiting_with(&place, "FOR UPDATE").await, 0, "a group waits");
+        waiting_with(&place, "INTO job_tags").await + waiting_with(&place, "UPDATE follower_cursors").await
+            == 2
     });
     tokio::join!(others_matched, both_wait_alone);
     drop(holder);

@@ -1,6 +1,6 @@
 //! Triggers on real stores: how they are made, matched, tried out and explained.
 //!
-//! A test is an async function of a [`support::TestStore`]; `on_both!` makes `sqlite::name` and `postgres::name` of it.
+//! A test is an async function of a [`support::TestStore`]; `conformance!` makes `sqlite::name` and `postgres::name` of it.
 
 // Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -23,30 +23,8 @@ mod trials;
 mod watch_model;
 mod watches;
 
-macro_rules! on {
-    ($engine:ident: $($file:ident { $($name:ident,)* })*) => {
-        $($(
-            #[test]
-            fn $name() {
-                crate::support::run(crate::support::Engine::$engine, crate::$file::$name);
-            }
-        )*)*
-    };
-}
-
-macro_rules! on_both {
-    ($($tests:tt)*) => {
-        mod sqlite {
-            on! { Sqlite: $($tests)* }
-        }
-
-        mod postgres {
-            on! { Postgres: $($tests)* }
-        }
-    };
-}
-
-on_both! {
+bowline_conformance::conformance! {
+    crate::tables::schema();
     endpoints {
         an_endpoint_is_made_changed_and_deleted,
         what_an_endpoint_may_not_be_is_named_by_its_own_fields,
@@ -121,7 +99,7 @@ on_both! {
 }
 
 mod locked {
-    on! { Postgres:
+    bowline_conformance::conformance! { crate::tables::schema(); Postgres:
         groups {
             small_steps_share_transactions,
             locked_rows_of_one_organization_hold_up_no_other,

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::events::{append, chain, event, feedback, payload, retraction};
 use crate::handle::input;
-use crate::support::{Process, TestStore, quick, until};
+use crate::support::{Process, TestStore, lock, quick, until, waiting_with};
 use crate::tables::Tables;
 
 const FOLLOWER: &str = "triggers";
@@ -32,7 +32,7 @@ pub(crate) async fn of_two_services_none_loses_and_none_doubles(place: Arc<TestS
     owner.handle.create(TenantId::random(), input(conditions)).await.unwrap();
     // On SQLite the processes are two services on one store.
     let store = |owner: &Process| Arc::clone(&owner.store);
-    let two = matches!(*place, TestStore::Database(_));
+    let two = place.engine() == bowline_conformance::Engine::Postgres;
     let open = || async { if two { place.open().await } else { store(&owner) } };
     let mut services = vec![Process::start(open().await, quick()), Process::start(open().await, quick())];
     for batch in 0..20_u128 {
@@ -440,10 +440,10 @@ pub(crate) async fn no_event_is_blamed_for_a_store_that_is_slow(place: Arc<TestS
     matched_up_to(&process, chain(), 1).await;
     // What the process waits for may take all of its connections.
     let beside = place.open().await;
-    let unlock = place.lock("action_jobs").await;
+    let unlock = lock(&place, "action_jobs").await;
     let stored = append(&process.store, vec![feedback(2, json!({}))]).await.remove(0);
     // The first try waits for the table still, and the next ones for it: one more than an event to blame would have.
-    until("a third try", || async { place.waiting_with("UPDATE follower_cursors").await > 1 }).await;
+    until("a third try", || async { waiting_with(&place, "UPDATE follower_cursors").await > 1 }).await;
     assert_eq!(beside.cursor(FOLLOWER, chain()).await.unwrap(), 1);
     drop(unlock);
     until("the cursor", || async { beside.cursor(FOLLOWER, chain()).await.unwrap() >= 2 }).await;

@@ -7,57 +7,21 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_conformance::ServerDatabase;
+pub(crate) use bowline_conformance::TestDatabase as TestStore;
 use bowline_deliveries::tables::{ActionRecord, JobFilter, JobRecord, JobState};
 use bowline_deliveries::{ActionRules, ActionScope, SealedConfig, SecretRotation};
 use bowline_runtime::{Clock, Shutdown, SystemClock, Tasks};
-use bowline_store::{LineStore, PostgresConfig, PostgresStore, SqliteConfig, SqliteStore};
+use bowline_store::LineStore;
 use bowline_triggers::{Config, Dependencies, FieldProblem, Handle, MatchingConfig, Service};
 use bowline_types::TenantId;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
-use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::tables::Tables;
 
-/// Seconds that a whole test may take on a machine that has other things to do.
-const TEST_SECS_MAX: u64 = 300;
-
-/// Seconds that a state which must come may take on such a machine.
+/// Seconds that a state which must come may take on a busy machine.
 const STATE_SECS_MAX: u64 = 60;
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Engine {
-    Sqlite,
-    Postgres,
-}
-
-/// Where the stores of one test live.
-#[derive(Debug)]
-pub(crate) enum TestStore {
-    Folder(TempDir),
-    Database(ServerDatabase),
-}
-
-/// Runs a test on an engine of its own place.
-pub(crate) fn run<F, T>(engine: Engine, test: F)
-where
-    F: FnOnce(Arc<TestStore>) -> T,
-    T: Future<Output = ()> + Send + 'static,
-{
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(async {
-        let place = Arc::new(TestStore::new(engine).await);
-        let deadline = Duration::from_secs(TEST_SECS_MAX);
-        let ended = tokio::spawn(tokio::time::timeout(deadline, test(Arc::clone(&place)))).await;
-        place.remove().await;
-        match ended {
-            Ok(in_time) => in_time.expect("the test took too long"),
-            Err(failed) => std::panic::resume_unwind(failed.into_panic()),
-        }
-    });
-}
 
 /// Asks again and again until the answer is yes.
 pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut ask: impl FnMut() -> F) {
@@ -70,63 +34,24 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut ask: impl Fn
     assert!(in_time.is_ok(), "it must come soon: {what}");
 }
 
-impl TestStore {
-    async fn new(engine: Engine) -> Self {
-        match engine {
-            Engine::Sqlite => Self::Folder(tempfile::tempdir().unwrap()),
-            Engine::Postgres => Self::Database(ServerDatabase::migrated(&crate::tables::schema()).await),
-        }
-    }
+/// Locks a table for all other connections until the returned one is closed; on PostgreSQL.
+pub(crate) async fn lock(database: &TestStore, table: &str) -> PgConnection {
+    let mut connection = database.connect().await;
+    let lock = format!("BEGIN; LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE");
+    sqlx::raw_sql(AssertSqlSafe(lock)).execute(&mut connection).await.unwrap();
+    connection
+}
 
-    async fn remove(&self) {
-        if let Self::Database(database) = self {
-            database.remove().await;
-        }
-    }
-
-    /// A connection of its own; on PostgreSQL.
-    pub(crate) async fn connect(&self) -> PgConnection {
-        let Self::Database(database) = self else { panic!("SQLite has no server") };
-        database.connect().await
-    }
-
-    /// Locks a table for all other connections until the returned one is closed; on PostgreSQL.
-    pub(crate) async fn lock(&self, table: &str) -> PgConnection {
-        let mut connection = self.connect().await;
-        let lock = format!("BEGIN; LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE");
-        sqlx::raw_sql(AssertSqlSafe(lock)).execute(&mut connection).await.unwrap();
-        connection
-    }
-
-    /// How many connections wait for a lock with a statement that contains this text; on PostgreSQL.
-    pub(crate) async fn waiting_with(&self, text: &str) -> i64 {
-        let mut connection = self.connect().await;
-        let waiting = sqlx::query_scalar(
-            "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()
+/// How many connections wait for a lock with a statement that contains this text; on PostgreSQL.
+pub(crate) async fn waiting_with(database: &TestStore, text: &str) -> i64 {
+    let mut connection = database.connect().await;
+    let waiting = sqlx::query_scalar(
+        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()
                  AND wait_event_type = 'Lock' AND position($1 in query) > 0",
-        );
-        let waiting = waiting.bind(text).fetch_one(&mut connection).await.unwrap();
-        connection.close().await.unwrap();
-        waiting
-    }
-
-    /// Opens the store as one more process does.
-    pub(crate) async fn open(&self) -> Arc<dyn LineStore> {
-        match self {
-            Self::Folder(folder) => {
-                let config = SqliteConfig {
-                    schema: crate::tables::schema(),
-                    ..SqliteConfig::at(folder.path().join("line.db"))
-                };
-                Arc::new(SqliteStore::open(config).await.unwrap().0)
-            }
-            Self::Database(database) => {
-                let config = PostgresConfig::at(database.url());
-                let config = PostgresConfig { connections_max: 6, schema: crate::tables::schema(), ..config };
-                Arc::new(PostgresStore::open(config).await.unwrap().0)
-            }
-        }
-    }
+    );
+    let waiting = waiting.bind(text).fetch_one(&mut connection).await.unwrap();
+    connection.close().await.unwrap();
+    waiting
 }
 
 /// Actions that are taken if they are `rest` and have a `url`.

@@ -102,7 +102,7 @@ pub(crate) async fn what_nothing_follows_in_time_fires_once(place: Arc<TestStore
     owner.handle.create(TenantId::random(), unanswered()).await.unwrap();
     read_to(&owner, 0).await;
     // On SQLite the processes are two services on one store.
-    let two = matches!(*place, TestStore::Database(_));
+    let two = place.engine() == bowline_conformance::Engine::Postgres;
     let open = || async { if two { place.open().await } else { Arc::clone(&owner.store) } };
     let services = [Process::start(open().await, quick()), Process::start(open().await, quick())];
     let events = vec![
