@@ -33,9 +33,14 @@ class Session {
 
   /** The credential is in these headers, and stays nowhere. */
   async begin(headers: Record<string, string>): Promise<void> {
-    const former = this.token;
     const answer = await post(this.path, {}, undefined, { headers });
-    localStorage.setItem(this.#name, ("data" in answer ? answer.data.csrfToken : answer.csrf_token) ?? "");
+    await this.adopt("data" in answer ? answer.data.csrfToken : answer.csrf_token);
+  }
+
+  /** Switches to a session whose cookie the node has just set. */
+  async adopt(token: string | null | undefined): Promise<void> {
+    const former = this.token;
+    localStorage.setItem(this.#name, token ?? "");
     // No page has the former token any more, so none could end its session. It may have ended by itself.
     if (former && former !== this.token) await this.#endAtNode(former).catch(() => undefined);
   }
@@ -59,7 +64,7 @@ class Session {
   }
 }
 
-/** With an API key or a token. */
+/** With an API key, a token or single sign-on. */
 export const session = new Session("key", "/session");
 /** As a person of an organization, who may decide about approvals. */
 export const person = new Session("person", "/approvals/session");

@@ -1,11 +1,13 @@
 // Signing in: with an API key or a token, or as a person of an organization. What the person types goes to the node once and stays
 // nowhere: from then on the browser has a cookie that no script can read.
 
-import { useState } from "preact/hooks";
-import { person, post, session } from "../api/client";
+import { useEffect, useState } from "preact/hooks";
+import { get, person, post, session } from "../api/client";
+import { lostSince } from "../api/connection";
 import { ApiError } from "../api/error";
 import { page } from "../frame/page";
 import { go, here } from "../frame/place";
+import { useStore } from "../store";
 import { Action, Field, Form, type Values } from "../ui/forms";
 import { Heading, Link, Problem } from "../ui/values";
 import { hasWallet, keyOfWallet, SignElsewhere, signedByWallet } from "./wallet";
@@ -25,6 +27,7 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
     <>
       <Heading text="Sign in" />
       {error !== undefined && (organizationChoice(error, toProvider) ?? <Problem error={error} />)}
+      <SingleSignOn />
       <Form stacked label="With an API key" actions={{ "Sign in": withKey }}>
         <Field label="API key" name="key" id="key" type="password" aria-describedby="key-hint" />
         <p id="key-hint" class="quiet">
@@ -40,6 +43,25 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
       </p>
     </>
   );
+}
+
+/** The operators' single sign-on button, if the node has a provider. */
+function SingleSignOn() {
+  const [isEnabled, setEnabled] = useState(false);
+  const lost = useStore(lostSince);
+  useEffect(() => {
+    if (lost !== undefined) return;
+    get("/sso", {}).then(
+      ({ enabled }) => setEnabled(enabled),
+      () => setEnabled(false),
+    );
+  }, [lost]);
+  const begin = async () => {
+    const { url, state } = await post("/sso-attempt", {});
+    sessionStorage.setItem(PROVIDER, JSON.stringify({ state, hash: location.hash || "#/home", isOperator: true }));
+    location.assign(url);
+  };
+  return isEnabled ? <Action text="Sign in with single sign-on" run={begin} /> : null;
 }
 
 /** An organization's name or ID. A link may carry it; otherwise the node finds it from the credentials. */
@@ -138,11 +160,15 @@ export async function backFromProvider(): Promise<void> {
   const [code, state] = [given.get("code"), given.get("state")];
   const error = [...given.getAll("error"), ...given.getAll("error_description")].join(": ") || undefined;
   if ((code === null && error === undefined) || state === null) return;
-  const begun = JSON.parse(sessionStorage.getItem(PROVIDER) ?? "{}") as { state?: string; hash?: string };
+  const begun = JSON.parse(sessionStorage.getItem(PROVIDER) ?? "{}") as { state?: string; hash?: string; isOperator?: boolean };
   sessionStorage.removeItem(PROVIDER);
   // The code must not stay in the history.
   history.replaceState(history.state, "", `${location.pathname}${begun.hash || "#/approvals"}`);
   if (begun.state !== state) throw new Error("This sign-in was not started in this tab. Sign in again.");
+  if (begun.isOperator) {
+    const { csrf_token } = await post("/sso-session", {}, { code, error }, { headers: { "x-csrf-token": state } });
+    return session.adopt(csrf_token);
+  }
   await opened(await post("approvals/auth/openid/finish", {}, { code, error, state }));
 }
 

@@ -28,7 +28,6 @@ use crate::desk::{Deadlines, Desk, Messages, Projecting, Registrations, StartApp
 use crate::entity::{STORE_ID, stream_of};
 use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
 use crate::messages::PeopleOwners;
-use crate::openid::OpenId;
 use crate::{Approvals, Config, DocumentArchive, FOLLOWER, OpenArchive, metrics, tables};
 
 const NAME: &str = "approvals";
@@ -243,7 +242,7 @@ impl Part for ApprovalsPart {
         let settings = &self.config.casper;
         let chain = settings.has_chain().then(|| Casper::new(settings, &line.clock)).transpose();
         let chain = chain.map_err(PartError::Setting)?;
-        let openid = OpenId::new(&self.config.openid).map_err(PartError::Setting)?;
+        let openid = self.config.openid.client().map_err(PartError::Setting)?;
         let facts = chain.iter().map(|chain| Arc::new(ChainFigures(chain.clone())) as Arc<dyn FactSource>);
         let facts = facts.collect();
         let streams = Shutdown::new();

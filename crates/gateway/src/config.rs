@@ -128,6 +128,7 @@ impl Config {
                 self.host
             ));
         }
+        problems.extend(self.auth.sso.problems(self.auth.mode));
         let key = self.auth.bootstrap_admin_api_key.as_ref();
         if key.is_some_and(|key| key.reveal().chars().count() < BOOTSTRAP_KEY_CHARS_MIN) {
             problems.push(format!(

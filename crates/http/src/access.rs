@@ -15,7 +15,7 @@ use bowline_store::{BudgetStore, ChangeKind, LineStore, Permission};
 use bowline_types::{Code, Limits};
 use tokio::sync::{Semaphore, watch};
 
-use crate::auth::{Authenticator, BegunSession, KeyRegistry, Networks, Origins, Principal};
+use crate::auth::{Authenticator, BegunSession, KeyRegistry, Networks, Origins, Principal, SingleSignOn};
 use crate::bodiless::refuse_body;
 use crate::bulk::BulkTurns;
 use crate::config::{AuthConfig, RateLimitConfig};
@@ -183,6 +183,11 @@ impl Access {
         unexpected_parameter(parts).map_or(Ok(()), |name| Err(unknown_parameter(&name, &[])))
     }
 
+    /// Whether single sign-on is configured.
+    pub fn has_single_sign_on(&self) -> bool {
+        self.0.authenticator.sso.is_some()
+    }
+
     /// The bounds of one request.
     pub fn limits(&self) -> &Limits {
         &self.0.limits
@@ -246,6 +251,21 @@ impl<S: Send + Sync> FromRequestParts<S> for ClientAddress {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
         let client = Access::of(&parts.extensions)?.0.origins.client_of(&parts.extensions, &parts.headers);
         Ok(Self(client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for SingleSignOn {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let ClientAddress(address) = ClientAddress::from_request_parts(parts, state).await?;
+        let access = Access::of(&parts.extensions)?;
+        access.refuse_misplaced(parts)?;
+        let provider = access.0.authenticator.sso.clone().ok_or_else(|| {
+            ApiError::new(Code::ResourceNotFound, "single sign-on is not configured; see `api.auth.sso`")
+        })?;
+        let admin_denial = access.0.origins.denies_admin(&parts.extensions, &parts.headers);
+        Ok(Self { provider, address, admin_denial })
     }
 }
 

@@ -28,6 +28,9 @@ pub struct Action {
 impl Principal {
     /// The credential's name in logs. An API key is named by the first digits of its hash, as in lists of API keys.
     pub fn who(&self) -> String {
+        if let Some(person) = &self.person {
+            return format!("user {person}");
+        }
         if let Some(key) = self.api_keys.last() {
             let prefix: String = key.key_hash.to_string().chars().take(KEY_PREFIX_CHARS).collect();
             return format!("API key {prefix}");
@@ -84,6 +87,7 @@ mod tests {
             expires_at: None,
             api_keys: Vec::new(),
             scope: crate::ReadScope::default(),
+            person: None,
         };
         assert_eq!(of_tenant.who(), format!("tenant {tenant_id}"));
         let agent_id = AgentId::random();

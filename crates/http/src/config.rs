@@ -5,6 +5,8 @@
 use bowline_types::Secret;
 use serde::{Deserialize, Serialize};
 
+use crate::auth::SsoConfig;
+
 /// Whether requests need credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -36,6 +38,8 @@ pub struct AuthConfig {
     pub api_keys_cached_max: usize,
     /// Idle timeout of console sessions, in seconds.
     pub session_idle_secs: u64,
+    /// Single sign-on for the console.
+    pub sso: SsoConfig,
 }
 
 impl Default for AuthConfig {
@@ -49,6 +53,7 @@ impl Default for AuthConfig {
             api_key_ttl_secs: 30,
             api_keys_cached_max: 10_000,
             session_idle_secs: 3_600,
+            sso: SsoConfig::default(),
         }
     }
 }

@@ -46,7 +46,8 @@ pub use access::{Access, AccessConfig, ClientAddress};
 pub use answer_room::AnswerRoom;
 pub use audit_log::Action;
 pub use auth::{
-    ApiKeySecret, BegunSession, KeyRegistry, Networks, PageCookie, Principal, TokenClaims, sign_token,
+    ApiKeySecret, BegunSession, KeyRegistry, Networks, OpenIdAccount, OpenIdClient, OpenIdError,
+    OpenIdRegistration, PageCookie, Principal, SingleSignOn, SsoConfig, SsoGrant, TokenClaims, sign_token,
 };
 #[doc(hidden)]
 pub use bowline_route_macros::endpoint;

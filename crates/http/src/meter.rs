@@ -269,6 +269,7 @@ impl Guest {
             expires_at: None,
             api_keys: Vec::new(),
             scope: ReadScope::default(),
+            person: None,
         };
         let charged = self.meter.charge(&self.access, &principal, 1).await;
         charged.map_err(|refusal| error(refusal, false))?;

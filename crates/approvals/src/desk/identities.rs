@@ -13,7 +13,7 @@ use super::invitations::invited;
 use super::organizations::Account;
 use super::{Desk, OrganizationFilter, SignedIn, payload};
 use crate::metrics;
-use crate::openid::{OpenId, rejected};
+use crate::openid::{OpenId, login_of};
 use crate::passwords::random_text;
 use crate::personnel::{Deed, PersonRecord};
 use crate::record::Method;
@@ -71,7 +71,7 @@ impl Desk {
             return Err(unknown());
         }
         self.admit(&format!("openid {verifier}"), address)?;
-        let login = openid.login(code.map_err(rejected)?, &verifier, now).await?;
+        let login = login_of(&openid.account(code, &verifier, now).await?);
         let tenants = self.organizations(&OrganizationFilter { id: tenant_id, name: organization }).await?;
         let known = self.only_account(self.accounts(tenants, &login).await?)?;
         let account = match (known, tenant_id.zip(invitation)) {

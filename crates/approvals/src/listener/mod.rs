@@ -5,7 +5,7 @@
 //! former backend parse. No GET changes anything, so a scanner that follows links approves nothing.
 
 mod answer;
-mod approval;
+pub(crate) mod approval;
 mod audit;
 mod auth;
 mod casper;
@@ -23,8 +23,8 @@ mod proofs;
 mod session;
 mod steps;
 mod stream;
-mod users;
-mod workflows;
+pub(crate) mod users;
+pub(crate) mod workflows;
 
 use std::time::Duration;
 
@@ -199,6 +199,7 @@ impl Caller {
         let key = member.principal.api_keys.last().map(|maker| maker.key_hash.to_string());
         let name = match &key {
             Some(hash) => format!("API key {}", hash.chars().take(8).collect::<String>()),
+            None if member.principal.person.is_some() => member.who(),
             None => "the node's administrator".to_owned(),
         };
         let has_admin_key = member.principal.require_whole_tenant(Permission::Admin, tenant_id).is_ok();

@@ -16,10 +16,11 @@ use crate::node::ADMIN_KEY;
 use crate::site::TestSite;
 
 /// Paths that answer without a credential; those of [`FOR_THIS_MACHINE`] only to callers on the node's machine.
-const PUBLIC: [&str; 7] = [
+const PUBLIC: [&str; 8] = [
     "/health",
     "/api/v1/health",
     "/ready",
+    "/sso",
     "/status",
     "/metrics",
     "/health/figures",
@@ -52,6 +53,11 @@ pub(crate) async fn no_path_answers_a_stranger(site: Arc<TestSite>) {
             let answer = stranger.ask(&method.to_uppercase(), &asked, "{}").await;
             let public = PUBLIC.contains(&path.as_str());
             walked += 1;
+            // Single sign-on is off by default.
+            if path.starts_with("/sso-") {
+                answer.refused(404, "RESOURCE_NOT_FOUND");
+                continue;
+            }
             // A sender authenticates with its source's secret instead of a credential.
             if path.starts_with("/api/v1/inbound/") {
                 answer.refused(401, "INVALID_TOKEN");

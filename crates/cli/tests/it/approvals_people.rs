@@ -20,7 +20,7 @@ use crate::site::{TestSite, from_xtask, soon, until};
 /// The secret that signs webhooks.
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
-const REDIRECT_URL: &str = "https://app.example/back";
+const REDIRECT_URL: &str = "https://app.example/console";
 
 pub(crate) async fn a_person_decides_with_a_key_of_their_own(site: Arc<TestSite>) {
     let node = site.node("data").config(SETTINGS).start().await;
@@ -122,7 +122,7 @@ impl Provider {
     }
 
     /// The next address that it prints; it also prints advice.
-    async fn next(&mut self) -> String {
+    pub(crate) async fn next(&mut self) -> String {
         loop {
             let line = soon(self.lines.next_line()).await.unwrap().expect("the provider has ended");
             if line.starts_with("http") {
@@ -131,7 +131,7 @@ impl Provider {
         }
     }
 
-    /// Rotates the signing key, and sets `algorithm`, `method` or `secret`.
+    /// Rotates the signing key, and sets `algorithm`, `method`, `secret`, `claims` or `inIdToken`.
     pub(crate) async fn configure(&mut self, options: &Value) {
         self.addresses.write_all(format!("{options}\n").as_bytes()).await.unwrap();
         self.next().await;

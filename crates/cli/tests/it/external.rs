@@ -18,6 +18,10 @@ on_both! {
     approvals_identity {
         openid_works_with_each_algorithm_and_client_authentication,
     }
+    console_sso {
+        only_granted_people_sign_in,
+        a_session_follows_the_current_grants,
+    }
     approvals_faults {
         what_a_chain_takes_back_is_registered_again,
     }

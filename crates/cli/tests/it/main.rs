@@ -73,6 +73,7 @@ mod console_approvals;
 mod console_chain;
 mod console_screens;
 mod console_sessions;
+mod console_sso;
 mod console_story;
 mod consumers;
 mod contract;

@@ -15,8 +15,9 @@ await new Promise((listens) => server.listen(0, '127.0.0.1', listens));
 const issuer = `http://127.0.0.1:${server.address().port}`;
 const KEY_TYPES = { RS256: 'rsa', PS256: 'rsa', ES256: 'ec', EdDSA: 'ed25519' };
 
-// Serves a provider with a new signing key and one method of client authentication.
-function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret = 'k7+Zp/qw=' }) {
+// Serves a provider with a new signing key and one method of client authentication. The account's `claims` are at the UserInfo
+// endpoint, or only in the ID token.
+function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret = 'k7+Zp/qw=', claims = {}, inIdToken = false }) {
   const { privateKey } = generateKeyPairSync(KEY_TYPES[algorithm], { modulusLength: 2048, namedCurve: 'P-256' });
   const provider = new Provider(issuer, {
     clients: [{
@@ -27,6 +28,9 @@ function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret
       id_token_signed_response_alg: algorithm,
       token_endpoint_auth_method: method,
     }],
+    claims: { openid: ['sub'], email: ['email', 'email_verified'], groups: ['groups'] },
+    features: { userinfo: { enabled: !inIdToken } },
+    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, ...claims }) }),
     clientAuthMethods: [method],
     jwks: { keys: [privateKey.export({ format: 'jwk' })] },
     pkce: { required: () => true },

@@ -212,6 +212,7 @@ impl Tenant {
                 json!({"token": "00000000-0000-0000-0000-000000000001"})
             }
             ("PUT", "/api/v1/inbound-sources/{name}") => json!({"format": "github", "secret": JWT_SECRET}),
+            ("POST", "/sso-session") => json!({"code": "unknown"}),
             ("POST", "/api/v1/triggers") => trigger(),
             ("POST", "/api/v1/endpoints") => endpoint(),
             ("POST", "/api/v1/endpoints/{id}/replay") => json!({"since": "2026-01-01T00:00:00Z"}),

@@ -11,7 +11,7 @@ mod audit_log;
 mod backups;
 mod commitments;
 mod corrections;
-mod dead_letters;
+pub(crate) mod dead_letters;
 mod detailed;
 mod dialect;
 mod entity_history;
@@ -36,6 +36,7 @@ mod schema_pages;
 mod schemas;
 mod session;
 mod settings;
+mod sso;
 mod stream_names;
 mod sync;
 
@@ -96,6 +97,9 @@ fn line() -> Routes<Api> {
         .with(routes!(api_keys::get_any, api_keys::revoke_any))
         .with(routes!(audit_log::list))
         .with(routes!(session::show, session::begin, session::end))
+        .with(routes!(sso::show))
+        .with(routes!(sso::begin))
+        .with(routes!(sso::finish))
         .with(routes!(agents::sequencer_keys))
         .with(routes!(schemas::register, schemas::list))
         .with(routes!(schemas::get, schemas::delete))

@@ -19,7 +19,7 @@ use crate::state::Api;
 /// A credential's owner and permissions.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct CredentialOwner {
-    /// The credential's name in the audit log: an API key's hash prefix, an agent, a tenant, or `administrator`.
+    /// The credential's name in the audit log: an API key's hash prefix, a user, an agent, a tenant, or `administrator`.
     name: String,
     /// The tenant; null if the credential covers all tenants.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -41,10 +41,10 @@ pub(super) struct CredentialOwner {
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct PageSession {
     /// The value to send in the `x-csrf-token` header of every request; null if the node requires no credential.
-    csrf_token: Option<String>,
+    pub(super) csrf_token: Option<String>,
     /// When the session expires, unless it ends earlier.
     #[schema(value_type = Option<String>, format = "date-time")]
-    ends_at: Option<Timestamp>,
+    pub(super) ends_at: Option<Timestamp>,
 }
 
 /// Retrieve the owner and permissions of the request's credential.

@@ -17,10 +17,11 @@ use serde_json::{Value, json};
 use crate::gateway::{ADMIN_KEY, TestGateway};
 
 /// Paths that answer without a credential; `/metrics` and `/health/figures` only on this machine.
-const PUBLIC: [&str; 7] = [
+const PUBLIC: [&str; 8] = [
     "/health",
     "/api/v1/health",
     "/ready",
+    "/sso",
     "/status",
     "/metrics",
     "/health/figures",
@@ -149,6 +150,10 @@ async fn every_described_operation_is_served_and_refuses_a_stranger() {
     for Operation { path, method, is_public, .. } in described {
         let asked = path.replace("{sequence_number}", "1").replace(['{', '}'], "");
         let answer = gateway.ask(&method, &asked, None).await;
+        if path.starts_with("/sso-") {
+            assert_eq!((answer.status, is_public), (404, true), "single sign-on is off by default");
+            continue;
+        }
         let public = PUBLIC.contains(&path.as_str());
         assert_eq!(answer.status, if public { 200 } else { 401 }, "{method} {path}: {}", answer.text);
         assert_eq!(is_public, public && !FOR_THIS_MACHINE.contains(&path.as_str()), "{method} {path}");

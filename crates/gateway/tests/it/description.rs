@@ -22,7 +22,7 @@ fn every_schema_that_is_named_is_there() {
 }
 
 /// The gateway's own paths: what a node serves that was built without parts.
-const PATHS_OF_THE_LINE: [&str; 57] = [
+const PATHS_OF_THE_LINE: [&str; 60] = [
     "/api/v1/agents/keys",
     "/api/v1/agents/keys/rotate",
     "/api/v1/agents/{agent_id}/api-keys",
@@ -79,6 +79,9 @@ const PATHS_OF_THE_LINE: [&str; 57] = [
     "/metrics",
     "/ready",
     "/session",
+    "/sso",
+    "/sso-attempt",
+    "/sso-session",
     "/status",
 ];
 

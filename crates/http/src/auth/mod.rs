@@ -1,14 +1,17 @@
 //! Authentication: the principal behind a credential, and its permissions.
 //!
-//! A credential is an API key or a token, or the cookie of a page that stands for one of them; each becomes a [`Principal`], and
-//! every route checks the principal before it touches a tenant or a store. Keys are compared as SHA-256 hashes in constant time.
+//! A credential is an API key or a token, or the cookie of a page that stands for one of them or for a person who used single
+//! sign-on; each becomes a [`Principal`], and every route checks the principal before it touches a tenant or a store.
+//! Keys are compared as SHA-256 hashes in constant time.
 
 mod cookie;
 mod keys;
+mod openid;
 mod origin;
 mod pages;
 mod registry;
 mod sessions;
+mod sso;
 mod token;
 
 use std::collections::HashMap;
@@ -25,11 +28,14 @@ use subtle::ConstantTimeEq;
 
 pub use self::cookie::PageCookie;
 pub use self::keys::ApiKeySecret;
+pub use self::openid::{OpenIdAccount, OpenIdClient, OpenIdError, OpenIdRegistration};
 pub use self::origin::Networks;
 pub(crate) use self::origin::Origins;
 pub use self::registry::KeyRegistry;
 pub use self::sessions::BegunSession;
 use self::sessions::Sessions;
+use self::sso::{Identity, SsoProvider};
+pub use self::sso::{SingleSignOn, SsoConfig, SsoGrant};
 pub use self::token::{TokenClaims, sign_token};
 use crate::config::{AuthConfig, AuthMode};
 use crate::error::ApiError;
@@ -53,6 +59,8 @@ pub struct Principal {
     pub api_keys: Vec<KeyMaker>,
     /// The tenant and store to which the request restricts itself.
     pub scope: ReadScope,
+    /// The verified email address, or else the subject, of a person who used single sign-on.
+    pub person: Option<String>,
 }
 
 impl Principal {
@@ -65,6 +73,7 @@ impl Principal {
             expires_at: None,
             api_keys: Vec::new(),
             scope: ReadScope::default(),
+            person: None,
         }
     }
 
@@ -182,7 +191,8 @@ pub(crate) struct Authenticator {
     bootstrap: Option<Hash>,
     registry: Option<Arc<dyn KeyRegistry>>,
     tokens: Option<token::Verifier>,
-    sessions: Sessions,
+    sessions: Arc<Sessions>,
+    pub(crate) sso: Option<Arc<SsoProvider>>,
     store: Arc<dyn LineStore>,
     clock: Arc<dyn Clock>,
     cache: Mutex<HashMap<Hash, Cached>>,
@@ -204,12 +214,14 @@ impl Authenticator {
         gauge!("cache_entries_max", "cache" => "api_keys").set(config.api_keys_cached_max.max(1) as f64);
         let hash = |secret: &Secret| keys::hash(secret.reveal());
         let idle_max = Duration::from_secs(config.session_idle_secs);
+        let sessions = Arc::new(Sessions::new(Arc::clone(&store), Arc::clone(&clock), idle_max));
         Self {
             mode: config.mode,
             registry,
             bootstrap: config.bootstrap_admin_api_key.as_ref().map(hash),
             tokens: config.jwt_secret.as_ref().map(|secret| token::Verifier::new(secret, config)),
-            sessions: Sessions::new(Arc::clone(&store), Arc::clone(&clock), idle_max),
+            sso: SsoProvider::new(config, Arc::clone(&sessions), Arc::clone(&clock)).map(Arc::new),
+            sessions,
             store,
             clock,
             cache: Mutex::default(),
@@ -231,6 +243,11 @@ impl Authenticator {
             return Err(ApiError::auth(Code::AuthRequired, "missing_auth", message));
         };
         let session = self.sessions.find(cookie).await?;
+        if let Some(identity) = Identity::of(cookie) {
+            return self.granted(&identity).ok_or_else(|| {
+                ApiError::auth(Code::TokenExpired, "sso_not_granted", "this account no longer has access")
+            });
+        }
         // Behind the secret a cookie has the token that it stands for, and nothing of an API key.
         let token = cookie.value().split_once('.').map_or("", |(_, token)| token);
         self.principal_of(session.credential_hash, token).await
@@ -256,6 +273,10 @@ impl Authenticator {
             }
         }
         self.api_key(hash).await
+    }
+
+    fn granted(&self, identity: &Identity) -> Option<Principal> {
+        self.sso.as_ref()?.principal(identity)
     }
 
     fn is_bootstrap(&self, hash: Hash) -> bool {
@@ -289,17 +310,19 @@ impl Authenticator {
     /// process knows.
     pub(crate) fn knows_operator(&self, headers: &HeaderMap) -> bool {
         let hash = match credential(headers) {
-            Some(credential) => Some(keys::hash(credential)),
-            None => PageCookie::of(headers)
-                .and_then(|cookie| self.sessions.recall(cookie))
-                .map(|session| session.credential_hash),
+            Some(credential) => keys::hash(credential),
+            None => {
+                let Some(cookie) = PageCookie::of(headers) else { return false };
+                let Some(session) = self.sessions.recall(cookie) else { return false };
+                if let Some(identity) = Identity::of(cookie) {
+                    return self.granted(&identity).is_some_and(|person| person.require_everything().is_ok());
+                }
+                session.credential_hash
+            }
         };
-        let is_operator = |hash| {
-            self.is_bootstrap(hash)
-                || self.registry.as_ref().is_some_and(|registry| registry.is_admin_key(hash))
-                || self.cached(hash).is_some_and(|principal| principal.require_everything().is_ok())
-        };
-        hash.is_some_and(is_operator)
+        self.is_bootstrap(hash)
+            || self.registry.as_ref().is_some_and(|registry| registry.is_admin_key(hash))
+            || self.cached(hash).is_some_and(|principal| principal.require_everything().is_ok())
     }
 
     async fn api_key(&self, hash: Hash) -> Result<Principal, ApiError> {
@@ -329,6 +352,7 @@ impl Authenticator {
             expires_at,
             api_keys,
             scope: ReadScope::default(),
+            person: None,
         };
         self.remember(hash, Cached { since, epoch, expires_at, principal: principal.clone() });
         Ok(principal)
@@ -411,6 +435,7 @@ mod tests {
             expires_at: None,
             api_keys: Vec::new(),
             scope: ReadScope::default(),
+            person: None,
         };
         assert!(narrow.require_stream(Permission::Read, stream).is_ok());
         assert!(narrow.require_stream(Permission::Write, stream).is_err());

@@ -68,17 +68,14 @@ impl Sessions {
         Self { store, clock, idle_max, remembered: Mutex::default() }
     }
 
-    /// Begins a session with an admitted credential. Of an API key the cookie has nothing; a token is a part of it.
+    /// Begins a session with an admitted credential. Of an API key the cookie has nothing; a token or an identity is a part of it.
     pub(super) async fn begin(&self, credential: &str, is_token: bool) -> Result<BegunSession, ApiError> {
         if is_token && credential.len() > TOKEN_CHARS_MAX {
             let problem =
                 format!("has more than {TOKEN_CHARS_MAX} characters, too many for a browser cookie");
             return Err(ApiError::field("token", problem));
         }
-        let mut random = [0; 32];
-        getrandom::fill(&mut random)
-            .map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
-        let secret = URL_SAFE_NO_PAD.encode(random);
+        let secret = random_secret()?;
         let value = if is_token { format!("{secret}.{credential}") } else { secret };
         let now = self.clock.now();
         let session = PageSession {
@@ -157,7 +154,14 @@ impl Sessions {
     }
 }
 
-fn micros(time: Duration) -> i64 {
+/// 32 random bytes in base64url.
+pub(super) fn random_secret() -> Result<String, ApiError> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
+    Ok(URL_SAFE_NO_PAD.encode(random))
+}
+
+pub(super) fn micros(time: Duration) -> i64 {
     i64::try_from(time.as_micros()).unwrap_or(i64::MAX)
 }
 

@@ -221,6 +221,7 @@ fn principal(claims: &TokenClaims) -> Option<Principal> {
         expires_at: Some(Timestamp::from_micros(claims.exp.saturating_mul(1_000_000))),
         api_keys: Vec::new(),
         scope: crate::ReadScope::default(),
+        person: None,
     })
 }
 

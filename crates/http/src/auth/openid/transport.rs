@@ -17,6 +17,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Transport {
     http: Client,
+    component: &'static str,
     /// Only a provider that itself uses plain HTTP on this machine may advertise such endpoints.
     allows_loopback: bool,
 }
@@ -34,11 +35,11 @@ pub(super) enum TransportError {
 }
 
 impl Transport {
-    pub(super) fn new(issuer: &Url) -> reqwest::Result<Self> {
+    pub(super) fn new(issuer: &Url, component: &'static str) -> reqwest::Result<Self> {
         // This fails only if a crypto provider is already installed.
         drop(rustls::crypto::ring::default_provider().install_default());
         let http = Client::builder().timeout(CALL_TIME_MAX).redirect(Policy::none()).build()?;
-        Ok(Self { http, allows_loopback: issuer.scheme() == "http" })
+        Ok(Self { http, component, allows_loopback: issuer.scheme() == "http" })
     }
 
     /// Checks that codes and secrets may be sent to an endpoint.
@@ -49,7 +50,7 @@ impl Transport {
         }
     }
 
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, TransportError> {
+    pub(super) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, TransportError> {
         let request = Request::try_from(request)?;
         self.check(request.url())?;
         let mut response = self.http.execute(request).await.map_err(reqwest::Error::without_url)?;
@@ -64,7 +65,7 @@ impl Transport {
         // OAuth errors come with a 4xx status; the library parses those.
         if !status.is_success() && !status.is_client_error() {
             let body = excerpt(&String::from_utf8_lossy(&body));
-            tracing::warn!(component = "approvals", %status, body, "OpenID provider returned an unexpected response");
+            tracing::warn!(component = self.component, %status, body, "OpenID provider returned an unexpected response");
             return Err(TransportError::Status(status));
         }
         let mut buffered = HttpResponse::new(body);
@@ -101,7 +102,8 @@ mod tests {
             .route("/moved", get(async || Redirect::to("/fits")));
         tokio::spawn(async { axum::serve(listener, routes).await });
         let fetch = async |issuer_scheme: &str, path: &str| {
-            let transport = Transport::new(&format!("{issuer_scheme}://{address}").parse().unwrap()).unwrap();
+            let transport =
+                Transport::new(&format!("{issuer_scheme}://{address}").parse().unwrap(), "api").unwrap();
             let request = axum::http::Request::get(format!("http://{address}{path}"));
             transport.send(request.body(Vec::new()).unwrap()).await
         };

@@ -1,0 +1,115 @@
+//! Single sign-on for the console against a real OpenID provider.
+//!
+//! The tests send the requests that the console sends. The provider's account always has the subject `ann`.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::approvals_people::Provider;
+use crate::author::{Author, INGEST};
+use crate::client::{Answer, Api};
+use crate::node::Node;
+use crate::site::TestSite;
+
+const SECRET: &str = "k7+Zp/qw=";
+
+async fn start(site: &TestSite, issuer: &str, grants: &Value) -> Node {
+    let sso = json!({
+        "issuer": issuer, "client_id": "bowline", "public_url": "https://app.example/",
+        "scopes": ["email", "groups"], "grants": grants,
+    });
+    let settings = format!("api:\n  auth:\n    sso: {sso}\n");
+    site.node("data").config(&settings).env("BOWLINE_SSO_CLIENT_SECRET", SECRET).start().await
+}
+
+/// A browser with the cookie that a response set, and the token in one of its members.
+fn browser(node: &Node, response: &Answer, member: &str) -> Api {
+    let body = response.json();
+    let (cookie, _) = response.header("set-cookie").split_once(';').unwrap();
+    node.api().with("cookie", cookie).and("x-csrf-token", body[member].as_str().unwrap())
+}
+
+/// Signs in at the provider. Returns the attempt and the body that finishes it.
+async fn authorize(provider: &mut Provider, node: &Node) -> (Answer, String) {
+    let attempt = node.api().without_key().post("/sso-attempt", "").await;
+    let callback = provider.browse(attempt.json()["url"].as_str().unwrap()).await;
+    assert_eq!(callback["state"], attempt.json()["state"]);
+    (attempt, json!({ "code": callback["code"] }).to_string())
+}
+
+async fn sign_in(provider: &mut Provider, node: &Node) -> Answer {
+    let (attempt, code) = authorize(provider, node).await;
+    browser(node, &attempt, "state").post("/sso-session", code).await
+}
+
+fn rejected(response: &Answer, status: u16, code: &str) {
+    assert_eq!((response.status, &response.body()["code"]), (status, &json!(code)), "{}", response.text);
+    assert_eq!(response.header("set-cookie"), "");
+}
+
+pub(crate) async fn only_granted_people_sign_in(site: Arc<TestSite>) {
+    let mut provider = Provider::start();
+    let grants = json!([
+        { "email": "Ann@example.com", "permission": "admin" }, { "group": "support", "permission": "read" },
+    ]);
+    let node = start(&site, &provider.next().await, &grants).await;
+    assert_eq!(node.api().without_key().get("/sso").await.json(), json!({ "enabled": true }));
+    for claims in [
+        json!({ "email": "eve@example.com", "email_verified": true, "groups": ["sales"] }),
+        json!({ "email": "ann@example.com", "email_verified": false }),
+        json!({ "email": "ann@example.com" }),
+    ] {
+        provider.configure(&json!({ "claims": claims })).await;
+        rejected(&sign_in(&mut provider, &node).await, 403, "sso_not_granted");
+    }
+    node.until_said("eve@example.com").await;
+
+    provider.configure(&json!({ "claims": { "groups": ["sales", "support"] }, "inIdToken": true })).await;
+    let reader = browser(&node, &sign_in(&mut provider, &node).await, "csrf_token");
+    let author = Author::known_to(&node.api()).await;
+    assert_eq!(reader.get("/api/v1/ves/streams").await.status, 200);
+    assert_eq!(reader.post(INGEST, author.body(&author.events(1))).await.status, 403);
+
+    provider.configure(&json!({ "claims": { "email": "ann@example.com", "email_verified": true } })).await;
+    let (_, other_code) = authorize(&mut provider, &node).await;
+    let (attempt, code) = authorize(&mut provider, &node).await;
+    let own = browser(&node, &attempt, "state");
+    for wrong in [own.and("x-csrf-token", "wrong"), own.and("cookie", "theme=dark")] {
+        rejected(&wrong.post("/sso-session", code.clone()).await, 401, "sso_invalid_state");
+    }
+    rejected(&own.get("/session").await, 401, "session_ended");
+    rejected(&own.post("/sso-session", other_code).await, 401, "sso_rejected");
+    let admin = browser(&node, &own.post("/sso-session", code.clone()).await, "csrf_token");
+    rejected(&own.post("/sso-session", code).await, 401, "sso_rejected");
+
+    assert!(admin.get("/api/v1/audit-log").await.text.contains("user ann@example.com"));
+    let settings = admin.get("/health/settings").await.json().to_string();
+    assert!(!settings.contains(SECRET) && !node.said().contains(SECRET));
+    let (_, identity) = admin.header("cookie").split_once('.').unwrap();
+    rejected(&admin.with_key(identity).get("/session").await, 401, "invalid_api_key");
+    assert_eq!(admin.ask("DELETE", "/session", "").await.status, 204);
+    rejected(&admin.get("/session").await, 401, "session_ended");
+}
+
+pub(crate) async fn a_session_follows_the_current_grants(site: Arc<TestSite>) {
+    let mut provider = Provider::start();
+    let (issuer, tenant_id) = (provider.next().await, bowline_types::TenantId::random());
+    let grant = |subject: &str, permission: &str| json!([{ "subject": subject, "permission": permission, "tenant_id": tenant_id }]);
+    // Each step runs in a new process, which shares only the database with the previous one.
+    let node = start(&site, &issuer, &grant("ann", "admin")).await;
+    let (attempt, code) = authorize(&mut provider, &node).await;
+    drop(node);
+    let node = start(&site, &issuer, &grant("ann", "admin")).await;
+    let session = browser(&node, &attempt, "state").post("/sso-session", code).await;
+    drop(node);
+    let node = start(&site, &issuer, &grant("ann", "write")).await;
+    let owner = browser(&node, &session, "csrf_token").get("/session").await.json();
+    assert_eq!(owner["name"], "user ann");
+    assert_eq!((&owner["permissions"], &owner["tenant_id"]), (&json!(["read", "write"]), &json!(tenant_id)));
+    drop(node);
+    for (issuer, subject) in [(format!("{issuer}/other"), "ann"), (issuer, "bob")] {
+        let node = start(&site, &issuer, &grant(subject, "admin")).await;
+        rejected(&browser(&node, &session, "csrf_token").get("/session").await, 401, "sso_not_granted");
+    }
+}

@@ -1,0 +1,165 @@
+//! Settings of single sign-on for the console: the provider, and who gets which permission.
+//!
+//! The section is either untouched or complete. Anything in between is reported, and enables nothing.
+
+use bowline_store::Permission;
+use bowline_types::{Secret, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::openid::{OpenIdClient, OpenIdRegistration};
+use crate::config::AuthMode;
+
+/// Single sign-on for the console with OpenID Connect; disabled by default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SsoConfig {
+    /// The OpenID issuer URL, exactly as the provider reports it. Setting it enables single sign-on for the console.
+    pub issuer: Option<String>,
+    /// The console's client ID at the provider.
+    pub client_id: Option<String>,
+    /// The client secret.
+    pub client_secret: Option<Secret>,
+    /// The URL at which browsers reach the node. The redirect URI is this URL followed by `/console`.
+    pub public_url: Option<String>,
+    /// Scopes to request in addition to `openid`.
+    pub scopes: Vec<String>,
+    /// The claim that lists a person's groups.
+    pub groups_claim: String,
+    /// Who may sign in. Each grant has one of `email`, `subject` and `group`; the first match applies.
+    pub grants: Vec<SsoGrant>,
+}
+
+/// The access of one person or group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SsoGrant {
+    /// An email address that the provider has verified; ASCII case is ignored.
+    pub email: Option<String>,
+    /// An account's `sub` claim.
+    pub subject: Option<String>,
+    /// A value of the groups claim.
+    pub group: Option<String>,
+    /// `read`, `write` or `admin`. Each includes the previous ones.
+    pub permission: String,
+    /// The tenant to which access is restricted; all tenants if omitted.
+    pub tenant_id: Option<TenantId>,
+}
+
+impl Default for SsoConfig {
+    fn default() -> Self {
+        Self {
+            issuer: None,
+            client_id: None,
+            client_secret: None,
+            public_url: None,
+            scopes: vec!["email".to_owned()],
+            groups_claim: "groups".to_owned(),
+            grants: Vec::new(),
+        }
+    }
+}
+
+impl SsoConfig {
+    /// Problems of these settings, each with the setting's name.
+    pub fn problems(&self, mode: AuthMode) -> Vec<String> {
+        let mut problems = Vec::new();
+        if *self == Self::default() {
+            return problems;
+        }
+        let mut require = |holds: bool, name: &str, rule: &str| {
+            if !holds {
+                problems.push(format!("api.auth.sso.{name} {rule}"));
+            }
+        };
+        require(mode == AuthMode::Required, "issuer", "needs api.auth.mode `required`");
+        for (name, url) in [("issuer", &self.issuer), ("public_url", &self.public_url)] {
+            let is_valid = url
+                .as_deref()
+                .is_some_and(|url| OpenIdClient::is_secure_url(url) && !url.contains(['?', '#']));
+            require(is_valid, name, "must be set to an https:// URL without a query or fragment");
+        }
+        for (name, value) in [
+            ("client_id", self.client_id.as_deref()),
+            ("client_secret", self.client_secret.as_ref().map(Secret::reveal)),
+            ("groups_claim", Some(self.groups_claim.as_str())),
+        ] {
+            require(
+                value.is_some_and(|value| !value.trim().is_empty()),
+                name,
+                "is required for single sign-on",
+            );
+        }
+        require(!self.grants.is_empty(), "grants", "is empty: nobody could sign in");
+        for (index, grant) in self.grants.iter().enumerate() {
+            let name = format!("grants[{index}]");
+            let selectors: Vec<&String> =
+                grant.email.iter().chain(&grant.subject).chain(&grant.group).collect();
+            let has_one = matches!(selectors[..], [only] if !only.trim().is_empty());
+            require(has_one, &name, "must have exactly one of `email`, `subject` and `group`");
+            require(
+                grant.permissions().is_some(),
+                &name,
+                "must have the permission `read`, `write` or `admin`",
+            );
+        }
+        problems
+    }
+
+    pub(super) fn registration(&self) -> Option<OpenIdRegistration> {
+        let email = self.scopes.iter().any(|scope| scope == "email").then(|| "email_verified".to_owned());
+        let groups = self.grants.iter().any(|grant| grant.group.is_some()).then(|| self.groups_claim.clone());
+        Some(OpenIdRegistration {
+            component: "api",
+            issuer: self.issuer.clone()?,
+            client_id: self.client_id.clone()?,
+            client_secret: self.client_secret.clone(),
+            redirect_url: format!("{}/console", self.public_url.as_deref()?.trim_end_matches('/')),
+            scopes: self.scopes.clone(),
+            claims: email.into_iter().chain(groups).collect(),
+        })
+    }
+}
+
+impl SsoGrant {
+    pub(super) fn permissions(&self) -> Option<Vec<Permission>> {
+        Some(match Permission::parse(&self.permission)? {
+            Permission::Read => vec![Permission::Read],
+            Permission::Write => vec![Permission::Read, Permission::Write],
+            Permission::Admin => Permission::ALL.to_vec(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn incomplete_settings_are_rejected() {
+        let problems = |settings: &Value, mode| SsoConfig::deserialize(settings).unwrap().problems(mode);
+        let complete = json!({
+            "issuer": "https://id.example", "client_id": "a", "client_secret": "b", "public_url": "https://ops.example",
+            "grants": [{ "group": "ops", "permission": "read" }],
+        });
+        assert!(problems(&json!({}), AuthMode::Disabled).is_empty());
+        assert!(problems(&complete, AuthMode::Required).is_empty());
+        assert_eq!(problems(&complete, AuthMode::Disabled).len(), 1);
+        for (name, value) in [
+            ("issuer", Value::Null),
+            ("client_id", json!("")),
+            ("client_secret", Value::Null),
+            ("public_url", json!("http://ops.example")),
+            ("grants", json!([])),
+            ("grants", json!([{ "permission": "read" }])),
+            ("grants", json!([{ "group": "ops", "subject": "ann", "permission": "read" }])),
+            ("grants", json!([{ "group": "ops", "permission": "owner" }])),
+        ] {
+            let mut settings = complete.clone();
+            settings[name] = value;
+            let found = problems(&settings, AuthMode::Required);
+            assert!(found.len() == 1 && found[0].contains(name), "{settings}: {found:?}");
+        }
+    }
+}
