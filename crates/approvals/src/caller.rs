@@ -9,7 +9,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_types::{AgentId, TenantId};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub(crate) use self::permissions::Permissions;
@@ -46,23 +46,25 @@ pub struct Caller {
 }
 
 /// A transition that a caller may take now.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct AllowedTransition {
+pub struct AllowedTransition {
     /// The target state.
-    pub(crate) to_state: u8,
+    pub to_state: u8,
     /// The display name.
-    name: String,
+    pub name: String,
     /// The name of the target state.
-    state_name: Option<String>,
+    pub state_name: Option<String>,
     /// The outcome in the target state; null if that state is not terminal.
-    pub(crate) outcome: Option<Outcome>,
+    pub outcome: Option<Outcome>,
     /// The transition's intent.
+    #[serde(default)]
+    #[schema(required = true)]
     pub(crate) intent: Intent,
     /// The number of votes required for the transition to take effect.
-    quorum: u32,
+    pub quorum: u32,
     /// Whether the person's own wallet must sign it.
-    needs_wallet: bool,
+    pub needs_wallet: bool,
 }
 
 impl Caller {

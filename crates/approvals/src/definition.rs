@@ -183,7 +183,7 @@ pub(crate) fn hash_of(value: &impl Serialize) -> Hash {
 }
 
 /// A problem in a part of a definition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = FieldProblem)]
 pub struct Problem {
     /// The part, such as `states[2]`.

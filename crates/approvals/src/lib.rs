@@ -39,6 +39,7 @@ pub mod proof;
 mod record;
 mod refusal;
 mod registration;
+pub mod responses;
 mod spreadsheet;
 pub mod tables;
 mod trail;

@@ -98,24 +98,24 @@ pub struct Registration {
 }
 
 /// An approval's on-chain registration. Hashes are unprefixed hex.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ApprovalRegistration)]
-pub(crate) struct ShownRegistration {
+pub struct ShownRegistration {
     /// `ONCHAIN_PENDING`, `CONFIRMED_ONCHAIN` or `FAILED_ONCHAIN`.
-    status: &'static str,
+    pub status: String,
     /// The chain's name.
-    chain: String,
+    pub chain: String,
     /// The last deploy's hash.
-    transaction_hash: String,
+    pub transaction_hash: String,
     /// The decision hash submitted to the chain.
-    fingerprint: String,
+    pub fingerprint: String,
     /// The block that includes the deploy, if any.
-    block_hash: Option<String>,
+    pub block_hash: Option<String>,
     /// The registration number assigned by the contract.
-    workflow_id: Option<String>,
+    pub workflow_id: Option<String>,
     /// Why it is not registered.
-    problem: Option<String>,
+    pub problem: Option<String>,
 }
 
 impl Registration {
@@ -135,7 +135,7 @@ impl Registration {
             }
         };
         ShownRegistration {
-            status,
+            status: status.to_owned(),
             chain: chain.clone(),
             transaction_hash: transaction.to_string(),
             fingerprint: fingerprint.to_string(),
@@ -337,7 +337,7 @@ mod tests {
             self.take(Method::Node, Action::Settle { transaction: Hash::new([deploy; 32]), settled })
         }
 
-        fn status(&self) -> Option<&'static str> {
+        fn status(&self) -> Option<String> {
             self.instance.registration.as_ref().map(|known| known.shown().status)
         }
     }
@@ -358,12 +358,12 @@ mod tests {
         assert_eq!(case.settle(1, Settled::Expired), Err(Objection::WrongState));
 
         case.settle(1, Settled::Lost).unwrap();
-        assert_eq!((case.status(), case.instance.status()), (Some("FAILED_ONCHAIN"), "APPROVED"));
+        assert_eq!((case.status().as_deref(), case.instance.status()), (Some("FAILED_ONCHAIN"), "APPROVED"));
         assert!(case.instance.register_at().is_some());
         case.send(2).unwrap();
         for _ in 0..2 {
             case.settle(2, registered(Some("18"))).unwrap();
-            assert_eq!(case.status(), Some("CONFIRMED_ONCHAIN"));
+            assert_eq!(case.status().as_deref(), Some("CONFIRMED_ONCHAIN"));
         }
         assert_eq!(case.instance.register_at(), None);
         assert_eq!(case.settle(2, Settled::Lost), Err(Objection::WrongState), "it was there twice");

@@ -6,7 +6,7 @@ use bowline_files::csv::{Quoting, row};
 use bowline_store::StoredEvent;
 use bowline_types::{AgentId, EventId, Timestamp, parse_foreign};
 use bowline_ves::Hash;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::definition::Definition;
@@ -16,7 +16,7 @@ use crate::record::{Actor, Method, Publication, Record};
 use crate::spreadsheet::{self, Delimiter};
 
 /// An audit trail entry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = TrailLine)]
 pub struct Line {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bowline_store::{ReadQuery, StoreError};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use utoipa::ToSchema;
 
@@ -24,13 +24,12 @@ pub(crate) const NOT_RECOVERED: NotRecovered = ["messages", "TransactionExpired"
 const RANGES_MAX: usize = 100;
 
 /// Blocks backfilled from nodes because no process received their events.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Backfilled {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Backfilled {
     /// Their heights, ascending: the 100 highest ranges.
-    blocks: Vec<Gap>,
+    pub blocks: Vec<Gap>,
     /// Data that may be missing because the binary port does not provide it: contract messages, and events of these types.
-    #[schema(value_type = Vec<String>)]
-    not_recovered: NotRecovered,
+    pub not_recovered: Vec<String>,
 }
 
 /// The heights of these blocks, as far as they were read; cheap to clone.
@@ -83,7 +82,7 @@ impl Network {
         }
         let lower = known.ranges.len().saturating_sub(RANGES_MAX);
         let blocks = known.ranges.iter().skip(lower).map(|(from, to)| Gap { from: *from, to: *to });
-        Ok(Backfilled { blocks: blocks.collect(), not_recovered: NOT_RECOVERED })
+        Ok(Backfilled { blocks: blocks.collect(), not_recovered: NOT_RECOVERED.map(str::to_owned).into() })
     }
 
     /// The event, with a note of the data that its block may lack. A transaction with messages lacks none.

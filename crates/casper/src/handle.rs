@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bowline_types::Timestamp;
 use metrics::gauge;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::metrics::{NODE_CONNECTION, NODE_STATUSES};
 use crate::port::Port;
 
 /// The state of a node's event stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// No connection has been attempted yet, or another process follows the network.
@@ -42,7 +42,7 @@ impl NodeState {
 }
 
 /// A node and its event stream.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     /// Host and port of its event stream.
     pub node: String,

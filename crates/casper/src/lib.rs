@@ -29,6 +29,7 @@ mod network;
 mod original;
 mod part;
 mod port;
+pub mod responses;
 mod retention;
 mod routes;
 mod rpc;

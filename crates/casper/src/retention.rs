@@ -59,15 +59,15 @@ pub(crate) struct Pruned {
 }
 
 /// The payloads of a network's events.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Payloads {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Payloads {
     /// Total payload size in bytes, estimated from a sample.
-    bytes_about: u64,
+    pub bytes_about: u64,
     /// When the oldest event that still has a payload was received; null before the first event.
     #[schema(value_type = Option<String>, format = "date-time")]
-    oldest_at: Option<Timestamp>,
+    pub oldest_at: Option<Timestamp>,
     /// Number of events at the start of the stream whose payloads were pruned.
-    removed: u64,
+    pub removed: u64,
 }
 
 impl From<PayloadFacts> for Payloads {

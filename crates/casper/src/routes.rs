@@ -9,7 +9,7 @@ use bowline_http::{ApiError, NoMembers, Principal, RawBody, Routes, parse_json, 
 use bowline_projection::{Projector, RebuildError};
 use bowline_store::Permission;
 use bowline_types::Code;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::backfill::BACKFILL;
@@ -36,28 +36,28 @@ pub(crate) fn routes() -> Routes<CasperRoutes> {
 }
 
 /// The network that a sidecar follows.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct CasperStatus {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CasperStatus {
     /// The network's name.
-    network: String,
+    pub network: String,
     /// The tenant of its stream.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: bowline_types::TenantId,
+    pub tenant_id: bowline_types::TenantId,
     /// The store of its stream.
     #[schema(value_type = String, format = "uuid")]
-    store_id: bowline_types::StoreId,
+    pub store_id: bowline_types::StoreId,
     /// Events on the line.
-    events: u64,
+    pub events: u64,
     /// Seconds since the last event; null before the first one.
-    last_event_secs: Option<i64>,
+    pub last_event_secs: Option<i64>,
     /// The heights of its blocks.
-    blocks: Heights,
+    pub blocks: Heights,
     /// The backfilled blocks.
-    backfilled: Backfilled,
+    pub backfilled: Backfilled,
     /// The payloads of its events.
-    payloads: Payloads,
+    pub payloads: Payloads,
     /// Its nodes, as this process sees them.
-    nodes: Vec<NodeStatus>,
+    pub nodes: Vec<NodeStatus>,
 }
 
 /// Get the status of the network's nodes, its events on the line, and any missing block heights.

@@ -3,7 +3,7 @@
 //! JSON-RPC, the routes and the event stream share them. Hashes, keys and bytes are hex. Amounts of tokens are whole numbers of up to 64
 //! bits, as they are in a transaction. This file refuses to look anything up.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
@@ -12,38 +12,38 @@ use crate::model::{
 };
 
 /// A block header, with the field names of the Accumen API.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainBlockHeader)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HeaderAnswer {
+pub struct HeaderAnswer {
     /// The chain that the block belongs to.
-    chain_id: String,
+    pub chain_id: String,
     /// The block's number.
-    pub(crate) height: u64,
+    pub height: u64,
     /// The header's hash.
-    pub(crate) hash: String,
+    pub hash: String,
     /// The previous block's hash.
-    prev_hash: String,
+    pub prev_hash: String,
     /// The root of the transactions.
-    txs_root: String,
+    pub txs_root: String,
     /// The root of the receipts.
-    results_root: String,
+    pub results_root: String,
     /// The state root after the block.
-    state_root: String,
+    pub state_root: String,
     /// Nanoseconds since 1970.
-    time: i64,
+    pub time: i64,
     /// The sequencer epoch.
-    epoch: u64,
+    pub epoch: u64,
     /// The key that signed it.
-    sequencer: String,
+    pub sequencer: String,
     /// Number of transactions in the block.
-    tx_count: u32,
+    pub tx_count: u32,
     /// Total gas used.
-    gas_used: u64,
+    pub gas_used: u64,
     /// The gas schedule version.
-    gas_schedule: u32,
+    pub gas_schedule: u32,
     /// The signed header in the chain's native encoding, in hex. Proofs are verified against it.
-    signed_header: String,
+    pub signed_header: String,
 }
 
 impl HeaderAnswer {
@@ -69,38 +69,38 @@ impl HeaderAnswer {
 }
 
 /// A transaction without its code and input.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainTransaction)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TransactionAnswer {
+pub struct TransactionAnswer {
     /// The transaction ID.
-    hash: String,
+    pub hash: String,
     /// The sending account, which pays the fee.
-    sender: String,
+    pub sender: String,
     /// The number of earlier transactions from the sender.
-    nonce: u64,
+    pub nonce: u64,
     /// The gas limit.
-    gas_limit: u64,
+    pub gas_limit: u64,
     /// The price per unit of gas, in the smallest unit of the fee token.
-    gas_price: u64,
+    pub gas_price: u64,
     /// The last block that may include it; 0 for no expiry.
-    valid_until: u64,
+    pub valid_until: u64,
     /// `call`, `deploy`, `upgrade`, `activate`, `bind`, `pause`, `transfer` or `unsigned`.
-    action: &'static str,
+    pub action: String,
     /// The target contract.
     #[serde(skip_serializing_if = "Option::is_none")]
-    contract: Option<String>,
+    pub contract: Option<String>,
     /// The function that it calls.
     #[serde(skip_serializing_if = "Option::is_none")]
-    entry: Option<String>,
+    pub entry: Option<String>,
     /// The account that receives tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
-    to: Option<String>,
+    pub to: Option<String>,
     /// The amount sent to a contract or account, in the smallest unit of the fee token.
     #[serde(skip_serializing_if = "Option::is_none")]
-    amount: Option<u64>,
+    pub amount: Option<u64>,
     /// Encoded size in bytes.
-    bytes: u64,
+    pub bytes: u64,
 }
 
 impl TransactionAnswer {
@@ -124,7 +124,7 @@ impl TransactionAnswer {
             gas_limit: transaction.gas_limit,
             gas_price: transaction.gas_price,
             valid_until: transaction.valid_until,
-            action,
+            action: action.to_owned(),
             contract: transaction.action.contract().map(ToString::to_string),
             entry,
             to,
@@ -144,41 +144,41 @@ pub(crate) struct FoundReceipt {
 }
 
 /// The outcome of a transaction.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainReceipt)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ReceiptAnswer {
+pub struct ReceiptAnswer {
     /// The transaction's id.
-    hash: String,
+    pub hash: String,
     /// Its block.
-    height: u64,
+    pub height: u64,
     /// Its position in the block, from 0.
-    index: u32,
+    pub index: u32,
     /// Its sender.
     #[serde(skip_serializing_if = "Option::is_none")]
-    sender: Option<String>,
+    pub sender: Option<String>,
     /// The target contract.
     #[serde(skip_serializing_if = "Option::is_none")]
-    contract: Option<String>,
+    pub contract: Option<String>,
     /// Whether the transaction succeeded. A failed transaction only pays its fee and consumes its nonce.
-    success: bool,
+    pub success: bool,
     /// Gas used.
-    gas_used: u64,
+    pub gas_used: u64,
     /// Fee tokens that the sender paid, in their smallest unit.
-    fee: u64,
+    pub fee: u64,
     /// The contract's return value in hex; absent if the transaction failed.
     #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
-    returned: Option<String>,
+    pub returned: Option<String>,
     /// Why it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
+    pub error: Option<String>,
     /// The JSON-RPC error code of the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
-    code: Option<i32>,
+    pub code: Option<i32>,
     /// Events emitted by contracts, in order.
-    events: Vec<EventAnswer>,
+    pub events: Vec<EventAnswer>,
     /// Operations that contracts requested on the external ledger, in order.
-    operations: Vec<OperationAnswer>,
+    pub operations: Vec<OperationAnswer>,
 }
 
 impl ReceiptAnswer {
@@ -204,16 +204,16 @@ impl ReceiptAnswer {
 }
 
 /// An event emitted by a contract.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ContractReport)]
-pub(crate) struct EventAnswer {
+pub struct EventAnswer {
     /// The contract.
-    contract: String,
+    pub contract: String,
     /// The event type, as defined by the contract.
     #[serde(rename = "type")]
-    event_type: String,
+    pub event_type: String,
     /// The event data in hex.
-    data: String,
+    pub data: String,
 }
 
 impl EventAnswer {
@@ -227,21 +227,21 @@ impl EventAnswer {
 }
 
 /// An operation that a contract requested on the external ledger.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = OutsideOperation)]
-pub(crate) struct OperationAnswer {
+pub struct OperationAnswer {
     /// `writeData`, `sendTokens` or `updateAuth`.
     #[serde(rename = "type")]
-    kind: &'static str,
+    pub kind: String,
     /// The requesting contract.
-    contract: String,
+    pub contract: String,
     /// The account to modify.
-    account: String,
+    pub account: String,
     /// The entry in hex, the receiving account, or the key book that gets authority.
-    value: String,
+    pub value: String,
     /// The amount of a transfer, in the token's smallest unit.
     #[serde(skip_serializing_if = "Option::is_none")]
-    amount: Option<u64>,
+    pub amount: Option<u64>,
 }
 
 impl OperationAnswer {
@@ -257,7 +257,13 @@ impl OperationAnswer {
                 ("updateAuth", account, authority.to_string(), None)
             }
         };
-        Self { kind, contract: operation.contract().to_string(), account: account.to_string(), value, amount }
+        Self {
+            kind: kind.to_owned(),
+            contract: operation.contract().to_string(),
+            account: account.to_string(),
+            value,
+            amount,
+        }
     }
 }
 

@@ -38,6 +38,7 @@ mod promotion;
 mod rebuild;
 mod receipts;
 mod recheck;
+pub mod responses;
 mod routes;
 mod rpc;
 mod service;

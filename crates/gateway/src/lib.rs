@@ -19,6 +19,7 @@ mod history;
 mod metrics;
 mod openapi;
 mod recent;
+pub mod responses;
 mod routes;
 mod service;
 mod state;

@@ -10,6 +10,7 @@ extern crate bowline_route_macros as utoipa;
 
 mod formats;
 mod part;
+pub mod responses;
 mod routes;
 mod source;
 mod tables;

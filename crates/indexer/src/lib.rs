@@ -41,6 +41,7 @@ mod position;
 mod range;
 mod reading;
 mod reads;
+pub mod responses;
 pub mod routes;
 mod second_look;
 mod service;

@@ -53,7 +53,7 @@ pub struct EndpointChanges {
 }
 
 /// An endpoint, with secrets masked.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EndpointView {
     /// The endpoint's ID, which appears as `trigger_id` in its deliveries.
     pub id: Uuid,
@@ -82,11 +82,13 @@ pub struct EndpointView {
 }
 
 /// The health of an endpoint's recent deliveries.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EndpointHealth {
     /// `healthy`; `failing` after a failure; `blocked` while its circuit breaker is open; or `recovering` while the breaker is half
     /// open.
-    pub state: &'static str,
+    #[serde(deserialize_with = "crate::responses::keyword")]
+    #[schema(value_type = String)]
+    pub state: &'static std::primitive::str,
     /// Failures since the last success.
     pub failures_in_a_row: u32,
     /// The time of the last recorded failure.
@@ -98,10 +100,12 @@ pub struct EndpointHealth {
 }
 
 /// Why the node disabled an endpoint. Deliveries resume when it is enabled.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EndpointOutage {
     /// `gone`: the receiver returned 410; `failing`: every attempt failed for days.
-    pub reason: &'static str,
+    #[serde(deserialize_with = "crate::responses::keyword")]
+    #[schema(value_type = String)]
+    pub reason: &'static std::primitive::str,
     /// When it was disabled.
     #[schema(value_type = String, format = "date-time")]
     pub disabled_at: Timestamp,

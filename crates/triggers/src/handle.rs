@@ -25,7 +25,7 @@ use bowline_http::schemas;
 use bowline_runtime::OpaqueArc;
 use bowline_store::StoreError;
 use bowline_types::{StreamId, TenantId, Timestamp, json_value};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -60,7 +60,7 @@ pub struct TriggerList {
 }
 
 /// The state of one condition for one subject.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ConditionState {
     /// The condition.
     pub condition_id: Uuid,

@@ -130,7 +130,7 @@ pub struct TriggerChanges {
 }
 
 /// A trigger, with secrets masked.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TriggerView {
     /// The trigger's ID.
     pub id: Uuid,

@@ -24,6 +24,7 @@ mod metrics;
 mod outages;
 mod owners;
 mod part;
+pub mod responses;
 pub mod routes;
 mod rules;
 mod service;

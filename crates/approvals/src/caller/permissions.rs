@@ -4,7 +4,7 @@
 //! is, does not permit any action.
 
 use bowline_ves::Hash;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
@@ -17,7 +17,7 @@ use crate::record::Action;
 use crate::refusal::Refusal;
 
 /// What the caller may do with a request now, apart from its transitions.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = ApprovalPermissions)]
 pub(crate) struct Permissions {
     /// Replace the data.

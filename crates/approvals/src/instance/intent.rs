@@ -4,14 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Instance;
 use crate::definition::{Outcome, Transition, reached};
 
 /// The meaning of a transition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = TransitionIntent)]
 pub(crate) enum Intent {
@@ -28,6 +28,7 @@ pub(crate) enum Intent {
     /// Sends the request back.
     Return,
     /// None of the above.
+    #[default]
     Other,
 }
 

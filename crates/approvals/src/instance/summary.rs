@@ -2,14 +2,14 @@
 //!
 //! Nothing is left out or shortened: an approver signs all of the data, including members that the workflow does not declare.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::Instance;
 
 /// One member of a request's data.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ApprovalSummaryLine)]
 pub struct SummaryLine {
     /// The member's name.

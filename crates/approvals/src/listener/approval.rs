@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -17,100 +17,112 @@ use crate::instance::{Document, Instance, Named, SummaryLine, Vote};
 use crate::registration::{Registration, ShownRegistration};
 
 /// An approval as the caller sees it.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Approval {
+pub struct Approval {
     /// The approval's ID.
-    id: Uuid,
+    pub id: Uuid,
     /// The request's title.
-    title: String,
+    pub title: String,
     /// `DRAFT`, `PENDING_APPROVAL`, `ESCALATED`, `APPROVED`, `REJECTED`, `CANCELLED` or `EXPIRED`. It is `UNDETERMINED` if the
     /// request ended in a state without a clear outcome, in a workflow published by an earlier release.
-    status: &'static str,
+    pub status: String,
     /// The current workflow state.
-    current_state: Option<PresentState>,
+    pub current_state: Option<PresentState>,
     /// The workflow that it was created from.
-    workflow_id: Uuid,
+    pub workflow_id: Uuid,
     /// The workflow's name.
-    workflow_name: String,
+    pub workflow_name: String,
     /// The workflow version, which is fixed for this approval.
-    workflow_version: u32,
+    pub workflow_version: u32,
     /// The hash of that version.
     #[schema(value_type = String)]
-    workflow_hash: Hash,
+    pub workflow_hash: Hash,
     /// The data that conditions are evaluated against.
-    data: Value,
+    pub data: Value,
     /// The person who requested it.
-    requester: Named,
+    pub requester: Named,
     /// People assigned to decide in this state.
-    assignees: Vec<Named>,
+    pub assignees: Vec<Named>,
     /// Roles assigned to decide in this state.
-    assigned_roles: BTreeSet<String>,
+    pub assigned_roles: BTreeSet<String>,
     /// Pending votes that have not reached a quorum.
-    votes: Vec<OpenVote>,
+    pub votes: Vec<OpenVote>,
     /// Its documents by name.
-    documents: BTreeMap<String, Document>,
+    pub documents: BTreeMap<String, Document>,
     /// The next deadline.
     #[schema(value_type = Option<String>, format = "date-time")]
-    due_at: Option<Timestamp>,
+    pub due_at: Option<Timestamp>,
     /// Whether the request is overdue in this state.
-    is_late: bool,
+    pub is_late: bool,
     /// The decision hash, once the request has ended. It also appears in the list of proofs and on chain.
     #[schema(value_type = Option<String>)]
-    proof_hash: Option<Hash>,
+    pub proof_hash: Option<Hash>,
     /// Its registration on a chain.
-    registration: Option<ShownRegistration>,
+    pub registration: Option<ShownRegistration>,
     /// The number of its events. Send it with a decision to bind the decision to this content.
-    version: u64,
+    pub version: u64,
     /// The time of its first event.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// The time of its last event.
     #[schema(value_type = String, format = "date-time")]
-    updated_at: Timestamp,
+    pub updated_at: Timestamp,
     /// The transitions that the caller may take now.
-    available_transitions: Vec<AllowedTransition>,
+    pub available_transitions: Vec<AllowedTransition>,
     /// The other actions that the caller may take now.
+    #[serde(default)]
+    #[schema(required = true)]
     permissions: Permissions,
     /// Whether decisions must state `version`.
-    require_version: bool,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub require_version: bool,
     /// The SHA-256 of the data's canonical JSON, which each decision signs.
-    #[schema(value_type = String)]
+    #[schema(value_type = String, required = true)]
+    #[serde(default = "unknown_hash")]
     data_hash: Hash,
     /// People whom an administrator named as approvers in this state.
-    reassigned_to: Vec<Named>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub reassigned_to: Vec<Named>,
     /// The workflow's fields. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    fields: Option<Vec<Field>>,
+    pub fields: Option<Vec<Field>>,
     /// The data as labelled text. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    summary: Option<Vec<SummaryLine>>,
+    pub summary: Option<Vec<SummaryLine>>,
     /// Why nobody can approve it. Reported when one request is read, and in lists with `blocked=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    blocked_reason: Option<String>,
+    pub blocked_reason: Option<String>,
 }
 
 /// The state of an approval.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ApprovalState)]
-struct PresentState {
+pub struct PresentState {
     /// Its number in the workflow.
-    id: u8,
+    pub id: u8,
     /// The display name.
-    name: String,
+    pub name: String,
 }
 
 /// A pending vote that has not reached a quorum.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ApprovalVote)]
-struct OpenVote {
+pub struct OpenVote {
     /// The target state.
-    to_state: u8,
+    pub to_state: u8,
     /// The person's name.
-    by: String,
+    pub by: String,
     /// The number of the vote's event, used to withdraw it.
-    number: u64,
+    pub number: u64,
+}
+
+/// Earlier releases do not send `dataHash`.
+fn unknown_hash() -> Hash {
+    Hash::ZERO
 }
 
 impl Approval {
@@ -143,7 +155,7 @@ impl Approval {
             blocked_reason: None,
             id: instance.id,
             title: instance.title,
-            status,
+            status: status.to_owned(),
             current_state,
             workflow_id: instance.workflow_id,
             workflow_name: instance.definition.name,

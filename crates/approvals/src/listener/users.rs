@@ -33,60 +33,64 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 }
 
 /// A person's full profile, visible to that person and to administrators.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+// Only for the schema, whose variants must exclude each other; clients accept new members.
+#[cfg_attr(test, serde(deny_unknown_fields))]
 #[schema(as = PersonDetails)]
-struct Details {
+pub struct Details {
     /// The person's ID, which is also the ID of their signing agent.
     #[schema(value_type = String, format = "uuid")]
-    id: AgentId,
+    pub id: AgentId,
     /// The login name, in lowercase.
-    login: String,
+    pub login: String,
     /// The display name.
-    name: String,
+    pub name: String,
     /// The roles.
     #[schema(value_type = Vec<String>)]
-    roles: Roles,
+    pub roles: Roles,
     /// Whether the person may sign in and act.
-    is_active: bool,
+    pub is_active: bool,
     /// The key that signs the person's events.
     #[schema(value_type = String)]
-    public_key: AgentPublicKey,
+    pub public_key: AgentPublicKey,
     /// Whether only the person holds the private key.
-    holds_own_key: bool,
+    pub holds_own_key: bool,
     /// The person's manager.
     #[schema(value_type = Option<String>, format = "uuid")]
-    manager_id: Option<AgentId>,
+    pub manager_id: Option<AgentId>,
     /// The person's department.
-    department: Option<String>,
+    pub department: Option<String>,
     /// The person's delegate.
     delegate: Option<Delegate>,
     /// The person's notification address and topics.
-    mailbox: Option<Mailbox>,
+    pub mailbox: Option<Mailbox>,
     /// When the person was added.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
 }
 
 /// A person's basic profile, visible to everyone in the organization.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+// Only for the schema, whose variants must exclude each other; clients accept new members.
+#[cfg_attr(test, serde(deny_unknown_fields))]
 #[schema(as = PersonName)]
-struct Name {
+pub struct Name {
     /// The person's id.
     #[schema(value_type = String, format = "uuid")]
-    id: AgentId,
+    pub id: AgentId,
     /// The display name.
-    name: String,
+    pub name: String,
     /// Whether the person may sign in and act.
-    is_active: bool,
+    pub is_active: bool,
 }
 
 /// A person's profile, limited to what the caller may see.
-#[derive(Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 #[schema(as = Person)]
-enum ShownPerson {
+pub enum ShownPerson {
     /// The full profile.
     Whole(Box<Details>),
     /// The basic profile.
@@ -289,14 +293,14 @@ async fn change(
 }
 
 /// An invitation to choose a password.
-#[derive(Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = PersonInvitation)]
-struct Invitation {
+pub struct Invitation {
     /// The single-use token. It is returned only once.
-    invitation: String,
+    pub invitation: String,
     /// When the invitation expires.
     #[schema(value_type = String, format = "date-time")]
-    until: Timestamp,
+    pub until: Timestamp,
 }
 
 /// Create an invitation token that lets the person set a password. The administrator must send it to them.

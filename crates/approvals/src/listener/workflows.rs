@@ -46,51 +46,63 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 }
 
 /// The latest version of a workflow, with its definition, publisher and publication time.
-#[derive(Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Workflow)]
-struct Published {
+pub struct Published {
     /// The workflow ID.
-    id: Uuid,
+    pub id: Uuid,
     /// The version, starting at 1.
-    version: u32,
+    pub version: u32,
     /// `PUBLISHED`, or `DEPRECATED` if it no longer accepts new requests.
-    status: &'static str,
+    pub status: String,
     /// The hash of the definition, which every approval event references.
     #[schema(value_type = String)]
-    hash: Hash,
+    pub hash: Hash,
     /// The display name.
-    name: String,
+    pub name: String,
     /// The workflow's description.
-    description: String,
+    pub description: String,
     /// Its states.
-    states: Vec<WorkflowState>,
+    pub states: Vec<WorkflowState>,
     /// Its transitions.
-    transitions: Vec<Transition>,
+    pub transitions: Vec<Transition>,
     /// Days allowed in each state before a request is overdue.
-    sla_days: u32,
+    pub sla_days: u32,
     /// Days in a state before a request escalates, if the state has an escalation target.
-    escalation_days: u32,
+    pub escalation_days: u32,
     /// Whether approved requests are registered on the node's Casper chain; absent if they are not.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    on_chain: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub on_chain: bool,
     /// The fields of a request's data.
-    fields: Vec<Field>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub fields: Vec<Field>,
     /// Whether every decision must state the version that the approver reviewed.
-    require_version: bool,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub require_version: bool,
     /// Whether one person is barred from approving two tiers.
-    distinct_approvers: bool,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub distinct_approvers: bool,
     /// Roles that may attach documents, in addition to the requester.
-    document_roles: BTreeSet<String>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub document_roles: BTreeSet<String>,
     /// The outcomes that the template did not declare.
-    inferred_outcomes: Vec<InferredOutcome>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub inferred_outcomes: Vec<InferredOutcome>,
     /// Likely mistakes, such as a reused name. Empty except in the response to a publication.
-    warnings: Vec<Problem>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub warnings: Vec<Problem>,
     /// Who published this version.
-    published_by: Named,
+    pub published_by: Named,
     /// When this version was published.
     #[schema(value_type = String, format = "date-time")]
-    published_at: Timestamp,
+    pub published_at: Timestamp,
 }
 
 impl From<Workflow> for Published {
@@ -99,7 +111,7 @@ impl From<Workflow> for Published {
         Self {
             id,
             version,
-            status: if is_retired { "DEPRECATED" } else { "PUBLISHED" },
+            status: if is_retired { "DEPRECATED" } else { "PUBLISHED" }.to_owned(),
             hash,
             inferred_outcomes: [workflow.inferred_outcomes, definition.corrected_outcomes()].concat(),
             states: definition.effective_states(),
@@ -221,18 +233,22 @@ async fn stats(State(desk): State<Desk>, caller: Caller, access: Access) -> Answ
 }
 
 /// The result of validating a workflow.
-#[derive(Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = WorkflowVerdict)]
-struct Verdict {
+pub struct Verdict {
     /// Whether the workflow can be published.
-    is_valid: bool,
+    pub is_valid: bool,
     /// The validation errors.
-    problems: Vec<Problem>,
+    pub problems: Vec<Problem>,
     /// The outcomes that a valid template does not declare.
-    inferred_outcomes: Vec<InferredOutcome>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub inferred_outcomes: Vec<InferredOutcome>,
     /// Likely mistakes that do not prevent publication.
-    warnings: Vec<Problem>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub warnings: Vec<Problem>,
 }
 
 /// Validate a workflow without publishing it.

@@ -81,7 +81,7 @@ pub(crate) struct Mark {
 }
 
 /// The heights of a network's blocks on the line.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Heights {
     /// The lowest height, if there are any blocks.
     pub lowest: Option<u64>,
@@ -92,7 +92,7 @@ pub struct Heights {
 }
 
 /// A range of consecutive heights.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Gap {
     /// The first height.
     pub from: u64,

@@ -8,7 +8,7 @@ use bowline_causation::{ActionError, CausedBy, Journal};
 use bowline_runtime::compute;
 use bowline_types::{EventId, TenantId};
 use bowline_ves::Hash;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
@@ -18,12 +18,15 @@ use crate::rpc::Refusal;
 use crate::{Action, Address, ChainCode, TxId};
 
 /// The effect of a deployment on its contract.
-#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = ContractChange)]
-pub(crate) enum Change {
+pub enum Change {
+    /// The contract is new.
     Created,
+    /// Its code is replaced.
     Updated,
+    /// It already has this code.
     Unchanged,
 }
 

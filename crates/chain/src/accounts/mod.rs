@@ -22,7 +22,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedMutexGuard;
 
 use self::call::Call;
-pub(crate) use self::deploy::{Change, Deployment};
+pub use self::deploy::Change;
+pub(crate) use self::deploy::Deployment;
 pub use self::evidence::verify_call;
 use crate::execution::{self, AccountState, cost_max};
 use crate::rpc::Refusal;

@@ -17,16 +17,16 @@ use crate::accounts::{Change, Deployment};
 use crate::execution::input_of;
 
 /// The account that the node holds for an organization. Amounts are in the fee token's smallest unit.
-#[derive(Serialize, ToSchema)]
-pub(super) struct OrganizationAccount {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct OrganizationAccount {
     /// The public key, 64 hex digits.
-    account: String,
+    pub account: String,
     /// Its fee tokens.
-    balance: u64,
+    pub balance: u64,
     /// What has counted towards the limit since midnight UTC.
-    spent_today: u64,
+    pub spent_today: u64,
     /// The limit.
-    daily_spend_max: u64,
+    pub daily_spend_max: u64,
 }
 
 /// The module that a contract should run.
@@ -55,14 +55,14 @@ pub(super) struct ContractInit {
 }
 
 /// The result of a deployment.
-#[derive(Serialize, ToSchema)]
-pub(super) struct ContractDeployment {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ContractDeployment {
     /// What changed, or would change.
-    change: Change,
+    pub change: Change,
     /// The module's SHA-256.
-    code_hash: String,
+    pub code_hash: String,
     /// The last transaction; null if none was sent.
-    transaction: Option<String>,
+    pub transaction: Option<String>,
 }
 
 /// Retrieve the account that signs the organization's `call_contract` actions.

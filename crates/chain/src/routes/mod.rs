@@ -5,11 +5,11 @@
 //! transactions. Each route checks the credential, then whether a chain runs, then the request. Nothing here
 //! decides about the chain.
 
-mod accounts;
+pub(crate) mod accounts;
 mod calls;
 mod clock;
-mod operators;
-mod reads;
+pub(crate) mod operators;
+pub(crate) mod reads;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -75,21 +75,21 @@ fn refused(error: PromotionError) -> ApiError {
 }
 
 /// A snapshot of the chain's state.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainSnapshot)]
-pub(super) struct Snapshot {
+pub struct Snapshot {
     /// The last block included in the snapshot.
-    height: u64,
+    pub height: u64,
     /// The hash of that block's header.
-    block_hash: String,
+    pub block_hash: String,
     /// The state root.
-    state_root: String,
+    pub state_root: String,
     /// The key that signed the header.
-    sequencer: String,
+    pub sequencer: String,
     /// Number of state entries.
-    entries: u64,
+    pub entries: u64,
     /// Snapshot size in bytes.
-    bytes: u64,
+    pub bytes: u64,
 }
 
 impl Snapshot {
@@ -162,25 +162,25 @@ pub(super) struct LettersQuery {
 }
 
 /// A write that the external ledger permanently rejected.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = OutsideLetter)]
-pub(super) struct Letter {
+pub struct Letter {
     /// The write's ID, used to retry it.
-    id: String,
+    pub id: String,
     /// The account that it would have changed.
-    account: String,
+    pub account: String,
     /// The ledger's error message.
-    problem: String,
+    pub problem: String,
 }
 
 /// Writes that the external ledger permanently rejected.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = OutsideLetters)]
-pub(super) struct Letters {
+pub struct Letters {
     /// The writes, in block order.
-    data: Vec<Letter>,
+    pub data: Vec<Letter>,
     /// `cursor` of the next page; null on the last one.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// List writes that the external ledger permanently rejected.
@@ -222,11 +222,11 @@ pub(super) struct RetryRequest {
 }
 
 /// Whether a rejected write will be retried.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = OutsideRetry)]
-pub(super) struct Retry {
+pub struct Retry {
     /// `false` if the write no longer exists.
-    is_sent_again: bool,
+    pub is_sent_again: bool,
 }
 
 /// Retry a write that the external ledger rejected. Later writes to the same account may already have been executed.

@@ -101,13 +101,13 @@ pub(super) struct BlocksQuery {
 }
 
 /// Block headers, newest first.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainBlocks)]
-pub(super) struct Blocks {
+pub struct Blocks {
     /// The headers.
-    data: Vec<HeaderAnswer>,
+    pub data: Vec<HeaderAnswer>,
     /// `cursor` of the next page; null at the first block that this node has.
-    next: Option<u64>,
+    pub next: Option<u64>,
 }
 
 /// List blocks, newest first.

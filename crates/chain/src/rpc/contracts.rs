@@ -4,14 +4,15 @@
 //! check it offline. This file calls no contract.
 
 use bowline_runtime::compute;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::params::{hex_bytes, no_contract, storage_key, within};
 use super::refusal::Refusal;
 use crate::execution::{self, ContractRecord};
-use crate::model::{Account, Address, Height, SignedHeader};
+use crate::model::{Account, Address};
+use crate::responses::{Contract, Contracts, Holder, Proof, Version, Versions};
 use crate::service::Chain;
-use crate::state::{StateProof, keys};
+use crate::state::keys;
 
 /// Contracts of one answer.
 const CONTRACTS_MAX: usize = 1_000;
@@ -28,14 +29,6 @@ pub(super) struct ProofWish {
     account: Option<Account>,
     /// A global state key in hex.
     state_key: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Proof {
-    height: Height,
-    /// In hex.
-    header: SignedHeader,
-    proof: StateProof,
 }
 
 pub(super) async fn proof(chain: &Chain, wish: ProofWish) -> Result<Proof, Refusal> {
@@ -67,26 +60,6 @@ pub(super) struct ContractsWish {
     limit: Option<usize>,
 }
 
-#[derive(Debug, Serialize)]
-pub(super) struct Contracts {
-    contracts: Vec<Contract>,
-    /// `cursor` of the next answer; null at the end.
-    next: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Contract {
-    addr: String,
-    owner: Account,
-    /// The version that answers calls, from 1.
-    active_version: u32,
-    versions: usize,
-    paused: bool,
-    /// SHA-256 of the code that answers.
-    wasm_hash: Option<String>,
-}
-
 pub(super) async fn list(chain: &Chain, wish: ContractsWish) -> Result<Contracts, Refusal> {
     let limit = within(wish.limit, CONTRACTS_MAX)?;
     let after = wish.cursor.map(|after| after.parse::<Address>()).transpose()?;
@@ -109,24 +82,6 @@ pub(super) async fn list(chain: &Chain, wish: ContractsWish) -> Result<Contracts
 pub(super) struct ByAddress {
     #[serde(alias = "contract")]
     addr: String,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Versions {
-    addr: String,
-    owner: Account,
-    paused: bool,
-    versions: Vec<Version>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Version {
-    version: u32,
-    wasm_hash: String,
-    /// The block that brought it.
-    height: Height,
-    active: bool,
 }
 
 pub(super) fn versions(chain: &Chain, ByAddress { addr }: ByAddress) -> Result<Versions, Refusal> {
@@ -152,18 +107,6 @@ pub(super) fn versions(chain: &Chain, ByAddress { addr }: ByAddress) -> Result<V
 pub(super) struct ByAccount {
     #[serde(alias = "address")]
     account: Account,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Holder {
-    account: Account,
-    /// In the fee token's smallest unit.
-    balance: u64,
-    /// The number of its transactions in blocks.
-    nonce: u64,
-    /// The nonce for its next transaction, after those in the pool.
-    next_nonce: u64,
 }
 
 pub(super) fn account(chain: &Chain, ByAccount { account }: ByAccount) -> Result<Holder, Refusal> {

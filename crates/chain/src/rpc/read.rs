@@ -13,11 +13,11 @@ use serde_json::value::RawValue;
 use super::params::{function_input, no_contract, storage_key, within};
 use super::refusal::Refusal;
 use crate::answers::{EventAnswer, HeaderAnswer, ReceiptAnswer, TransactionAnswer};
-use crate::config::Mode;
 use crate::execution::{self, Asker};
 use crate::figures::{self, duration_text};
 use crate::model::{Address, ChainCode, Height, SignedHeader, SignedTransaction, TxId};
-use crate::receipts::{self, Cursor, Wish};
+use crate::receipts::{self, Wish};
+use crate::responses::{Block, Found, Log, Logs, Received, Sent, Status};
 use crate::service::Chain;
 
 /// The gas limit of a query, which is free.
@@ -30,34 +30,6 @@ const TRANSACTIONS_MAX: usize = 1_000;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Nothing {}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Status {
-    chain_id: String,
-    height: Height,
-    /// When the outside ledger was last seen to have a header.
-    last_anchor_time: Option<String>,
-    /// Such as `5s`.
-    block_time: String,
-    running: bool,
-    txs_processed: u64,
-    /// Such as `24h30m15s`.
-    uptime: String,
-    mode: Mode,
-    epoch: u64,
-    /// The account of this node's key.
-    account: String,
-    /// The most gas that a transaction may have, and the lowest price of a unit.
-    gas_limit: u64,
-    price_min: u64,
-    /// Whether transactions without a signature are taken.
-    unsigned: bool,
-    /// The last block whose receipts are final.
-    final_height: Height,
-    /// The version of the execution rules of the last block.
-    rules_version: Option<u32>,
-}
 
 pub(super) async fn status(chain: &Chain, _: Nothing) -> Result<Status, Refusal> {
     let (status, bridge) = (chain.handle.status(), chain.bridge.stats().await);
@@ -95,23 +67,10 @@ pub(super) struct Query {
     input: Option<String>,
 }
 
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Found {
-    value: Option<String>,
-    exists: bool,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    events: Option<Vec<EventAnswer>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    gas_used: Option<u64>,
-}
-
 pub(super) async fn query(chain: &Chain, asker: Asker, query: Query) -> Result<Found, Refusal> {
     let contract: Address = query.contract.parse()?;
     let key = storage_key(query.key, query.key_hex.as_deref())?;
-    let found = Found { kind: "bytes", ..Found::default() };
+    let found = Found { kind: "bytes".to_owned(), ..Found::default() };
     match (key, query.entry) {
         (Some(key), None) => {
             let view = chain.handle.state().view();
@@ -153,29 +112,12 @@ pub(super) struct ById {
     id: TxId,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Sent {
-    tx_hash: String,
-    /// The encoded transaction in hex.
-    data: String,
-    /// `pending` or `included`.
-    status: &'static str,
-    #[serde(rename = "final")]
-    is_final: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    height: Option<Height>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    index: Option<u32>,
-    transaction: TransactionAnswer,
-}
-
 pub(super) async fn transaction(chain: &Chain, ById { id }: ById) -> Result<Sent, Refusal> {
     let sent = |signed: &SignedTransaction, place: Option<(Height, u32)>| Sent {
         tx_hash: id.to_string(),
         data: hex::encode(signed.encode()),
-        status: if place.is_some() { "included" } else { "pending" },
-        is_final: place.is_some_and(|(height, _)| height <= chain.handle.ledger().final_height()),
+        status: if place.is_some() { "included" } else { "pending" }.to_owned(),
+        is_final: Some(place.is_some_and(|(height, _)| height <= chain.handle.ledger().final_height())),
         height: place.map(|(height, _)| height),
         index: place.map(|(_, index)| index),
         transaction: TransactionAnswer::of(signed),
@@ -193,15 +135,6 @@ pub(super) async fn transaction(chain: &Chain, ById { id }: ById) -> Result<Sent
     let block = chain.handle.block(height).await?;
     let found = block.as_ref().and_then(|block| block.transactions.get(index as usize));
     found.map(|signed| sent(signed, Some((height, index)))).ok_or_else(missing)
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Received {
-    #[serde(flatten)]
-    receipt: ReceiptAnswer,
-    /// Transactions of the outside ledger that came of it.
-    l0_tx_ids: Vec<String>,
 }
 
 pub(super) async fn receipt(chain: &Chain, ById { id }: ById) -> Result<Received, Refusal> {
@@ -282,16 +215,6 @@ pub(super) struct BlockWish {
     limit: Option<usize>,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Block {
-    #[serde(flatten)]
-    header: HeaderAnswer,
-    transactions: Vec<TransactionAnswer>,
-    /// `cursor` of the next answer; null if all are told.
-    next: Option<usize>,
-}
-
 pub(super) async fn block(chain: &Chain, wish: BlockWish) -> Result<Block, Refusal> {
     let limit = within(wish.limit, TRANSACTIONS_MAX)?;
     let signed = signed_header(chain, wish.height)?;
@@ -301,25 +224,6 @@ pub(super) async fn block(chain: &Chain, wish: BlockWish) -> Result<Block, Refus
         all.iter().skip(wish.cursor).take(limit).map(TransactionAnswer::of).collect();
     let end = wish.cursor.saturating_add(transactions.len());
     Ok(Block { header: HeaderAnswer::of(&signed), transactions, next: (end < all.len()).then_some(end) })
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Logs {
-    logs: Vec<Log>,
-    /// `cursor` of the next answer; null at the end.
-    next: Option<Cursor>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Log {
-    height: Height,
-    tx_hash: String,
-    tx_index: u32,
-    /// Its position among the transaction's events.
-    log_index: usize,
-    #[serde(flatten)]
-    event: EventAnswer,
 }
 
 pub(super) async fn logs(chain: &Chain, wish: Wish) -> Result<Logs, Refusal> {
@@ -339,5 +243,5 @@ pub(super) async fn logs(chain: &Chain, wish: Wish) -> Result<Logs, Refusal> {
             });
         }
     }
-    Ok(Logs { logs, next: page.next })
+    Ok(Logs { logs, next: page.next.map(|cursor| cursor.to_string()) })
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bowline_runtime::compute;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::params::{base64_bytes, function_input};
@@ -15,7 +15,8 @@ use super::write::{must_be_sequencer, must_take_unsigned, transaction};
 use crate::answers::EventAnswer;
 use crate::bridge;
 use crate::execution::{Asker, CallTrace, LogLine};
-use crate::model::{Account, Action, Address, SignedTransaction};
+use crate::model::{Account, Action, SignedTransaction};
+use crate::responses::{CallOutcome, Simulated, SimulatedCall, SimulatedLog};
 use crate::service::Chain;
 
 /// A transaction to simulate: a call, or any signed transaction.
@@ -33,57 +34,6 @@ pub(super) struct Simulation {
     sender: Option<Account>,
     /// Fee tokens sent with the call.
     value: u64,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Simulated {
-    gas_used: u64,
-    events: Vec<EventAnswer>,
-    /// Whole credits that its operations cost on the outside ledger.
-    l0_credits: u64,
-    /// The cost of these credits in ACME depends on a price that only the outside ledger has.
-    acme: Option<String>,
-    #[serde(rename = "estimatedDNBytes")]
-    estimated_dn_bytes: u64,
-    success: bool,
-    #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
-    returned: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    code: Option<i32>,
-    calls: Vec<SimulatedCall>,
-    logs: Vec<SimulatedLog>,
-    trace_truncated: bool,
-}
-
-/// A node of the call tree. Bytes are in hex.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct SimulatedCall {
-    contract: Address,
-    entry: String,
-    input: String,
-    gas_used: u64,
-    success: bool,
-    #[serde(flatten)]
-    outcome: CallOutcome,
-    calls: Vec<SimulatedCall>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
-enum CallOutcome {
-    Returned { r#return: String },
-    Failed { error: String, code: i32, backtrace: Vec<String> },
-}
-
-#[derive(Debug, Serialize)]
-struct SimulatedLog {
-    contract: Address,
-    level: &'static str,
-    text: String,
 }
 
 impl From<CallTrace> for SimulatedCall {
@@ -115,7 +65,7 @@ impl From<LogLine> for SimulatedLog {
             3 => "warn",
             4.. => "error",
         };
-        Self { contract, level, text }
+        Self { contract, level: level.to_owned(), text }
     }
 }
 

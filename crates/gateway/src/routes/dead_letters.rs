@@ -142,28 +142,28 @@ pub(super) struct DeadLetterPage {
 }
 
 /// The result of retrying a dead letter.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct RetriedLetter {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RetriedLetter {
     /// The dead letter.
     #[schema(value_type = String, format = "uuid")]
-    id: LetterId,
+    pub id: LetterId,
     /// Its event.
     #[schema(value_type = String, format = "uuid")]
-    event_id: EventId,
+    pub event_id: EventId,
     /// `taken` (accepted by the line), `refused` (rejected again) or `handed` (passed to its follower).
-    outcome: &'static str,
+    pub outcome: String,
     /// The event's sequence number, if it was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    sequence_number: Option<u64>,
+    pub sequence_number: Option<u64>,
     /// The reason for the rejection.
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
+    pub reason: Option<String>,
     /// A human-readable rejection message.
     #[serde(skip_serializing_if = "Option::is_none")]
-    message: Option<String>,
+    pub message: Option<String>,
     /// The follower that received it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    follower: Option<String>,
+    pub follower: Option<String>,
 }
 
 /// The results of retrying dead letters.
@@ -410,7 +410,7 @@ fn told(retried: &Retried) -> RetriedLetter {
     let retried = RetriedLetter {
         id: letter.id,
         event_id: letter.letter.event_id,
-        outcome: "handed",
+        outcome: "handed".to_owned(),
         sequence_number: None,
         reason: None,
         message: None,
@@ -418,10 +418,10 @@ fn told(retried: &Retried) -> RetriedLetter {
     };
     match outcome {
         RetryOutcome::Taken(number) => {
-            RetriedLetter { outcome: "taken", sequence_number: Some(*number), ..retried }
+            RetriedLetter { outcome: "taken".to_owned(), sequence_number: Some(*number), ..retried }
         }
         RetryOutcome::Refused(rejection) => RetriedLetter {
-            outcome: "refused",
+            outcome: "refused".to_owned(),
             reason: Some(rejection.reason()),
             message: Some(rejection.message()),
             ..retried

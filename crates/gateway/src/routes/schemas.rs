@@ -8,7 +8,7 @@ use axum::response::Response;
 use bowline_http::{Access, AnswerRoom, ApiError, JsonBody, Params, PathParams, Principal, Reader, Work};
 use bowline_schemas::{NewSchema, RegisterError, Registered, Verdict};
 use bowline_store::{Permission, SchemaCompatibility, SchemaFilter, SchemaRecord, SchemaStatus};
-use bowline_types::{Code, SchemaId, TenantId, Timestamp};
+use bowline_types::{Code, SchemaId, TenantId};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -16,6 +16,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::events::json_text;
 use super::schema_pages::SchemaPages;
+use crate::responses::SchemaAnswer;
 use crate::state::Api;
 
 /// Schemas on one list: as many as one tenant has by default.
@@ -43,30 +44,6 @@ pub(super) struct RegisterSchemaRequest {
     compatibility: Option<String>,
 }
 
-/// One version of an event type's schema.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct SchemaAnswer {
-    #[schema(value_type = String, format = "uuid")]
-    id: SchemaId,
-    #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
-    event_type: String,
-    version: u32,
-    /// The schema as submitted.
-    #[schema(value_type = serde_json::Value)]
-    schema_json: Box<RawValue>,
-    /// `active`, `deprecated` or `archived`.
-    status: &'static str,
-    compatibility: &'static str,
-    description: Option<String>,
-    #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
-    #[schema(value_type = String, format = "date-time")]
-    updated_at: Timestamp,
-    created_by: Option<String>,
-}
-
 /// A list of schemas.
 #[cfg(test)]
 #[derive(Debug, Serialize, ToSchema)]
@@ -88,8 +65,8 @@ pub(super) fn answer(record: SchemaRecord) -> Result<SchemaAnswer, ApiError> {
         event_type: record.event_type,
         version: record.version,
         schema_json,
-        status: record.status.as_str(),
-        compatibility: record.compatibility.as_str(),
+        status: record.status.as_str().to_owned(),
+        compatibility: record.compatibility.as_str().to_owned(),
         description: record.description,
         created_at: record.created_at,
         updated_at: record.updated_at,

@@ -3,7 +3,7 @@
 //! Sources are managed with the node's credentials. Senders have only their source's secret.
 
 mod events;
-mod sources;
+pub(crate) mod sources;
 
 use std::sync::Arc;
 

@@ -33,23 +33,23 @@ pub(super) struct InboundSourceRequest {
 }
 
 /// A source of inbound events.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct InboundSource {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct InboundSource {
     /// The name, which is also the prefix of its event types.
-    name: String,
+    pub name: String,
     /// The sender's format.
-    format: String,
+    pub format: String,
     /// The path on this node that the sender posts to.
-    path: String,
+    pub path: String,
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    pub organization_id: TenantId,
     /// The store that receives the events.
     #[schema(value_type = String, format = "uuid")]
-    store_id: StoreId,
+    pub store_id: StoreId,
     /// The `source_agent_id` of its events.
     #[schema(value_type = String, format = "uuid")]
-    agent_id: AgentId,
+    pub agent_id: AgentId,
 }
 
 impl From<Source> for InboundSource {

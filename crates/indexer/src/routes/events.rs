@@ -82,7 +82,7 @@ impl EventsQuery {
 
 /// A chain event: its ID, position and payload fields, such as `chain_id`, `block_number`, `registry`, `event_type`, `agent_id` and
 /// `timestamp`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ChainEvent {
     /// Its id.
     pub id: Uuid,
@@ -204,18 +204,18 @@ fn anchor_of(event: &Value) -> u64 {
 }
 
 /// The indexing status of all chains.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct IndexerState {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct IndexerState {
     /// Whether this process indexes.
-    runs_here: bool,
+    pub runs_here: bool,
     /// The chains.
-    chains: Vec<IndexedChain>,
+    pub chains: Vec<IndexedChain>,
 }
 
 /// A chain's status, as known to this process.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
-enum IndexedChain {
+pub enum IndexedChain {
     /// This process indexes it.
     Here(Box<ChainStatus>),
     /// Indexed by another process, or not being indexed.
@@ -223,26 +223,27 @@ enum IndexedChain {
 }
 
 /// The stored state of a chain.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct ChainElsewhere {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+// Only for the schema, whose variants must exclude each other; clients accept new members.
+#[cfg_attr(test, serde(deny_unknown_fields))]
+pub struct ChainElsewhere {
     /// Its id.
-    chain_id: u64,
+    pub chain_id: u64,
     /// The stream that contains its logs.
     #[schema(value_type = schemas::Stream)]
-    stream: StreamId,
+    pub stream: StreamId,
     /// `elsewhere`.
-    state: &'static str,
+    pub state: String,
     /// The last indexed block.
-    block: Option<u64>,
+    pub block: Option<u64>,
     /// That block's hash.
     #[schema(value_type = Option<String>)]
-    block_hash: Option<EvmHash>,
+    pub block_hash: Option<EvmHash>,
     /// The number of recorded reorgs.
-    generation: u64,
+    pub generation: u64,
     /// When the checkpoint last moved.
     #[schema(value_type = String, format = "date-time")]
-    updated_at: Timestamp,
+    pub updated_at: Timestamp,
 }
 
 /// Retrieve the indexing progress of every chain.
@@ -266,7 +267,7 @@ fn chains(own: Vec<ChainStatus>, kept: &[ChainCheckpoint]) -> Vec<IndexedChain> 
         IndexedChain::Elsewhere(ChainElsewhere {
             chain_id: kept.chain_id,
             stream: kept.stream,
-            state: "elsewhere",
+            state: "elsewhere".to_owned(),
             block: kept.block.map(|block| block.number),
             block_hash: kept.block.map(|block| block.hash),
             generation: kept.generation,

@@ -3,8 +3,8 @@
 //! These routes read and render. [`routes`] is served by the gateway to principals that may read, [`StatusListener`] on an
 //! address of its own without a credential.
 
-mod events;
-mod rescans;
+pub(crate) mod events;
+pub(crate) mod rescans;
 mod status_listener;
 
 use bowline_http::{Routes, routes};

@@ -28,29 +28,29 @@ pub(super) struct RescanRequest {
 }
 
 /// A rescan, which compares a chain's blocks with the indexed events.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct Rescan {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Rescan {
     /// Its id.
-    rescan_id: Uuid,
+    pub rescan_id: Uuid,
     /// The chain.
-    chain_id: u64,
+    pub chain_id: u64,
     /// The first block.
-    from: u64,
+    pub from: u64,
     /// The last block.
-    to: u64,
+    pub to: u64,
     /// The next block to scan.
-    next: u64,
+    pub next: u64,
     /// Missing events that were added.
-    added: u64,
+    pub added: u64,
     /// Events that the chain no longer has.
-    retracted: u64,
+    pub retracted: u64,
     /// Whether the rescan is complete.
-    is_done: bool,
+    pub is_done: bool,
     /// Why the rescan is stalled.
-    problem: Option<String>,
+    pub problem: Option<String>,
     /// The time of the request.
     #[schema(value_type = String, format = "date-time")]
-    asked_at: Timestamp,
+    pub asked_at: Timestamp,
 }
 
 /// Rescan a range of blocks. Events that an endpoint had omitted are added and marked with `found_late`; existing events are kept,

@@ -40,7 +40,7 @@ pub struct BacktestQuery {
 }
 
 /// The result of a back-test.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Backtest {
     /// The number of events scanned.
     pub events_looked_at: u64,
@@ -90,7 +90,7 @@ pub struct Fired {
 }
 
 /// A time bucket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BacktestBucket)]
 pub struct Bucket {
     /// When it begins.

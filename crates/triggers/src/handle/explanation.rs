@@ -3,13 +3,13 @@
 //! It has the reason of each condition, in the words that the console and the command line show.
 
 use bowline_types::{EventId, Timestamp};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// Whether a trigger would fire on an event, and why.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = DryRunResult)]
 pub struct Explanation {
     /// Whether it would fire, which requires every entry in `scope` and `conditions` to hold.
@@ -28,7 +28,7 @@ pub struct Explanation {
 }
 
 /// A summary of the event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventSummary {
     /// Its id, if it is on the line.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -51,10 +51,12 @@ pub struct EventSummary {
 }
 
 /// A check applied to an event before any condition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScopeCheck {
     /// `enabled`, `retraction`, `stream`, `chain_id`, `registry` or `created_at`.
-    pub name: &'static str,
+    #[serde(deserialize_with = "crate::responses::keyword")]
+    #[schema(value_type = String)]
+    pub name: &'static std::primitive::str,
     /// Whether the check passes.
     pub holds: bool,
     /// A human-readable explanation.
@@ -62,7 +64,7 @@ pub struct ScopeCheck {
 }
 
 /// One condition, and whether it holds.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ConditionExplanation {
     /// Its ID; conditions within a group have none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,21 +85,25 @@ pub struct ConditionExplanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_after: Option<Value>,
     /// The conditions of a group.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
     pub conditions: Vec<ConditionExplanation>,
 }
 
 /// A comparison.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Comparison)]
 pub struct Compared {
     /// The event field or computed value.
     pub field: String,
     /// `eq`, `ne`, `gt`, `gte`, `lt`, `lte`, `in`, `contains` or `exists`.
-    pub operator: &'static str,
+    #[serde(deserialize_with = "crate::responses::keyword")]
+    #[schema(value_type = String)]
+    pub operator: &'static std::primitive::str,
     /// The event's value; null if it has none. A value with more than 1,000 bytes of JSON is truncated and returned as a string.
+    #[serde(deserialize_with = "crate::responses::literal")]
     pub actual: Value,
     /// The trigger's condition.
+    #[serde(deserialize_with = "crate::responses::literal")]
     pub expected: Value,
 }

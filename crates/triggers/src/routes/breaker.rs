@@ -6,7 +6,7 @@ use bowline_deliveries::tables::BreakerRecord;
 use bowline_http::{ApiError, Data, Member, NoMembers, PathParams, data};
 use bowline_store::Permission;
 use bowline_types::{TenantId, Timestamp};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
@@ -67,30 +67,30 @@ pub(super) async fn reset(
 }
 
 /// A trigger's circuit breaker.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct TriggerBreaker {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct TriggerBreaker {
     /// The trigger.
-    trigger_id: Uuid,
+    pub trigger_id: Uuid,
     /// `closed`, `half_open` or `open`.
-    state: &'static str,
+    pub state: String,
     /// Consecutive failures.
-    failure_count: u32,
+    pub failure_count: u32,
     /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
-    last_failure_at: Option<Timestamp>,
+    pub last_failure_at: Option<Timestamp>,
     /// When the breaker opened.
     #[schema(value_type = Option<String>, format = "date-time")]
-    opened_at: Option<Timestamp>,
+    pub opened_at: Option<Timestamp>,
     /// Trial deliveries in progress.
-    half_open_calls: u32,
+    pub half_open_calls: u32,
     /// The breaker's settings.
-    config: BreakerInput,
+    pub config: BreakerInput,
 }
 
 fn shown(trigger_id: Uuid, breaker: &BreakerRecord) -> TriggerBreaker {
     TriggerBreaker {
         trigger_id,
-        state: breaker.state.as_str(),
+        state: breaker.state.as_str().to_owned(),
         failure_count: breaker.failure_count,
         last_failure_at: breaker.last_failure_at,
         opened_at: breaker.opened_at,

@@ -68,95 +68,97 @@ pub(super) struct Many {
 }
 
 /// A delivery: one action of a trigger for one occurrence.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct Delivery {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Delivery {
     /// Its id, which is its idempotency key.
-    pub(super) id: Uuid,
+    pub id: Uuid,
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    pub organization_id: TenantId,
     /// The trigger, or the destination endpoint.
-    trigger_id: Uuid,
+    pub trigger_id: Uuid,
     /// The action.
-    action_id: Uuid,
+    pub action_id: Uuid,
     /// Its type, such as `rest`.
-    action_type: String,
+    pub action_type: String,
     /// Priority among the organization's deliveries; higher values run first.
-    priority: i32,
+    pub priority: i32,
     /// `waiting`, `running`, `succeeded`, `dead`, `cancelled` or `parked`.
-    state: &'static str,
+    pub state: String,
     /// The number of attempts started.
-    attempts: u32,
+    pub attempts: u32,
     /// The time of the next attempt.
     #[schema(value_type = String, format = "date-time")]
-    due_at: Timestamp,
+    pub due_at: Timestamp,
     /// The time at which the trigger fired.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// When it finished.
     #[schema(value_type = Option<String>, format = "date-time")]
-    ended_at: Option<Timestamp>,
+    pub ended_at: Option<Timestamp>,
     /// The last error, or the reason for cancellation.
-    last_error: Option<String>,
+    pub last_error: Option<String>,
     /// The event.
     #[schema(value_type = String, format = "uuid")]
-    event_id: EventId,
+    pub event_id: EventId,
     /// The event's stream.
     #[schema(value_type = schemas::Stream)]
-    stream: StreamId,
+    pub stream: StreamId,
     /// The event's sequence number.
-    sequence_number: u64,
+    pub sequence_number: u64,
     /// An identifier that stays the same if the event reappears after a reorg.
-    occurrence: Uuid,
+    pub occurrence: Uuid,
     /// The event's fields for templates; absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
-    event: Option<Box<RawValue>>,
+    pub event: Option<Box<RawValue>>,
     /// The last 50 attempts; absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    log: Option<Vec<Attempt>>,
+    pub log: Option<Vec<Attempt>>,
     /// The reconstructed request; absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    request: Option<DeliveryRequest>,
+    pub request: Option<DeliveryRequest>,
 }
 
 /// A delivery attempt.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct Attempt {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Attempt {
     /// Its number, from 1.
-    attempt: u32,
+    pub attempt: u32,
     /// `success` or `failed`.
-    status: &'static str,
+    pub status: String,
     /// When it started.
     #[schema(value_type = String, format = "date-time")]
-    executed_at: Timestamp,
+    pub executed_at: Timestamp,
     /// The duration in milliseconds.
-    duration_ms: u64,
+    pub duration_ms: u64,
     /// The receiver's HTTP status.
-    http_status: Option<u16>,
+    pub http_status: Option<u16>,
     /// The error, with secrets removed.
-    error_message: Option<String>,
+    pub error_message: Option<String>,
     /// The beginning of the receiver's response.
-    response_data: Option<String>,
+    pub response_data: Option<String>,
     /// The receiver's short name.
-    destination: String,
+    pub destination: String,
     /// The worker.
-    worker: String,
+    pub worker: String,
 }
 
 /// A page of deliveries, the newest first.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct DeliveryPage {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct DeliveryPage {
     /// The deliveries.
-    pub(super) data: Vec<Delivery>,
+    pub data: Vec<Delivery>,
     /// The `cursor` for the next page; null on the last page.
-    pub(super) next: Option<String>,
+    pub next: Option<String>,
     /// Deprecated: use `next`.
+    #[serde(default)]
+    #[schema(required = true)]
     pagination: DeliveryPagination,
 }
 
 /// Deprecated: use the page's `next`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(deprecated)]
 pub(super) struct DeliveryPagination {
     /// The maximum number of deliveries on the page.
@@ -168,25 +170,25 @@ pub(super) struct DeliveryPagination {
 }
 
 /// The requeued deliveries.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct RedeliveredJobs {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RedeliveredJobs {
     /// Their ids.
-    redelivered: Vec<Uuid>,
+    pub redelivered: Vec<Uuid>,
     /// The number of deliveries.
-    count: usize,
+    pub count: usize,
     /// Whether there may be more.
-    has_more: bool,
+    pub has_more: bool,
 }
 
 /// Deliveries that were deleted.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct PurgedJobs {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct PurgedJobs {
     /// Their ids.
-    purged: Vec<Uuid>,
+    pub purged: Vec<Uuid>,
     /// The number of deliveries.
-    count: usize,
+    pub count: usize,
     /// Whether there may be more.
-    has_more: bool,
+    pub has_more: bool,
 }
 
 /// List deliveries, newest first.
@@ -388,7 +390,7 @@ fn summary(record: &JobRecord) -> Delivery {
         action_id: job.action_id,
         action_type: job.action_type.clone(),
         priority: job.priority,
-        state: record.state.as_str(),
+        state: record.state.as_str().to_owned(),
         attempts: record.attempts,
         due_at: if is_held { record.created_at } else { record.due_at },
         created_at: record.created_at,
@@ -407,7 +409,7 @@ fn summary(record: &JobRecord) -> Delivery {
 pub(super) fn attempt(record: &AttemptRecord) -> Attempt {
     Attempt {
         attempt: record.attempt,
-        status: record.status.as_str(),
+        status: record.status.as_str().to_owned(),
         executed_at: record.executed_at,
         duration_ms: record.duration_ms,
         http_status: record.http_status,

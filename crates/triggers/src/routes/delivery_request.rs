@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bowline_deliveries::RequestView;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 const ATTEMPTED: &str = "Reconstructed from the event and the action's current settings, which may have changed since the \
@@ -14,28 +14,28 @@ const NOT_ATTEMPTED: &str = "No attempt is recorded. This preview uses the actio
                              transport and trace headers are omitted.";
 
 /// The request of a delivery's last attempt, with secrets masked.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub(super) struct DeliveryRequest {
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DeliveryRequest {
     /// Always true: the request is rendered again from the event and the action's current settings.
-    reconstructed: bool,
+    pub reconstructed: bool,
     /// How this may differ from what was sent.
-    note: &'static str,
+    pub note: String,
     /// The HTTP method, `SMTP`, `PUBLISH` (NATS) or `tools/call` (MCP).
-    method: Option<String>,
+    pub method: Option<String>,
     /// The URL, or the receiver's short name in another protocol.
-    url: Option<String>,
+    pub url: Option<String>,
     /// HTTP headers, or the recipients, subject or tool name.
-    headers: BTreeMap<String, String>,
+    pub headers: BTreeMap<String, String>,
     /// The body. After 64 KiB it ends with `[truncated]`.
-    body: Option<String>,
+    pub body: Option<String>,
     /// Why the request cannot be reconstructed.
-    error: Option<String>,
+    pub error: Option<String>,
 }
 
 impl DeliveryRequest {
     pub(super) fn new(view: Result<RequestView, String>, was_attempted: bool) -> Self {
         let note = if was_attempted { ATTEMPTED } else { NOT_ATTEMPTED };
-        let empty = Self { reconstructed: true, note, ..Self::default() };
+        let empty = Self { reconstructed: true, note: note.to_owned(), ..Self::default() };
         match view {
             Ok(RequestView { method, url, headers, body, .. }) => {
                 Self { method: Some(method), url: Some(url), headers, body, ..empty }

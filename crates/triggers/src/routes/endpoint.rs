@@ -6,7 +6,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
-use bowline_deliveries::{ReceiverLink, TestAttempt, TestSend};
+use bowline_deliveries::{ReceiverLink, TestSend};
 use bowline_http::{
     Access, AnswerRoom, ApiError, Data, Member, Page, PageQuery, Params, PathParams, Work, data,
 };
@@ -71,29 +71,29 @@ pub(super) struct WantedLink {
 }
 
 /// A link for the receiver's owner.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ReceiverLink)]
-pub(super) struct Link {
+pub struct Link {
     /// The page's path on this node.
-    path: String,
+    pub path: String,
     /// When the link expires.
     #[schema(value_type = String, format = "date-time")]
-    ends_at: Timestamp,
+    pub ends_at: Timestamp,
 }
 
 /// An endpoint with its organization.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = WebhookEndpoint)]
-pub(super) struct Endpoint {
+pub struct Endpoint {
     /// The endpoint.
     #[serde(flatten)]
-    view: EndpointView,
+    pub view: EndpointView,
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    pub organization_id: TenantId,
     /// The new signing secret, shown only once.
     #[serde(skip_serializing_if = "Option::is_none")]
-    signing_secret: Option<String>,
+    pub signing_secret: Option<String>,
 }
 
 /// Create an endpoint. If its settings omit `signing_secrets`, a secret is generated and returned only in this response.
@@ -225,7 +225,7 @@ pub(super) async fn test(
     member: Member,
     PathParams(id): PathParams<Uuid>,
     written: Written<Trial>,
-) -> Result<Json<Data<TestAttempt>>, ApiError> {
+) -> Result<Json<Data<ActionTest>>, ApiError> {
     let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
     let Trial { event } = written.within(organization)?;
     state.triggers.endpoint(organization, id).await?;
@@ -234,7 +234,7 @@ pub(super) async fn test(
     let sent = state.deliveries.test_send(organization, test, event).await;
     state.record(&member, organization, "endpoint.tested", id).await;
     tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint tested");
-    Ok(data(sent.map_err(TriggerError::from)?))
+    Ok(data(ActionTest::from(sent.map_err(TriggerError::from)?)))
 }
 
 /// Create a link to a page where the receiver's owner can view and resend the endpoint's messages without a credential. The only way

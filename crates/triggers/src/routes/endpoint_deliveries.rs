@@ -58,33 +58,33 @@ pub(super) struct Replay {
 }
 
 /// The requeued messages.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct ReplayedMessages {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ReplayedMessages {
     /// Their ids, the oldest first.
-    replayed: Vec<Uuid>,
+    pub replayed: Vec<Uuid>,
     /// The number of messages.
-    count: usize,
+    pub count: usize,
     /// The `cursor` for older messages, if there may be more.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// An attempt to deliver a message.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct EndpointAttempt {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct EndpointAttempt {
     /// The message.
-    delivery_id: Uuid,
+    pub delivery_id: Uuid,
     /// The attempt.
     #[serde(flatten)]
-    attempt: Attempt,
+    pub attempt: Attempt,
 }
 
 /// The delivery attempts for a page of messages.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AttemptPage {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AttemptPage {
     /// The attempts, ordered by newest message and then by newest attempt.
-    data: Vec<EndpointAttempt>,
+    pub data: Vec<EndpointAttempt>,
     /// `cursor` of the next page of messages; null on the last one.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// List an endpoint's sent and waiting messages, newest first.

@@ -40,43 +40,43 @@ pub(super) struct Which {
 }
 
 /// An endpoint's circuit breaker.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct EndpointBreaker {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct EndpointBreaker {
     /// The URL without its query string.
-    endpoint: Option<String>,
+    pub endpoint: Option<String>,
     /// The organization.
     #[schema(value_type = Option<String>, format = "uuid")]
-    organization_id: Option<TenantId>,
+    pub organization_id: Option<TenantId>,
     /// `half_open` or `open`.
-    state: &'static str,
+    pub state: String,
     /// Consecutive failures.
-    failure_count: u32,
+    pub failure_count: u32,
     /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
-    last_failure_at: Option<Timestamp>,
+    pub last_failure_at: Option<Timestamp>,
     /// When the breaker opened.
     #[schema(value_type = Option<String>, format = "date-time")]
-    opened_at: Option<Timestamp>,
+    pub opened_at: Option<Timestamp>,
 }
 
 /// Endpoint circuit breakers.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct EndpointBreakers {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct EndpointBreakers {
     /// The breakers.
-    data: Vec<EndpointBreaker>,
+    pub data: Vec<EndpointBreaker>,
     /// The `cursor` for the next page; null on the last page.
-    next: Option<u64>,
+    pub next: Option<u64>,
 }
 
 /// Circuit breakers that were closed.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct ResetBreakers {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ResetBreakers {
     /// Their endpoints.
-    reset: Vec<String>,
+    pub reset: Vec<String>,
     /// The number of breakers.
-    count: usize,
+    pub count: usize,
     /// Whether there are more to close.
-    has_more: bool,
+    pub has_more: bool,
 }
 
 /// List open and half-open endpoint circuit breakers, ordered by endpoint.
@@ -147,7 +147,7 @@ fn shown(breaker: &BreakerRecord) -> EndpointBreaker {
     EndpointBreaker {
         endpoint: endpoint.map(str::to_owned),
         organization_id: tenant_id,
-        state: breaker.state.as_str(),
+        state: breaker.state.as_str().to_owned(),
         failure_count: breaker.failure_count,
         last_failure_at: breaker.last_failure_at,
         opened_at: breaker.opened_at,

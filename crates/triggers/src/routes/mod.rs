@@ -4,19 +4,19 @@
 //! gateway serves the routes.
 
 mod anchored;
-mod breaker;
-mod deliveries;
-mod delivery_request;
-mod endpoint;
-mod endpoint_deliveries;
-mod endpoints;
+pub(crate) mod breaker;
+pub(crate) mod deliveries;
+pub(crate) mod delivery_request;
+pub(crate) mod endpoint;
+pub(crate) mod endpoint_deliveries;
+pub(crate) mod endpoints;
 mod parts;
-mod queue;
+pub(crate) mod queue;
 mod receiver_page;
 mod refusal;
-mod trials;
+pub(crate) mod trials;
 mod trigger_pages;
-mod triggers;
+pub(crate) mod triggers;
 mod written;
 
 pub(crate) use self::receiver_page::pages;

@@ -69,7 +69,7 @@ pub(super) async fn stats(
             BreakerKey::Destination(host) => ("destination".to_owned(), host.clone()),
         };
         QueueBreaker {
-            state: breaker.state.as_str(),
+            state: breaker.state.as_str().to_owned(),
             failure_count: breaker.failure_count,
             last_failure_at: breaker.last_failure_at,
             opened_at: breaker.opened_at,
@@ -98,46 +98,46 @@ fn longest(mut backlogs: Vec<(TenantId, u64)>) -> Vec<OrganizationQueue> {
 }
 
 /// Delivery queue statistics.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct QueueStats {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct QueueStats {
     /// Waiting deliveries, whether due or not; counted up to 100,000.
-    waiting: u64,
+    pub waiting: u64,
     /// Deliveries that are due.
-    due: u64,
+    pub due: u64,
     /// Deliveries in flight.
-    running: u64,
+    pub running: u64,
     /// Dead letters.
-    dead: u64,
+    pub dead: u64,
     /// The due time of the most overdue delivery.
     #[schema(value_type = Option<String>, format = "date-time")]
-    oldest_due_at: Option<Timestamp>,
+    pub oldest_due_at: Option<Timestamp>,
     /// How long that delivery has been due, in seconds.
-    oldest_due_secs: Option<i64>,
+    pub oldest_due_secs: Option<i64>,
     /// The queue in Redis; null if Redis is not configured or the request is for one organization.
-    redis: Option<RedisQueueState>,
+    pub redis: Option<RedisQueueState>,
     /// The first 100 open or half-open circuit breakers; for one organization, those of its receivers.
-    breakers: Vec<QueueBreaker>,
+    pub breakers: Vec<QueueBreaker>,
     /// The number of such breakers.
-    breakers_open: usize,
+    pub breakers_open: usize,
     /// The 100 organizations with the most waiting deliveries; null if the request does not ask for them, or is about
     /// one organization.
-    organizations: Option<Vec<OrganizationQueue>>,
+    pub organizations: Option<Vec<OrganizationQueue>>,
 }
 
 /// The waiting deliveries of an organization.
-#[derive(Debug, Serialize, ToSchema)]
-struct OrganizationQueue {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct OrganizationQueue {
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    pub organization_id: TenantId,
     /// Its waiting deliveries, whether due or not.
-    waiting: u64,
+    pub waiting: u64,
 }
 
 /// The queue in Redis.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
-enum RedisQueueState {
+pub enum RedisQueueState {
     /// Redis is reachable.
     Depth {
         /// Waiting deliveries.
@@ -153,19 +153,19 @@ enum RedisQueueState {
 }
 
 /// An open or half-open circuit breaker, identified by `trigger_id` or by `destination` (an endpoint and its organization).
-#[derive(Debug, Serialize, ToSchema)]
-struct QueueBreaker {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct QueueBreaker {
     /// `half_open` or `open`.
-    state: &'static str,
+    pub state: String,
     /// Consecutive failures.
-    failure_count: u32,
+    pub failure_count: u32,
     /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
-    last_failure_at: Option<Timestamp>,
+    pub last_failure_at: Option<Timestamp>,
     /// When the breaker opened.
     #[schema(value_type = Option<String>, format = "date-time")]
-    opened_at: Option<Timestamp>,
+    pub opened_at: Option<Timestamp>,
     /// The guarded destination.
     #[serde(flatten)]
-    guarded: BTreeMap<String, String>,
+    pub guarded: BTreeMap<String, String>,
 }

@@ -54,14 +54,14 @@ pub(super) struct DryRun {
 }
 
 /// The result of a dry run.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct DryRunResult {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct DryRunResult {
     /// Whether the trigger would fire, and why.
     #[serde(flatten)]
-    explanation: Explanation,
+    pub explanation: Explanation,
     /// Conditions that can never match. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The past events for a back-test, and the trigger if it is unsaved.
@@ -98,7 +98,7 @@ pub(super) struct Trial {
 }
 
 /// The outcome of a test of an action.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ActionTest {
     /// `success` or `failed`.
     pub status: String,
@@ -222,7 +222,7 @@ pub(super) async fn test(
     member: Member,
     PathParams((trigger_id, action_id)): PathParams<(Uuid, Uuid)>,
     written: Written<Trial>,
-) -> Result<Json<Data<TestAttempt>>, ApiError> {
+) -> Result<Json<Data<ActionTest>>, ApiError> {
     let organization = state.authorize_change(&member, trigger_id).await?;
     let Trial { event } = written.within(organization)?;
     // An action that hands events to an endpoint is sent by that one.
@@ -234,7 +234,7 @@ pub(super) async fn test(
     let attempt = sent.map_err(TriggerError::from)?;
     state.record(&member, organization, "trigger.tested", trigger_id).await;
     tracing::info!(component = "api", %trigger_id, %action_id, by = member.who(), "Action tested");
-    Ok(data(attempt))
+    Ok(data(ActionTest::from(attempt)))
 }
 
 /// Retrieve a trigger's state, by condition and agent.
@@ -251,6 +251,15 @@ pub(super) async fn state(
     let organization = state.organization_of(&member, Permission::Read, id).await?;
     room.reserve(STATE_BYTES).await?;
     Ok(Json(List { data: state.triggers.trigger_state(organization, id, STATE_MAX).await? }))
+}
+
+impl From<TestAttempt> for ActionTest {
+    fn from(attempt: TestAttempt) -> Self {
+        let TestAttempt { status, code, error, http_status, response, destination, duration_ms, job_id } =
+            attempt;
+        let (status, code) = (status.to_owned(), code.map(str::to_owned));
+        Self { status, code, error, http_status, response, destination, duration_ms, job_id }
+    }
 }
 
 impl DryRun {

@@ -141,23 +141,23 @@ pub(super) async fn delete(
 }
 
 /// A trigger with its organization.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct Trigger {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Trigger {
     /// The trigger.
     #[serde(flatten)]
-    view: TriggerView,
+    pub view: TriggerView,
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    pub organization_id: TenantId,
     /// After an update to a disabled trigger: the deliveries parked until it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
-    parked_deliveries: Option<u64>,
+    pub parked_deliveries: Option<u64>,
     /// After an update to an enabled trigger: the deliveries that were waiting, up to 1,000. They are sent using this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
-    waiting_deliveries: Option<u64>,
+    pub waiting_deliveries: Option<u64>,
     /// After a create or update: conditions that can never match. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// A trigger of an organization.

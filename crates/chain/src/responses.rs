@@ -1,0 +1,297 @@
+//! The response bodies of the chain's routes and JSON-RPC methods, for clients to deserialize.
+//!
+//! A member that an earlier release does not send needs a serde default.
+
+use serde::{Deserialize, Serialize};
+
+pub use crate::accounts::Change;
+pub use crate::answers::{EventAnswer, HeaderAnswer, OperationAnswer, ReceiptAnswer, TransactionAnswer};
+use crate::config::Mode;
+use crate::model::{Account, Address, Height, SignedHeader};
+pub use crate::routes::accounts::{ContractDeployment, OrganizationAccount};
+pub use crate::routes::operators::{Letter, Letters, Retry, Snapshot};
+pub use crate::routes::reads::Blocks;
+use crate::state::StateProof;
+
+/// The result of `accumen.status`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    /// The chain ID.
+    pub chain_id: String,
+    /// The last block.
+    pub height: Height,
+    /// When the outside ledger was last seen to have a header.
+    pub last_anchor_time: Option<String>,
+    /// Such as `5s`.
+    pub block_time: String,
+    /// Whether the node produces or follows blocks.
+    pub running: bool,
+    pub(crate) txs_processed: u64,
+    /// Such as `24h30m15s`.
+    pub uptime: String,
+    /// The node's role.
+    pub mode: Mode,
+    pub(crate) epoch: u64,
+    /// The account of this node's key.
+    pub account: String,
+    /// The most gas that a transaction may have, and the lowest price of a unit.
+    pub gas_limit: u64,
+    pub(crate) price_min: u64,
+    /// Whether transactions without a signature are taken.
+    pub unsigned: bool,
+    /// The last block whose receipts are final.
+    #[serde(default)]
+    pub final_height: Height,
+    /// The version of the execution rules of the last block.
+    pub rules_version: Option<u32>,
+}
+
+/// The result of `accumen.query`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Found {
+    /// The stored or returned bytes in hex.
+    pub value: Option<String>,
+    pub(crate) exists: bool,
+    #[serde(rename = "type")]
+    pub(crate) kind: String,
+    /// The events that the function emitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub events: Option<Vec<EventAnswer>>,
+    /// Gas used; absent for a storage read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gas_used: Option<u64>,
+}
+
+/// The result of `accumen.getTx`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Sent {
+    pub(crate) tx_hash: String,
+    /// The encoded transaction in hex.
+    pub data: String,
+    /// `pending` or `included`.
+    pub status: String,
+    /// Whether its block is final; absent in earlier releases.
+    #[serde(rename = "final")]
+    pub is_final: Option<bool>,
+    /// Its block.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub height: Option<Height>,
+    /// Its position in the block.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<u32>,
+    /// The decoded transaction.
+    pub transaction: TransactionAnswer,
+}
+
+/// The result of `accumen.getTxReceipt`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Received {
+    #[serde(flatten)]
+    pub(crate) receipt: ReceiptAnswer,
+    /// Transactions of the outside ledger that came of it.
+    #[serde(default)]
+    pub l0_tx_ids: Vec<String>,
+}
+
+/// The result of `accumen.getBlock`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Block {
+    /// The block header.
+    #[serde(flatten)]
+    pub header: HeaderAnswer,
+    /// One page of its transactions.
+    pub transactions: Vec<TransactionAnswer>,
+    /// `cursor` of the next answer; null if all are told.
+    pub next: Option<usize>,
+}
+
+/// The result of `accumen.getLogs`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Logs<L = Log> {
+    /// The matching events.
+    pub logs: Vec<L>,
+    /// `cursor` of the next answer; null at the end.
+    pub next: Option<String>,
+}
+
+/// A contract event with its position.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Log {
+    /// Its block.
+    pub height: Height,
+    /// Its transaction.
+    pub tx_hash: String,
+    pub(crate) tx_index: u32,
+    /// Its position among the transaction's events.
+    pub log_index: usize,
+    /// The event.
+    #[serde(flatten)]
+    pub event: EventAnswer,
+}
+
+/// The result of `accumen.getProof`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Proof {
+    pub(crate) height: Height,
+    /// In hex.
+    pub header: SignedHeader,
+    /// The entry and its Merkle path.
+    pub proof: StateProof,
+}
+
+/// The result of `accumen.listContracts`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Contracts {
+    /// One page, in address order.
+    pub contracts: Vec<Contract>,
+    /// `cursor` of the next answer; null at the end.
+    pub next: Option<String>,
+}
+
+/// A contract in a list.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Contract {
+    /// Its address.
+    pub addr: String,
+    /// The owning account.
+    pub owner: Account,
+    /// The version that answers calls, from 1.
+    pub active_version: u32,
+    pub(crate) versions: usize,
+    /// Whether calls are rejected.
+    pub paused: bool,
+    /// SHA-256 of the code that answers.
+    pub wasm_hash: Option<String>,
+}
+
+/// The result of `accumen.listVersions`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Versions {
+    pub(crate) addr: String,
+    /// The owning account.
+    pub owner: Account,
+    /// Whether calls are rejected.
+    pub paused: bool,
+    /// All versions, oldest first.
+    pub versions: Vec<Version>,
+}
+
+/// A version of a contract.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Version {
+    /// Its number, from 1.
+    pub version: u32,
+    /// SHA-256 of its code.
+    pub wasm_hash: String,
+    /// The block that brought it.
+    pub height: Height,
+    /// Whether it receives calls.
+    pub active: bool,
+}
+
+/// The result of `accumen.getAccount`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Holder {
+    /// The account.
+    pub account: Account,
+    /// In the fee token's smallest unit.
+    pub balance: u64,
+    /// The number of its transactions in blocks.
+    pub nonce: u64,
+    /// The nonce for its next transaction, after those in the pool.
+    pub next_nonce: u64,
+}
+
+/// The result of `accumen.simulate`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Simulated {
+    /// Gas used.
+    pub gas_used: u64,
+    /// The events that it would emit.
+    pub events: Vec<EventAnswer>,
+    /// Whole credits that its operations cost on the outside ledger.
+    pub l0_credits: u64,
+    /// The cost of these credits in ACME depends on a price that only the outside ledger has.
+    pub acme: Option<String>,
+    #[serde(rename = "estimatedDNBytes")]
+    pub(crate) estimated_dn_bytes: u64,
+    pub(crate) success: bool,
+    /// The return value in hex.
+    #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
+    pub returned: Option<String>,
+    /// Why it would fail.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) code: Option<i32>,
+    /// The call tree.
+    #[serde(default)]
+    pub calls: Vec<SimulatedCall>,
+    /// The contracts' log lines.
+    #[serde(default)]
+    pub logs: Vec<SimulatedLog>,
+    /// Whether calls or log lines were omitted.
+    #[serde(default)]
+    pub trace_truncated: bool,
+}
+
+/// A node of the call tree. Bytes are in hex.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SimulatedCall {
+    /// The called contract.
+    pub contract: Address,
+    /// The called function.
+    pub entry: String,
+    /// Its input.
+    pub input: String,
+    /// Gas used.
+    pub gas_used: u64,
+    pub(crate) success: bool,
+    /// Its result.
+    #[serde(flatten)]
+    pub outcome: CallOutcome,
+    /// The calls that it made.
+    pub calls: Vec<SimulatedCall>,
+}
+
+/// The result of a simulated call.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum CallOutcome {
+    /// The call succeeded.
+    Returned {
+        /// The return value in hex.
+        r#return: String,
+    },
+    /// The call failed.
+    Failed {
+        /// The error message.
+        error: String,
+        /// The JSON-RPC error code.
+        code: i32,
+        /// The WASM stack frames.
+        backtrace: Vec<String>,
+    },
+}
+
+/// A log line of a simulation.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SimulatedLog {
+    /// The contract that wrote it.
+    pub contract: Address,
+    /// `debug`, `info`, `warn` or `error`.
+    pub level: String,
+    /// The message.
+    pub text: String,
+}

@@ -1,0 +1,43 @@
+//! The response bodies of the schema and dead letter routes, for clients to deserialize.
+//!
+//! A member that an earlier release does not send needs a serde default.
+
+use bowline_types::{SchemaId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+pub use crate::routes::dead_letters::RetriedLetter;
+
+/// One version of an event type's schema.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SchemaAnswer {
+    /// The schema ID.
+    #[schema(value_type = String, format = "uuid")]
+    pub id: SchemaId,
+    /// The tenant.
+    #[schema(value_type = String, format = "uuid")]
+    pub tenant_id: TenantId,
+    /// The event type that it validates.
+    pub event_type: String,
+    /// Its version, from 1.
+    pub version: u32,
+    /// The schema as submitted.
+    #[schema(value_type = serde_json::Value)]
+    pub schema_json: Box<RawValue>,
+    /// `active`, `deprecated` or `archived`.
+    pub status: String,
+    /// `backward`, `forward`, `full` or `none`.
+    pub compatibility: String,
+    /// Its description.
+    pub description: Option<String>,
+    /// When it was registered.
+    #[schema(value_type = String, format = "date-time")]
+    pub created_at: Timestamp,
+    /// When it last changed.
+    #[schema(value_type = String, format = "date-time")]
+    pub updated_at: Timestamp,
+    /// Who registered it.
+    pub created_by: Option<String>,
+}

@@ -1,0 +1,67 @@
+//! The response bodies of the trigger, endpoint, delivery and queue routes, for clients to deserialize.
+//!
+//! A member that an earlier release does not send needs a serde default.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use bowline_types::LiteralValue;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+pub use crate::routes::breaker::TriggerBreaker;
+pub use crate::routes::deliveries::{Attempt, Delivery, DeliveryPage, PurgedJobs, RedeliveredJobs};
+pub use crate::routes::delivery_request::DeliveryRequest;
+pub use crate::routes::endpoint::{Endpoint, Link};
+pub use crate::routes::endpoint_deliveries::{AttemptPage, EndpointAttempt, ReplayedMessages};
+pub use crate::routes::endpoints::{EndpointBreaker, EndpointBreakers, ResetBreakers};
+pub use crate::routes::queue::{OrganizationQueue, QueueBreaker, QueueStats, RedisQueueState};
+pub use crate::routes::trials::{ActionTest, DryRunResult};
+pub use crate::routes::triggers::Trigger;
+pub use crate::{
+    Backtest, ConditionExplanation, ConditionState, EndpointOutage, EndpointView, Explanation, TriggerView,
+};
+
+/// Limits on interned keywords, which are never freed.
+const KEYWORDS_MAX: usize = 256;
+const KEYWORD_BYTES_MAX: usize = 64;
+
+/// Interns a keyword for a public `&'static str` field.
+///
+/// Such a field spells its type `std::primitive::str`, because serde would borrow a plain `str` from the input.
+pub(crate) fn keyword<'de, D: Deserializer<'de>>(deserializer: D) -> Result<&'static str, D::Error> {
+    static KEYWORDS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let text = String::deserialize(deserializer)?;
+    let mut keywords = KEYWORDS.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(known) = keywords.get(text.as_str()).copied() {
+        return Ok(known);
+    }
+    if keywords.len() >= KEYWORDS_MAX || text.len() > KEYWORD_BYTES_MAX {
+        return Err(D::Error::custom("the keyword is too long, or there are too many distinct keywords"));
+    }
+    let interned: &'static str = text.leak();
+    keywords.insert(interned);
+    Ok(interned)
+}
+
+/// Reads part of an event's payload, which may contain the member name that `serde_json` reserves.
+pub(crate) fn literal<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
+    LiteralValue::deserialize(deserializer).map(|LiteralValue(value)| value)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::Compared;
+
+    #[test]
+    fn a_comparison_keeps_its_payload_and_bounds_its_keyword() {
+        let actual = json!({ "$serde_json::private::RawValue": "1" });
+        let mut sent = json!({ "field": "a", "operator": "<", "actual": actual, "expected": 1 });
+        assert_eq!(json!(serde_json::from_str::<Compared>(&sent.to_string()).unwrap()), sent);
+        sent["operator"] = json!("<".repeat(super::KEYWORD_BYTES_MAX + 1));
+        assert!(serde_json::from_str::<Compared>(&sent.to_string()).is_err());
+    }
+}
