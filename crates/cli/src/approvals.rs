@@ -25,7 +25,6 @@ use std::path::{Path, PathBuf};
 use bowline_client::{Call, Client, Url, answers};
 use bowline_types::TenantId;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -38,6 +37,7 @@ use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::Remembered;
 use crate::terminal::output;
 use crate::terminal::program::{self, BOWLINE, Program};
+use crate::terminal::response::{self, Envelope, plain};
 
 /// The path of the API.
 const API: [&str; 2] = ["api", "v1"];
@@ -179,12 +179,6 @@ impl Page {
     }
 }
 
-/// An answer as the server wrote it.
-#[derive(Deserialize)]
-struct Answer<T> {
-    data: T,
-}
-
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     Box::pin(dispatch(context, options)).await.map_err(with_advice)
 }
@@ -314,11 +308,11 @@ impl Listener {
     }
 
     /// Makes a call and shows what it answers.
-    async fn told(
+    async fn told<T: DeserializeOwned + 'static>(
         &self,
         context: &Context,
         call: &Call,
-        show: impl FnOnce(&Value) -> Result<(), Failure>,
+        show: impl FnOnce(T) -> Result<(), Failure>,
     ) -> Outcome {
         match self.call(context, call).await? {
             Some(text) => told(context, &text, show),
@@ -327,24 +321,23 @@ impl Listener {
     }
 }
 
-fn data_of<T: DeserializeOwned + 'static>(response: &str) -> Result<T, Failure> {
-    let Answer { data } = answers::parse(response)?;
-    Ok(data)
+fn data_of<T: DeserializeOwned + 'static>(text: &str) -> Result<T, Failure> {
+    Ok(response::data(text)?)
 }
 
 /// Shows an answer: as it came, or as a person reads it.
-fn told(context: &Context, text: &str, show: impl FnOnce(&Value) -> Result<(), Failure>) -> Outcome {
+fn told<T: DeserializeOwned + 'static>(
+    context: &Context,
+    text: &str,
+    show: impl FnOnce(T) -> Result<(), Failure>,
+) -> Outcome {
     if context.is_json() {
         output::line(text)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(text)?;
-    show(&answer["data"])?;
-    output::next_page(match &answer["next"] {
-        Value::Null => None,
-        Value::String(cursor) => Some(cursor.clone()),
-        cursor => Some(cursor.to_string()),
-    });
+    let Envelope::<T, Value> { data, next } = answers::parse(text)?;
+    show(data)?;
+    output::next_page(next.as_ref().map(plain));
     Ok(Exit::Done)
 }
 
@@ -352,7 +345,7 @@ async fn prove(context: &Context, listener: &Listener, id: Uuid, out: &Path) -> 
     // A GET changes nothing, and events that no commitment covers yet need one.
     let call = listener.post(&["compliance-proofs", "instance", &id.to_string()], &json!({}))?;
     let Some(text) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
-    let Answer::<Box<RawValue>> { data } = answers::parse(&text)?;
+    let data: Box<RawValue> = data_of(&text)?;
     fs::write(out, data.get())
         .map_err(|error| Failure::usage(format!("cannot write {}: {error}", out.display())))?;
     output::talk(&format!("written; check it with `bowline verify approval {}`", out.display()));

@@ -5,10 +5,9 @@
 mod prune;
 pub(crate) mod sidecar;
 
+use bowline_casper::responses::{Backfilled, CasperStatus, Gap, NodeStatus, Payloads};
 use bowline_client::{Call, answers};
-use bowline_types::{StoreId, TenantId};
 use clap::Subcommand;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::line::tail::{self, EventArgs};
@@ -16,6 +15,7 @@ use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::plain;
 
 /// `bowline casper`.
 #[derive(Debug, Subcommand)]
@@ -36,54 +36,6 @@ pub(crate) enum Command {
     Tail(EventArgs),
 }
 
-#[derive(Debug, Deserialize)]
-struct Status {
-    network: String,
-    tenant_id: TenantId,
-    store_id: StoreId,
-    events: u64,
-    last_event_secs: Option<i64>,
-    blocks: Blocks,
-    backfilled: Backfilled,
-    payloads: Payloads,
-    nodes: Vec<Node>,
-}
-
-/// Blocks that nodes were asked for later, and what they do not tell then.
-#[derive(Debug, Deserialize)]
-struct Backfilled {
-    blocks: Vec<Gap>,
-    not_recovered: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Payloads {
-    bytes_about: u64,
-    oldest_at: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Blocks {
-    lowest: Option<u64>,
-    highest: Option<u64>,
-    gaps: Vec<Gap>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Gap {
-    from: u64,
-    to: u64,
-}
-
-#[derive(Debug, Deserialize)]
-struct Node {
-    node: String,
-    state: String,
-    last_event_at: Option<String>,
-    problem: Option<String>,
-    binary_port_problem: Option<String>,
-}
-
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     if let Command::Prune(options) = command {
         return prune::run(context, options).await;
@@ -97,7 +49,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         return Ok(Exit::Done);
     };
     if let Command::Tail(events) = command {
-        let Status { tenant_id, store_id, .. } = answers::parse(&text)?;
+        let CasperStatus { tenant_id, store_id, .. } = answers::parse(&text)?;
         let stream = StreamArgs { tenant: Some(tenant_id), store: Some(store_id) };
         return tail::run(context, tail::Options { stream, events }).await;
     }
@@ -113,7 +65,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         output::line(&part.to_string())?;
         return Ok(Exit::Done);
     }
-    let status: Status = answers::parse(&text)?;
+    let status: CasperStatus = answers::parse(&text)?;
     match command {
         Command::Nodes => print_nodes(status.nodes)?,
         Command::Gaps => print_gaps(status.blocks.gaps, Some(status.backfilled))?,
@@ -130,14 +82,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     Ok(Exit::Done)
 }
 
-impl Payloads {
-    fn shown(self) -> String {
-        let size = format!("about {}", prune::size(self.bytes_about));
-        self.oldest_at.map_or_else(|| "none yet".to_owned(), |oldest| format!("{size}, since {oldest}"))
-    }
+fn payloads_text(payloads: &Payloads) -> String {
+    let size = format!("about {}", prune::size(payloads.bytes_about));
+    payloads.oldest_at.map_or_else(|| "none yet".to_owned(), |oldest| format!("{size}, since {oldest}"))
 }
 
-fn print_status(status: Status) -> Result<(), Failure> {
+fn print_status(status: CasperStatus) -> Result<(), Failure> {
     let blocks = match (status.blocks.lowest, status.blocks.highest) {
         (Some(lowest), Some(highest)) => format!("{lowest} to {highest}"),
         _ => "none yet".to_owned(),
@@ -153,17 +103,17 @@ fn print_status(status: Status) -> Result<(), Failure> {
             status.last_event_secs.map_or_else(|| "never".to_owned(), |secs| format!("{secs} s ago")),
         ),
         ("blocks", blocks),
-        ("payloads", status.payloads.shown()),
+        ("payloads", payloads_text(&status.payloads)),
         ("missing blocks", if gaps.is_empty() { "none".to_owned() } else { gaps.join(", ") }),
     ])?;
     print_nodes(status.nodes)
 }
 
-fn print_nodes(nodes: Vec<Node>) -> Result<(), Failure> {
+fn print_nodes(nodes: Vec<NodeStatus>) -> Result<(), Failure> {
     let rows = nodes.into_iter().map(|node| {
         let of_port = node.binary_port_problem.map(|problem| format!("binary port: {problem}"));
         let problems: Vec<String> = node.problem.into_iter().chain(of_port).collect();
-        [node.node, node.state, node.last_event_at.unwrap_or_default(), problems.join("; ")]
+        [node.node, plain(&node.state), plain(&node.last_event_at), problems.join("; ")]
     });
     output::table(["node", "state", "last event at", "problem"], rows)
 }

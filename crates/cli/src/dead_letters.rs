@@ -4,6 +4,7 @@
 //! Retrying or deleting all of them needs `--all`.
 
 use bowline_client::{Call, Client, answers};
+use bowline_gateway::responses::RetriedLetter;
 use bowline_types::LetterId;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
@@ -14,6 +15,7 @@ use crate::terminal::args::StreamArgs;
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::response::Verbatim;
 use crate::terminal::{output, progress};
 
 const PATH: [&str; 3] = ["api", "v1", "dead-letters"];
@@ -115,23 +117,9 @@ struct Letter {
     created_at: String,
 }
 
-/// The outcome of one letter's retry, as the server wrote it.
-#[derive(Debug, Deserialize)]
-struct Retried {
-    id: LetterId,
-    event_id: String,
-    outcome: String,
-    #[serde(default)]
-    sequence_number: Option<u64>,
-    #[serde(default)]
-    message: Option<String>,
-    #[serde(default)]
-    follower: Option<String>,
-}
-
 #[derive(Debug, Deserialize)]
 struct RetriedPage {
-    results: Vec<Value>,
+    results: Vec<Verbatim<RetriedLetter>>,
     next: Option<String>,
 }
 
@@ -245,7 +233,11 @@ async fn retry(context: &Context, options: ManyOptions) -> Outcome {
     report(context, results)
 }
 
-async fn retry_each(context: &Context, client: &Client, ids: &[LetterId]) -> Result<Vec<Value>, Failure> {
+async fn retry_each(
+    context: &Context,
+    client: &Client,
+    ids: &[LetterId],
+) -> Result<Vec<Verbatim<RetriedLetter>>, Failure> {
     let bar = progress::count(context.quiet(), Some(ids.len() as u64));
     let mut results = Vec::with_capacity(ids.len());
     for id in ids {
@@ -257,7 +249,11 @@ async fn retry_each(context: &Context, client: &Client, ids: &[LetterId]) -> Res
     Ok(results)
 }
 
-async fn retry_all(context: &Context, client: &Client, filter: &Filter) -> Result<Vec<Value>, Failure> {
+async fn retry_all(
+    context: &Context,
+    client: &Client,
+    filter: &Filter,
+) -> Result<Vec<Verbatim<RetriedLetter>>, Failure> {
     let bar = progress::count(context.quiet(), Some(expected(client, filter).await?));
     let (mut results, mut cursor) = (Vec::new(), None);
     loop {
@@ -280,8 +276,8 @@ async fn expected(client: &Client, filter: &Filter) -> Result<u64, Failure> {
     Ok(client.json::<Page>(&call).await?.total)
 }
 
-fn report(context: &Context, results: Vec<Value>) -> Outcome {
-    let count = |word: &str| results.iter().filter(|result| result["outcome"] == word).count();
+fn report(context: &Context, results: Vec<Verbatim<RetriedLetter>>) -> Outcome {
+    let count = |word: &str| results.iter().filter(|result| result.outcome == word).count();
     let (taken, refused, handed) = (count("taken"), count("refused"), count("handed"));
     let exit = if refused > 0 { Exit::No } else { Exit::Done };
     if context.is_json() {
@@ -289,16 +285,14 @@ fn report(context: &Context, results: Vec<Value>) -> Outcome {
         output::line(&answer.to_string())?;
         return Ok(exit);
     }
-    let results = results.into_iter().map(|result| answers::parse::<Retried>(&result.to_string()));
-    let results = results.collect::<Result<Vec<_>, _>>()?;
-    let rows = results.into_iter().map(|one| {
-        let what = match (one.sequence_number, one.message, one.follower) {
+    let rows = results.iter().map(|one| {
+        let what = match (one.sequence_number, &one.message, &one.follower) {
             (Some(number), ..) => format!("now event {number}"),
-            (_, Some(message), _) => message,
+            (_, Some(message), _) => message.clone(),
             (_, _, Some(follower)) => format!("the follower {follower} will retry it on its next pass"),
             (None, None, None) => String::new(),
         };
-        [one.id.to_string(), one.event_id, one.outcome, what]
+        [one.id.to_string(), one.event_id.to_string(), one.outcome.clone(), what]
     });
     if taken + refused + handed > 0 {
         output::table(["letter", "event", "outcome", ""], rows)?;

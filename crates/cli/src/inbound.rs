@@ -6,7 +6,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use bowline_client::{Call, answers};
+use bowline_client::Call;
+use bowline_inbound::responses::InboundSource;
 use bowline_types::StoreId;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 use crate::triggers::{OrganizationArgs, call_for_one};
 
 /// More than the server accepts, so that it rejects a truncated file.
@@ -89,16 +91,15 @@ async fn show(context: &Context, organization: OrganizationArgs, call: Call) -> 
     if context.is_json() {
         return output::line(&text);
     }
-    let response: Value = answers::parse(&text)?;
     let columns = ["name", "format", "store", "agent", "url"];
-    let row = |source: &Value| {
-        let cell = |name: &str| source[name].as_str().unwrap_or_default().to_owned();
-        let url = format!("{}{}", context.server().trim_end_matches('/'), cell("path"));
-        [cell("name"), cell("format"), cell("store_id"), cell("agent_id"), url]
+    let row = |source: InboundSource| {
+        let url = format!("{}{}", context.server().trim_end_matches('/'), source.path);
+        [source.name, source.format, source.store_id.to_string(), source.agent_id.to_string(), url]
     };
-    match &response["data"] {
-        Value::Array(sources) => output::table(columns, sources.iter().map(row)),
-        source => output::fields(columns.into_iter().zip(row(source))),
+    let data: Value = response::data(&text)?;
+    match data.is_array() {
+        true => output::table(columns, response::read::<Vec<InboundSource>>(&data)?.into_iter().map(row)),
+        false => output::fields(columns.into_iter().zip(row(response::read(&data)?))),
     }
 }
 

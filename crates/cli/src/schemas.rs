@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use bowline_client::{Call, answers};
+use bowline_gateway::responses::SchemaAnswer;
 use bowline_types::{SchemaId, TenantId};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
@@ -114,23 +115,9 @@ pub(crate) struct ValidateOptions {
     tenant: Option<TenantId>,
 }
 
-/// The fields of a schema that tables show.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Schema {
-    id: String,
-    event_type: String,
-    version: u32,
-    schema_json: Box<RawValue>,
-    status: String,
-    compatibility: String,
-    description: Option<String>,
-    created_at: String,
-}
-
 #[derive(Debug, Deserialize)]
 struct Schemas {
-    schemas: Vec<Schema>,
+    schemas: Vec<SchemaAnswer>,
     next: Option<String>,
 }
 
@@ -189,7 +176,7 @@ async fn put(context: &Context, options: PutOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let Schema { id, event_type, version, .. } = answers::parse(&text)?;
+    let SchemaAnswer { id, event_type, version, .. } = answers::parse(&text)?;
     output::talk(&format!("schema {id} is version {version} of {event_type}"));
     Ok(Exit::Done)
 }
@@ -231,8 +218,8 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         return Ok(Exit::Done);
     }
     let rows = schemas.into_iter().map(|schema| {
-        let Schema { id, event_type, version, status, compatibility, created_at, .. } = schema;
-        [event_type, version.to_string(), status, compatibility, created_at, id]
+        let SchemaAnswer { id, event_type, version, status, compatibility, created_at, .. } = schema;
+        [event_type, version.to_string(), status, compatibility, created_at.to_string(), id.to_string()]
     });
     output::table(["event type", "version", "status", "compatibility", "created at", "id"], rows)?;
     output::next_page(next);
@@ -246,14 +233,14 @@ async fn show(context: &Context, id: SchemaId) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let schema: Schema = answers::parse(&text)?;
+    let schema: SchemaAnswer = answers::parse(&text)?;
     output::fields([
-        ("id", schema.id),
+        ("id", schema.id.to_string()),
         ("event type", schema.event_type),
         ("version", schema.version.to_string()),
         ("status", schema.status),
         ("compatibility", schema.compatibility),
-        ("created at", schema.created_at),
+        ("created at", schema.created_at.to_string()),
         ("description", schema.description.unwrap_or_else(|| "-".to_owned())),
     ])?;
     let pretty = answers::parse::<serde_json::Value>(schema.schema_json.get())

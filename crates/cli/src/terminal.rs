@@ -15,3 +15,4 @@ pub(crate) mod output;
 pub(crate) mod program;
 pub(crate) mod progress;
 mod refusal;
+pub(crate) mod response;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bowline_client::{ApiError, Call, Client};
 use bowline_types::TenantId;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::file::Kind;
@@ -16,6 +17,7 @@ use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::local::Remembered;
+use crate::terminal::response::{self, Envelope};
 
 /// The longest wait for a rate limit, a deployment or a projection.
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -65,6 +67,11 @@ impl Api {
                 response => return response,
             }
         }
+    }
+
+    /// Like [`Self::send`], and reads the response's `data`.
+    pub(super) async fn data<T: DeserializeOwned>(&self, call: Call) -> Result<T, ApiError> {
+        Ok(response::read::<Envelope<T>>(&self.send(call).await?)?.data)
     }
 
     /// All items in `member` of a paginated response.
@@ -136,11 +143,4 @@ pub(super) fn items(list: &Value) -> &[Value] {
 
 pub(super) fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// A problem or warning of a workflow (`path`, `message`) or a trigger (`field`, `problem`).
-pub(super) fn finding(value: &Value) -> String {
-    let parts: Vec<_> =
-        ["path", "field", "message", "problem"].iter().filter_map(|member| value[member].as_str()).collect();
-    if parts.is_empty() { text(value) } else { parts.join(": ") }
 }

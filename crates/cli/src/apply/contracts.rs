@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bowline_chain::responses::{Change, ContractDeployment};
 use bowline_client::Call;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,12 +30,14 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
     let Definition { name, module, init } = resource.parse()?;
     let code = STANDARD.encode(read_module(&module)?);
     let mut body = json!({ "contract": name, "code": code, "init": init, "dry_run": true });
-    let response = api.send(Call::put(PATH, &body)?).await?;
+    let ContractDeployment { change, code_hash: hash, .. } = api.data(Call::put(PATH, &body)?).await?;
     body["dry_run"] = json!(false);
-    let (change, hash) = (&response["data"]["change"], &response["data"]["code_hash"]);
     // The response does not include the hash of the code that would be replaced.
-    let current = if change == "unchanged" { hash.clone() } else { json!("previous code") };
-    let stored = (change != "created").then(|| json!({ "module": current }));
+    let stored = match change {
+        Change::Created => None,
+        Change::Updated => Some(json!({ "module": "previous code" })),
+        Change::Unchanged => Some(json!({ "module": hash })),
+    };
     Ok(Plan::new(stored, body, &json!({ "module": hash }), Value::clone))
 }
 

@@ -35,6 +35,7 @@ pub(super) fn differences(before: &Value, after: &Value) -> Vec<Difference> {
 }
 
 /// An object with just these members; missing ones are null.
+#[cfg(feature = "triggers")]
 pub(super) fn select(value: &Value, members: &[&str]) -> Value {
     members.iter().map(|member| (*member, value[member].clone())).collect()
 }

@@ -2,7 +2,8 @@
 //!
 //! The API has no dry run for a schema, so the registry's own checks run here.
 
-use bowline_client::Call;
+use bowline_client::{Call, answers};
+use bowline_gateway::responses::SchemaAnswer;
 use bowline_schemas::NewSchema;
 use bowline_store::SchemaCompatibility;
 use bowline_types::TenantId;
@@ -11,9 +12,9 @@ use serde_json::{Value, json};
 
 use super::Plan;
 use super::api::Api;
-use super::difference::select;
 use super::file::Resource;
 use crate::terminal::exit::Failure;
+use crate::terminal::response;
 
 const PATH: &[&str] = &["api", "v1", "schemas"];
 
@@ -29,15 +30,17 @@ struct Definition {
 pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
     let Definition { event_type, schema, compatibility, description } = resource.parse()?;
     let call = Call::get(PATH).query("tenant_id", api.organization).query("event_type", Some(&event_type));
-    let stored =
-        api.list(&call, "schemas").await?.into_iter().rfind(|version| version["status"] != "archived");
-    let inherited = |member: &str| stored.as_ref()?[member].as_str().map(str::to_owned);
-    let description = description.or_else(|| inherited("description"));
-    let compatibility = match compatibility.or_else(|| inherited("compatibility")) {
-        Some(mode) => SchemaCompatibility::parse(&mode)
-            .ok_or_else(|| Failure::usage("compatibility: expected backward, forward, full or none"))?,
-        None => SchemaCompatibility::default(),
-    };
+    let versions: Vec<SchemaAnswer> = response::read(&Value::Array(api.list(&call, "schemas").await?))?;
+    let stored = versions.into_iter().rfind(|version| version.status != "archived");
+    let previous =
+        stored.as_ref().map(|stored| answers::parse::<Value>(stored.schema_json.get())).transpose()?;
+    let description = description.or_else(|| stored.as_ref()?.description.clone());
+    let compatibility =
+        match compatibility.or_else(|| stored.as_ref().map(|stored| stored.compatibility.clone())) {
+            Some(mode) => SchemaCompatibility::parse(&mode)
+                .ok_or_else(|| Failure::usage("compatibility: expected backward, forward, full or none"))?,
+            None => SchemaCompatibility::default(),
+        };
     let body = json!({
         "tenantId": api.organization, "eventType": event_type, "schemaJson": schema,
         "compatibility": compatibility.as_str(), "description": description,
@@ -45,11 +48,10 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
     let desired = json!({
         "schema": schema, "compatibility": compatibility.as_str(), "description": description, "status": "active",
     });
-    let plan = Plan::new(stored, body, &desired, |stored| {
-        let mut current = select(stored, &["compatibility", "description", "status"]);
-        current["schema"] = stored["schemaJson"].clone();
-        current
-    });
+    let current = stored.map(|stored| { json!({
+            "schema": previous, "compatibility": stored.compatibility, "description": stored.description, "status": stored.status,
+        }) });
+    let plan = Plan::new(current, body, &desired, Value::clone);
     if plan.stored.is_none() || !plan.differences.is_empty() {
         let new = NewSchema {
             tenant_id: TenantId::NIL,
@@ -59,8 +61,7 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
             description,
             created_by: None,
         };
-        let previous = plan.stored.as_ref().map(|stored| &stored["schemaJson"]);
-        new.validate(previous).map_err(|error| Failure::usage(error.to_string()))?;
+        new.validate(previous.as_ref()).map_err(|error| Failure::usage(error.to_string()))?;
     }
     Ok(plan)
 }

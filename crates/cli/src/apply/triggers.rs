@@ -5,15 +5,17 @@
 
 use bowline_client::Call;
 use bowline_deliveries::mask_secrets;
+use bowline_triggers::responses::{DryRunResult, EndpointView, Trigger, TriggerView};
 use bowline_triggers::{EndpointInput, TriggerInput};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::Plan;
-use super::api::{Api, finding, items, text};
+use super::api::{Api, items};
 use super::difference::select;
 use super::file::{Kind, Resource};
 use crate::terminal::exit::Failure;
+use crate::terminal::response;
 
 const ENDPOINT_MEMBERS: &[&str] = &["name", "description", "event_types", "enabled", "config"];
 const TRIGGER_MEMBERS: &[&str] =
@@ -81,11 +83,21 @@ pub(super) async fn plan_trigger(api: &Api, resource: &Resource) -> Result<Plan,
 pub(super) async fn write(api: &Api, kind: Kind, plan: &mut Plan) -> Result<(), Failure> {
     resolve_endpoints(api, &mut plan.body).await?;
     let call = match &plan.stored {
-        Some(stored) => Call::put(&["api", "v1", &kind.plural(), &text(&stored["id"])], &plan.body)?
-            .header("If-Match", format!("\"{}\"", stored["revision"])),
+        Some(stored) => {
+            let (id, revision) = match kind == Kind::Trigger {
+                true => response::read(stored).map(|view: TriggerView| (view.id, view.revision))?,
+                false => response::read(stored).map(|view: EndpointView| (view.id, view.revision))?,
+            };
+            Call::put(&["api", "v1", &kind.plural(), &id.to_string()], &plan.body)?
+                .header("If-Match", format!("\"{revision}\""))
+        }
         None => Call::post(&["api", "v1", &kind.plural()], &plan.body)?,
     };
-    plan.warnings = warnings(&api.send(call).await?);
+    if kind == Kind::Trigger {
+        plan.warnings = api.data::<Trigger>(call).await?.warnings;
+    } else {
+        api.send(call).await?;
+    }
     api.invalidate(kind);
     Ok(())
 }
@@ -93,11 +105,7 @@ pub(super) async fn write(api: &Api, kind: Kind, plan: &mut Plan) -> Result<(), 
 /// Returns the warnings of a valid trigger.
 async fn validate(api: &Api, trigger: &Value) -> Result<Vec<String>, Failure> {
     let body = json!({ "trigger": trigger, "event": { "registry": "line" } });
-    Ok(warnings(&api.send(Call::post(&["api", "v1", "triggers", "dry-run"], &body)?).await?))
-}
-
-fn warnings(response: &Value) -> Vec<String> {
-    items(&response["data"]["warnings"]).iter().map(finding).collect()
+    Ok(api.data::<DryRunResult>(Call::post(&["api", "v1", "triggers", "dry-run"], &body)?).await?.warnings)
 }
 
 /// Replaces `endpoint: NAME` with `endpoint_id`. An endpoint that has yet to be created gets the nil id.
@@ -108,10 +116,8 @@ async fn resolve_endpoints(api: &Api, trigger: &mut Value) -> Result<(), Failure
             None => {}
             Some(Value::String(name)) if !config.contains_key("endpoint_id") => {
                 let found = api.find(Kind::Endpoint, &name).await?;
-                config.insert(
-                    "endpoint_id".to_owned(),
-                    found.map_or_else(|| json!(Uuid::nil()), |mut found| found["id"].take()),
-                );
+                let found = found.as_ref().map(response::read::<EndpointView>).transpose()?;
+                config.insert("endpoint_id".to_owned(), json!(found.map_or(Uuid::nil(), |found| found.id)));
             }
             Some(_) => {
                 return Err(Failure::usage(

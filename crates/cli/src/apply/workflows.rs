@@ -4,14 +4,16 @@
 
 use std::time::Instant;
 
-use bowline_approvals::{Definition, Outcome};
+use bowline_approvals::responses::{Published, Verdict};
+use bowline_approvals::{Definition, Outcome, Problem};
 use bowline_client::Call;
 use serde_json::{Value, json};
 
 use super::Plan;
-use super::api::{Api, finding, items, next_poll, text};
+use super::api::{Api, next_poll};
 use super::file::{Kind, Resource};
 use crate::terminal::exit::Failure;
+use crate::terminal::response;
 
 /// The members of a published workflow that are not part of its definition.
 const METADATA: [&str; 8] =
@@ -19,18 +21,19 @@ const METADATA: [&str; 8] =
 
 pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
     let definition: Definition = resource.parse()?;
-    let checked =
-        api.send(Call::post(&["approvals", "api", "v1", "workflows", "check"], &resource.definition)?).await;
+    let checked = api
+        .data::<Verdict>(Call::post(&["approvals", "api", "v1", "workflows", "check"], &resource.definition)?)
+        .await;
     let verdict = checked.map_err(|error| match error.status() {
         Some(404) => Failure::no("the node does not serve approvals").next("set `approvals.enabled: true`"),
         _ => error.into(),
     })?;
-    if verdict["data"]["isValid"] != true {
-        let problems: Vec<_> = items(&verdict["data"]["problems"]).iter().map(finding).collect();
+    if !verdict.is_valid {
+        let problems: Vec<_> = verdict.problems.iter().map(finding).collect();
         return Err(Failure::usage(problems.join("; ")));
     }
     // The check warns that the name is taken, which is how a workflow is found here.
-    let warnings = items(&verdict["data"]["warnings"]).iter().filter(|warning| warning["path"] != "name");
+    let warnings = verdict.warnings.iter().filter(|warning| warning.path != "name");
     let stored = api.find(Kind::Workflow, &resource.name).await?;
     let plan = Plan::new(stored, resource.definition.clone(), &comparable(definition), |stored| {
         let mut members = stored.as_object().cloned().unwrap_or_default();
@@ -43,20 +46,26 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
 pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
     let call = match &plan.stored {
         Some(stored) => {
-            Call::put(&["approvals", "api", "v1", "workflows", &text(&stored["id"])], &plan.body)?
+            let id = response::read::<Published>(stored)?.id.to_string();
+            Call::put(&["approvals", "api", "v1", "workflows", &id], &plan.body)?
         }
         None => Call::post(&["approvals", "api", "v1", "workflows"], &plan.body)?,
     };
-    let (published, started) = (api.send(call).await?, Instant::now());
+    let (published, started) = (api.data::<Published>(call).await?, Instant::now());
     // The list is a projection. Until it has caught up, another run would publish the workflow again.
     loop {
         api.invalidate(Kind::Workflow);
-        let listed = api.find(Kind::Workflow, &text(&published["data"]["id"])).await?;
-        if listed.is_some_and(|listed| listed["version"].as_u64() >= published["data"]["version"].as_u64()) {
+        let listed = api.find(Kind::Workflow, &published.id.to_string()).await?;
+        let listed = listed.as_ref().map(response::read::<Published>).transpose()?;
+        if listed.is_some_and(|listed| listed.version >= published.version) {
             return Ok(());
         }
         next_poll(started, "the published workflow to be listed").await?;
     }
+}
+
+fn finding(problem: &Problem) -> String {
+    format!("{}: {}", problem.path, problem.message)
 }
 
 fn comparable(mut definition: Definition) -> Value {

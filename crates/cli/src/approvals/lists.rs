@@ -5,7 +5,7 @@
 use bowline_client::{Call, answers};
 use bowline_types::Timestamp;
 use clap::Args;
-use serde_json::Value;
+use serde::de::IgnoredAny;
 use uuid::Uuid;
 
 use super::review::{Reviews, Snapshot, View};
@@ -13,6 +13,7 @@ use super::{Listener, Page, data_of, show, templates, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Envelope;
 
 /// `bowline approvals instances`.
 #[derive(Debug, Args)]
@@ -119,11 +120,11 @@ async fn next_matches(
 ) -> Result<Option<String>, Failure> {
     let limit = page.limit;
     while let Some(response) = listener.call(context, &page.of(call())).await? {
-        let list: Value = answers::parse(&response)?;
-        if list["next"].is_null() || !list["data"][0].is_null() {
+        let list: Envelope<Vec<IgnoredAny>> = answers::parse(&response)?;
+        if list.next.is_none() || !list.data.is_empty() {
             return Ok(Some(response));
         }
-        page = Page { limit, cursor: Some(list["next"].to_string()) };
+        page = Page { limit, cursor: list.next.map(|next| next.to_string()) };
     }
     Ok(None)
 }

@@ -5,38 +5,26 @@
 mod commands;
 mod sign_in;
 
+use bowline_approvals::responses::{Name, ShownPerson};
 use bowline_approvals::{Action, normalized};
 use bowline_client::answers;
 use bowline_types::AgentId;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use uuid::Uuid;
 
 pub(super) use self::commands::{Command, run};
 use super::{Listener, decide};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
+use crate::terminal::response::{self, Envelope};
 
 /// People that are asked for at a time.
 const PAGE: usize = 100;
 
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone)]
 pub(super) struct Known {
     pub(super) id: AgentId,
     pub(super) name: String,
-}
-
-#[derive(Deserialize)]
-struct Listed {
-    id: AgentId,
-    name: String,
-    login: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct People {
-    data: Vec<Listed>,
-    next: Option<String>,
 }
 
 /// Asks a person to look at an approval.
@@ -54,16 +42,19 @@ pub(super) async fn find(context: &Context, listener: &Listener, person: &str) -
     if let Ok(id) = person.parse::<AgentId>() {
         let call = listener.get(&["users", &id.to_string()]);
         let text = listener.call(context, &call).await?.unwrap_or_default();
-        let found: Value = answers::parse(&text)?;
-        let name = found["data"]["name"].as_str().unwrap_or_default().to_owned();
+        let Name { name, .. } = response::data(&text)?;
         return Ok(Known { id, name });
     }
     let (mut found, mut cursor) = (Vec::new(), None);
     loop {
         let call = listener.get(&["users"]).query("limit", Some(PAGE)).query("cursor", cursor);
         let text = listener.call(context, &call).await?.unwrap_or_default();
-        let People { data, next } = answers::parse(&text)?;
-        for Listed { id, name, login } in data {
+        let Envelope::<Vec<ShownPerson>, String> { data, next } = answers::parse(&text)?;
+        for listed in data {
+            let (id, name, login) = match listed {
+                ShownPerson::Whole(one) => (one.id, one.name, Some(one.login)),
+                ShownPerson::Named(one) => (one.id, one.name, None),
+            };
             if login.iter().chain([&name]).any(|text| normalized(text) == normalized(person)) {
                 found.push(Known { id, name });
             }

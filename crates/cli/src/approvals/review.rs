@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::{env, fs};
 
 use bowline_approvals::proof::hash_of_document;
+use bowline_approvals::responses::PresentState;
 use bowline_approvals::{Document, Field, ReviewedState};
 use bowline_ves::{Hash, canonicalize};
 use clap::Args;
@@ -47,7 +48,7 @@ pub(super) struct Snapshot {
     pub(super) fields: Vec<Field>,
     pub(super) blocked_reason: Option<String>,
     status: String,
-    current_state: Value,
+    current_state: Option<PresentState>,
     workflow_hash: Hash,
     #[serde(default)]
     require_version: bool,
@@ -69,7 +70,7 @@ pub(super) enum View {
 struct Review {
     view: View,
     version: u64,
-    state: Value,
+    state: Option<u8>,
     data: Hash,
     documents: BTreeMap<String, Document>,
 }
@@ -80,6 +81,10 @@ pub(super) struct Reviews(PathBuf);
 impl Snapshot {
     pub(super) async fn fetch(context: &Context, listener: &Listener, id: Uuid) -> Result<Self, Failure> {
         listener.fetch(context, &listener.get(&["workflow-instances", &id.to_string()])).await
+    }
+
+    fn state_id(&self) -> Option<u8> {
+        self.current_state.as_ref().map(|state| state.id)
     }
 
     pub(super) fn is_draft(&self) -> bool {
@@ -151,7 +156,7 @@ impl Reviews {
         if view == View::Partial && path.exists() {
             return;
         }
-        let (version, state) = (snapshot.version, snapshot.current_state["id"].clone());
+        let (version, state) = (snapshot.version, snapshot.state_id());
         let review = Review {
             view,
             version,
@@ -188,7 +193,7 @@ impl Reviews {
             "data"
         } else if review.documents != current.documents {
             "documents"
-        } else if review.view == View::Full && review.state != current.current_state["id"] {
+        } else if review.view == View::Full && review.state != current.state_id() {
             "state"
         } else {
             return Ok(None);

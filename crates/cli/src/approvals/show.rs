@@ -2,47 +2,37 @@
 //!
 //! It prints what the listener says, and decides nothing.
 
-use serde_json::Value;
+use std::collections::BTreeMap;
+
+use bowline_approvals::responses::{Approval, Published, ShownRegistration};
+use bowline_approvals::{Document, InferredOutcome, Line, Mailbox, Problem, SummaryLine};
 
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
+use crate::terminal::response::plain;
 
-fn text(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
+fn joined(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
 }
 
-fn rows(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-/// The texts of a field of each item.
-fn joined(list: &Value, field: &str) -> String {
-    rows(list).map(|item| text(&item[field])).collect::<Vec<_>>().join(", ")
-}
-
-pub(super) fn workflows(data: &Value) -> Result<(), Failure> {
-    if rows(data).next().is_none() {
+pub(super) fn workflows(data: Vec<Published>) -> Result<(), Failure> {
+    if data.is_empty() {
         output::talk("there is no workflow yet: `bowline approvals templates --publish FILE`");
         return Ok(());
     }
-    let fields = ["id", "name", "version", "status"];
-    output::table(fields, rows(data).map(|workflow| fields.map(|field| text(&workflow[field]))))
+    let row = |one: Published| [one.id.to_string(), one.name, one.version.to_string(), one.status];
+    output::table(["id", "name", "version", "status"], data.into_iter().map(row))
 }
 
 /// Prints a template's inferred outcomes and warnings to standard error.
-pub(super) fn template_notes(data: &Value) {
-    for inferred in rows(&data["inferredOutcomes"]) {
-        let [state, name, outcome, reason] =
-            ["state", "name", "outcome", "reason"].map(|field| whole(&inferred[field]));
+pub(super) fn template_notes(inferred: &[InferredOutcome], warnings: &[Problem]) {
+    for InferredOutcome { state, name, outcome, reason } in inferred {
+        let (name, outcome, reason) = (whole(name), plain(outcome), whole(reason));
         output::talk(&format!("inferred: state {state} ({name}) has the outcome {outcome}: {reason}"));
     }
-    for warning in rows(&data["warnings"]) {
-        output::talk(&format!("warning: {}: {}", whole(&warning["path"]), whole(&warning["message"])));
-        if warning["path"] == "name" {
+    for warning in warnings {
+        output::talk(&format!("warning: {}: {}", whole(&warning.path), whole(&warning.message)));
+        if warning.path == "name" {
             output::talk(
                 "to publish the next version of a workflow, use `--publish FILE --update [WORKFLOW]`",
             );
@@ -51,18 +41,21 @@ pub(super) fn template_notes(data: &Value) {
 }
 
 /// A value that is safe on a terminal and not shortened.
-fn whole(value: &Value) -> String {
-    output::shown(&text(value), usize::MAX)
+fn whole(value: &str) -> String {
+    output::shown(value, usize::MAX)
 }
 
 /// Prints a request's fields and documents. They are what a person approves, so nothing is shortened.
-pub(super) fn content(summary: &Value, documents: &Value) -> Result<(), Failure> {
-    let fields = rows(summary).map(|line| (whole(&line["label"]), whole(&line["value"])));
+pub(super) fn content(
+    summary: &[SummaryLine],
+    documents: &BTreeMap<String, Document>,
+) -> Result<(), Failure> {
+    let fields = summary.iter().map(|line| (whole(&line.label), whole(&line.value)));
     section("fields", fields.collect())?;
-    let documents = documents.as_object().into_iter().flatten().map(|(name, document)| {
+    let documents = documents.iter().map(|(name, document)| {
         (
             output::shown(name, usize::MAX),
-            format!("{} bytes, SHA-256 {}", document["bytes"], whole(&document["sha256"])),
+            format!("{} bytes, SHA-256 {}", document.bytes, plain(&document.sha256)),
         )
     });
     section("documents", documents.collect())
@@ -75,88 +68,93 @@ fn section(title: &str, lines: Vec<(String, String)>) -> Result<(), Failure> {
     lines.iter().try_for_each(|(label, value)| output::line(&format!("  {label}: {value}")))
 }
 
-pub(super) fn blocked(data: &Value) -> Result<(), Failure> {
-    if rows(data).next().is_none() {
+pub(super) fn blocked(data: Vec<Approval>) -> Result<(), Failure> {
+    if data.is_empty() {
         output::talk("no request is blocked");
     }
-    rows(data).try_for_each(|request| {
-        output::line(&format!("{}  {}", whole(&request["id"]), whole(&request["title"])))?;
-        output::line(&format!("  {}", whole(&request["blockedReason"])))
+    data.iter().try_for_each(|request| {
+        output::line(&format!("{}  {}", request.id, whole(&request.title)))?;
+        output::line(&format!("  {}", whole(&plain(&request.blocked_reason))))
     })
 }
 
-pub(super) fn mailbox(data: &Value) -> Result<(), Failure> {
-    match data["email"].as_str() {
-        Some(email) => {
-            let topics = rows(&data["about"]).map(text).collect::<Vec<_>>().join(", ");
+pub(super) fn mailbox(data: Option<Mailbox>) -> Result<(), Failure> {
+    match data {
+        Some(Mailbox { email, about }) => {
+            let topics = joined(about.iter().map(plain));
             output::line(&format!("{email} receives notifications: {topics}"))
         }
         None => output::line("notifications are off"),
     }
 }
 
-pub(super) fn instances(data: &Value) -> Result<(), Failure> {
-    if rows(data).next().is_none() {
+pub(super) fn instances(data: Vec<Approval>) -> Result<(), Failure> {
+    if data.is_empty() {
         output::talk("no results");
         return Ok(());
     }
-    let row = |instance: &Value| {
+    let row = |instance: &Approval| {
         [
-            text(&instance["id"]),
-            text(&instance["title"]),
-            text(&instance["status"]),
-            text(&instance["requester"]["name"]),
-            text(&instance["dueAt"]),
-            joined(&instance["availableTransitions"], "name"),
+            plain(&instance.id),
+            plain(&instance.title),
+            plain(&instance.status),
+            plain(&instance.requester.name),
+            plain(&instance.due_at),
+            joined(instance.available_transitions.iter().map(|one| one.name.clone())),
         ]
     };
-    output::table(["id", "title", "status", "asked by", "due", "you may"], rows(data).map(row))
+    output::table(["id", "title", "status", "asked by", "due", "you may"], data.iter().map(row))
 }
 
-pub(super) fn instance(data: &Value) -> Result<(), Failure> {
-    let transitions = rows(&data["availableTransitions"])
-        .map(|rule| format!("{} (--to {})", text(&rule["name"]), rule["toState"]));
+pub(super) fn instance(data: Approval) -> Result<(), Failure> {
+    let transitions = data
+        .available_transitions
+        .iter()
+        .map(|rule| format!("{} (--to {})", plain(&rule.name), rule.to_state));
     let lines = [
-        ("id", text(&data["id"])),
-        ("title", text(&data["title"])),
-        ("status", text(&data["status"])),
-        ("state", text(&data["currentState"]["name"])),
-        ("workflow", format!("{}, version {}", text(&data["workflowName"]), text(&data["workflowVersion"]))),
-        ("asked by", text(&data["requester"]["name"])),
-        ("version", text(&data["version"])),
-        ("votes cast", joined(&data["votes"], "by")),
-        ("reassigned to", joined(&data["reassignedTo"], "name")),
-        ("blocked", text(&data["blockedReason"])),
-        ("due", text(&data["dueAt"])),
-        ("on the chain", registered(&data["registration"])),
-        ("you may", transitions.collect::<Vec<_>>().join(", ")),
+        ("id", plain(&data.id)),
+        ("title", plain(&data.title)),
+        ("status", plain(&data.status)),
+        ("state", plain(&data.current_state.as_ref().map(|state| &state.name))),
+        ("workflow", format!("{}, version {}", plain(&data.workflow_name), plain(&data.workflow_version))),
+        ("asked by", plain(&data.requester.name)),
+        ("version", plain(&data.version)),
+        ("votes cast", joined(data.votes.iter().map(|one| one.by.clone()))),
+        ("reassigned to", joined(data.reassigned_to.iter().map(|one| one.name.clone()))),
+        ("blocked", plain(&data.blocked_reason)),
+        ("due", plain(&data.due_at)),
+        ("on the chain", data.registration.as_ref().map(registered).unwrap_or_default()),
+        ("you may", joined(transitions)),
     ];
     output::fields(lines.into_iter().filter(|(_, value)| !value.is_empty()))?;
-    content(&data["summary"], &data["documents"])
+    content(data.summary.as_deref().unwrap_or_default(), &data.documents)
 }
 
 /// The registration of an approval on a chain.
-fn registered(registration: &Value) -> String {
-    let told = ["status", "chain", "workflowId", "problem"].map(|field| text(&registration[field]));
-    told.iter().filter(|part| !part.is_empty()).map(String::as_str).collect::<Vec<_>>().join(", ")
+fn registered(registration: &ShownRegistration) -> String {
+    let ShownRegistration { status, chain, workflow_id, problem, .. } = registration;
+    joined(
+        [status, chain]
+            .into_iter()
+            .chain(workflow_id)
+            .chain(problem)
+            .filter(|part| !part.is_empty())
+            .cloned(),
+    )
 }
 
-pub(super) fn problems(problems: &[Value]) -> Result<(), Failure> {
+pub(super) fn problems(problems: &[Problem]) -> Result<(), Failure> {
     if problems.is_empty() {
         return output::line("no problems found");
     }
-    let fields = ["path", "message"];
-    output::table(fields, problems.iter().map(|problem| fields.map(|field| text(&problem[field]))))
+    output::table(["path", "message"], problems.iter().map(|one| [one.path.clone(), one.message.clone()]))
 }
 
-pub(super) fn trail(data: &Value) -> Result<(), Failure> {
-    let row = |line: &Value| {
-        let away = match &line["onBehalfOf"] {
-            Value::Null => String::new(),
-            name => format!(" for {}", text(name)),
-        };
-        let who = format!("{}{away}", text(&line["actor"]));
-        [text(&line["number"]), text(&line["at"]), who, text(&line["told"])]
+pub(super) fn trail(data: Vec<Line>) -> Result<(), Failure> {
+    let row = |line: &Line| {
+        let away = line.on_behalf_of.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
+        let who = format!("{}{away}", plain(&line.actor));
+        [plain(&line.number), plain(&line.at), who, plain(&line.told)]
     };
-    output::table(["number", "at", "who", "what"], rows(data).map(row))
+    output::table(["number", "at", "who", "what"], data.iter().map(row))
 }

@@ -5,18 +5,19 @@
 
 use std::path::{Path, PathBuf};
 
+use bowline_approvals::responses::{Published, Verdict};
 use bowline_approvals::{Definition, EXAMPLE, normalized};
 use bowline_client::{Call, answers};
 use bowline_types::json_value;
 use clap::Args;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use uuid::Uuid;
 
-use super::{API, Listener, Page, data_of, show};
+use super::{API, Listener, Page, data_of, show, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Envelope;
 use crate::verify::read_document;
 
 /// Workflows that are asked for at a time.
@@ -41,18 +42,6 @@ pub(super) struct Options {
     page: Page,
 }
 
-#[derive(Deserialize)]
-struct Workflows {
-    data: Vec<Workflow>,
-    next: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct Workflow {
-    id: Uuid,
-    name: String,
-}
-
 pub(super) async fn run(context: &Context, listener: &Listener, options: Options) -> Outcome {
     let Options { publish, update, check, example, page } = options;
     if example {
@@ -75,16 +64,19 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
     };
     let call = call.with_body(content_type, template.into()).shown_as_file(&file);
     let Some(response) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
-    let data: Value = data_of(&response)?;
-    let problems = data["problems"].as_array().cloned().unwrap_or_default();
-    show::template_notes(&data);
+    if !is_check {
+        let workflow: Published = data_of(&response)?;
+        show::template_notes(&workflow.inferred_outcomes, &workflow.warnings);
+        return told(context, &response, |workflow| show::workflows(vec![workflow]));
+    }
+    let Verdict { problems, inferred_outcomes, warnings, .. } = data_of(&response)?;
+    show::template_notes(&inferred_outcomes, &warnings);
     match context.is_json() {
         true => output::line(&response)?,
-        false if is_check && problems.is_empty() && !data["warnings"][0].is_null() => {
+        false if problems.is_empty() && !warnings.is_empty() => {
             output::line("it can be published, with warnings")?
         }
-        false if is_check => show::problems(&problems)?,
-        false => show::workflows(&json!([data]))?,
+        false => show::problems(&problems)?,
     }
     Ok(if problems.is_empty() { Exit::Done } else { Exit::No })
 }
@@ -112,7 +104,7 @@ pub(super) async fn find(context: &Context, listener: &Listener, workflow: &str)
         let call = listener.get(&["workflows"]).query("status", Some("PUBLISHED"));
         let call = call.query("limit", Some(PAGE)).query("cursor", cursor);
         let text = listener.client(context)?.text(&call).await?;
-        let Workflows { data, next } = answers::parse(&text)?;
+        let Envelope::<Vec<Published>> { data, next } = answers::parse(&text)?;
         let named = data.into_iter().filter(|known| normalized(&known.name) == normalized(workflow));
         found.extend(named.map(|known| known.id));
         cursor = next;

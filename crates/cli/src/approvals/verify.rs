@@ -102,7 +102,7 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         ("anchored", anchored(&proven.anchors)),
         ("not proven", UNPROVEN.to_owned()),
     ])?;
-    super::show::content(&json!(instance.summary()), &json!(instance.documents))?;
+    super::show::content(&instance.summary(), &instance.documents)?;
     if instance.is_status_corrected() {
         output::line(&format!(
             "status corrected: earlier releases reported APPROVED for this request; it is {}",

@@ -9,6 +9,7 @@ mod ledger;
 
 use std::path::{Path, PathBuf};
 
+use bowline_chain::responses::Status;
 use bowline_chain::{Account, Address, Height, Manifest, TxId};
 use bowline_types::Secret;
 use clap::{Args, Parser, Subcommand};
@@ -194,10 +195,10 @@ pub(crate) fn run() -> Outcome {
 async fn ask(rpc: Rpc, command: Command) -> Outcome {
     let answer: Value = match command {
         Command::Status => {
-            let found: Value = rpc.call("status", json!({})).await?;
+            let found: Status = rpc.call("status", json!({})).await?;
             json!({
-                "chain_id": found["chainId"], "height": found["height"], "running": found["running"],
-                "last_anchor": found["lastAnchorTime"], "mode": found["mode"], "account": found["account"],
+                "chain_id": found.chain_id, "height": found.height, "running": found.running,
+                "last_anchor": found.last_anchor_time, "mode": found.mode, "account": found.account,
             })
         }
         Command::Account { account } => rpc.call("getAccount", json!({ "account": account })).await?,

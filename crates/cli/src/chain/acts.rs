@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bowline_chain::limits::CODE_BYTES_MAX;
+use bowline_chain::responses::{EventAnswer, Found, Simulated};
 use bowline_chain::{Account, Action, Address, Binding};
 use clap::Args;
 use serde_json::{Value, json};
@@ -21,6 +22,7 @@ use super::trace;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// `bowline chain call`.
 #[derive(Debug, Args)]
@@ -160,17 +162,23 @@ pub(super) async fn call(context: &Context, options: CallOptions) -> Outcome {
         output::line(&answer.to_string())?;
         return Ok(Exit::Done);
     }
-    let text = |name: &str| answer[name].as_str().map(readable);
-    let mut fields = vec![("gas", answer["gasUsed"].to_string())];
-    fields.extend(text("value").or_else(|| text("return")).map(|value| ("answer", value)));
-    let events = answer["events"].as_array().into_iter().flatten();
-    fields.extend(events.map(|event| {
-        let data = event["data"].as_str().map(readable).unwrap_or_default();
-        ("event", format!("{} {data}", event["type"].as_str().unwrap_or_default()))
-    }));
-    output::fields(fields)?;
-    trace::lines(&answer).iter().try_for_each(|line| output::line(line))?;
-    match answer["error"].as_str() {
+    let print = |gas: u64, value: Option<&str>, events: &[EventAnswer]| {
+        let mut fields = vec![("gas", gas.to_string())];
+        fields.extend(value.map(|value| ("answer", readable(value))));
+        fields.extend(
+            events.iter().map(|event| ("event", format!("{} {}", event.event_type, readable(&event.data)))),
+        );
+        output::fields(fields)
+    };
+    if query {
+        let Found { gas_used, value, events, .. } = response::read(&answer)?;
+        print(gas_used.unwrap_or(0), value.as_deref(), &events.unwrap_or_default())?;
+        return Ok(Exit::Done);
+    }
+    let simulated: Simulated = response::read(&answer)?;
+    print(simulated.gas_used, simulated.returned.as_deref(), &simulated.events)?;
+    trace::lines(&simulated).iter().try_for_each(|line| output::line(line))?;
+    match &simulated.error {
         Some(problem) => Err(Failure::no(format!("it would fail: {}", output::shown(problem, 1_000)))),
         None => Ok(Exit::Done),
     }

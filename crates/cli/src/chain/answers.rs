@@ -2,9 +2,11 @@
 //!
 //! It refuses to judge an answer: a proof is verified where it is used.
 
-use bowline_chain::{Account, ChainId, TxId};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use bowline_chain::responses::{EventAnswer, ReceiptAnswer};
+use bowline_chain::{ChainId, TxId};
+use serde::Deserialize;
+
+use crate::terminal::response::Verbatim;
 
 /// `accumen.status`.
 #[derive(Debug, Deserialize)]
@@ -15,18 +17,6 @@ pub(crate) struct ChainFacts {
     pub(crate) price_min: u64,
 }
 
-/// `accumen.getAccount`.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct AccountFacts {
-    pub(crate) account: Account,
-    pub(crate) balance: u64,
-    /// The nonce of the next transaction in a block.
-    pub(crate) nonce: u64,
-    /// The same behind those that wait in the pool.
-    pub(crate) next_nonce: u64,
-}
-
 /// `accumen.submitTx` and `accumen.faucet`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,46 +24,12 @@ pub(crate) struct Submitted {
     pub(crate) tx_hash: TxId,
 }
 
-/// `accumen.getTxReceipt`.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ReceiptFacts {
-    pub(crate) height: u64,
-    pub(crate) index: u32,
-    pub(crate) gas_used: u64,
-    pub(crate) fee: u64,
-    /// What the call returned, in hex.
-    #[serde(default, rename = "return", skip_serializing_if = "Option::is_none")]
-    pub(crate) returned: Option<String>,
-    /// The number of the failure.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) code: Option<i32>,
-    /// Why it failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
-    pub(crate) events: Vec<EventFacts>,
-    #[serde(default)]
-    pub(crate) l0_tx_ids: Vec<String>,
-    /// What is only passed on.
-    #[serde(flatten)]
-    pub(crate) rest: Map<String, Value>,
-}
+/// A receipt, with the node's document for JSON output.
+pub(crate) type ReceiptFacts = Verbatim<ReceiptAnswer>;
 
-/// An event of a contract.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct EventFacts {
-    pub(crate) contract: String,
-    #[serde(rename = "type")]
-    pub(crate) event_type: String,
-    /// In hex.
-    pub(crate) data: String,
-}
-
-impl EventFacts {
-    /// Type and content in a line.
-    pub(crate) fn told(&self) -> String {
-        format!("{} {} {}", self.contract, self.event_type, readable(&self.data))
-    }
+/// An event's contract, type and content in one line.
+pub(crate) fn event_line(event: &EventAnswer) -> String {
+    format!("{} {} {}", event.contract, event.event_type, readable(&event.data))
 }
 
 /// Bytes in hex as a person reads them: as text if they are one, else as hex.

@@ -2,9 +2,9 @@
 //!
 //! What fails for a while is tried again by the node itself; here is only what waits for an operator.
 
+use bowline_chain::responses::{Letter, Letters, Retry};
 use bowline_client::{Call, answers};
 use clap::Args;
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::terminal::context::Context;
@@ -29,24 +29,6 @@ pub(crate) struct RetryOptions {
     id: String,
 }
 
-#[derive(Deserialize)]
-struct Letters {
-    data: Vec<Letter>,
-    next: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Letter {
-    id: String,
-    account: String,
-    problem: String,
-}
-
-#[derive(Deserialize)]
-struct Retried {
-    is_sent_again: bool,
-}
-
 pub(super) async fn letters(context: &Context, options: LettersOptions) -> Outcome {
     let call = Call::get(&["api", "v1", "chain", "bridge", "letters"]);
     let call = call.query("limit", Some(options.limit)).query("cursor", options.cursor);
@@ -65,7 +47,7 @@ pub(super) async fn letters(context: &Context, options: LettersOptions) -> Outco
 pub(super) async fn retry(context: &Context, options: RetryOptions) -> Outcome {
     let call = Call::post(&["api", "v1", "chain", "bridge", "retry"], &json!({ "id": options.id }))?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let Retried { is_sent_again } = answers::parse(&text)?;
+    let Retry { is_sent_again } = answers::parse(&text)?;
     if !is_sent_again {
         return Err(Failure::no(format!("there is no rejected write {}", options.id))
             .next("`bowline chain letters` lists them"));

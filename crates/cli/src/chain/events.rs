@@ -5,19 +5,21 @@
 
 use std::time::Duration;
 
+use bowline_chain::responses::{EventAnswer, Log, Logs};
 use bowline_chain::{Account, Address, Height};
 use bowline_client::{ApiError, Call, Client, answers};
 use clap::Args;
 use futures_util::StreamExt as _;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::answers::{EventFacts, ReceiptFacts};
+use super::answers::{ReceiptFacts, event_line};
 use super::keys::AccountRef;
 use super::rpc::Rpc;
 use crate::terminal::context::{Context, interrupt};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -76,15 +78,6 @@ struct Farewell {
     message: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Log {
-    height: Height,
-    tx_hash: String,
-    #[serde(flatten)]
-    event: EventFacts,
-}
-
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let Options { contract, event_type, sender, from, no_follow } = options;
     let sender = sender.map(|sender| sender.account(context)).transpose()?;
@@ -126,19 +119,16 @@ impl Wish {
             return Ok(Exit::Done);
         }
         loop {
-            let page: Value = rpc.call("getLogs", wish.clone()).await?;
-            for log in page["logs"].as_array().into_iter().flatten() {
+            let page: Logs<Verbatim<Log>> = rpc.call("getLogs", wish.clone()).await?;
+            for log in &page.logs {
                 if self.json {
-                    output::line(&log.to_string())?;
+                    output::line(&log.document.to_string())?;
                     continue;
                 }
-                let Log { height, tx_hash, event } = answers::parse(&log.to_string())?;
-                self.print(height, &tx_hash, &event)?;
+                self.print(log.height, &log.tx_hash, &log.event)?;
             }
-            if page["next"].is_null() {
-                return Ok(Exit::Done);
-            }
-            wish["after"] = page["next"].clone();
+            let Some(next) = page.next else { return Ok(Exit::Done) };
+            wish["after"] = next.into();
         }
     }
 
@@ -190,7 +180,7 @@ impl Wish {
         if self.printed.is_some_and(|printed| printed >= place) {
             return Ok(());
         }
-        let hash = receipt.rest.get("hash").and_then(Value::as_str).unwrap_or_default();
+        let hash = receipt.hash.as_str();
         for event in receipt.events.iter().filter(|event| self.wants(event)) {
             match self.json {
                 true => {
@@ -208,14 +198,14 @@ impl Wish {
     }
 
     /// The stream chooses transactions; of their events only some may be wanted.
-    fn wants(&self, event: &EventFacts) -> bool {
+    fn wants(&self, event: &EventAnswer) -> bool {
         self.contract.as_ref().is_none_or(|contract| contract.as_str() == event.contract)
             && self.event_type.as_ref().is_none_or(|event_type| *event_type == event.event_type)
     }
 
-    fn print(&self, height: Height, hash: &str, event: &EventFacts) -> Result<(), Failure> {
+    fn print(&self, height: Height, hash: &str, event: &EventAnswer) -> Result<(), Failure> {
         let short: String = hash.chars().take(8).collect();
-        output::line(&output::shown(&format!("{height}  {short}  {}", event.told()), 1_000))
+        output::line(&output::shown(&format!("{height}  {short}  {}", event_line(event)), 1_000))
     }
 }
 

@@ -1,13 +1,14 @@
 //! `bowline chain organization-account`: the account that the node holds for an organization.
 
-use bowline_client::{Call, answers};
+use bowline_chain::responses::OrganizationAccount;
+use bowline_client::Call;
 use bowline_types::TenantId;
 use clap::Args;
-use serde::Deserialize;
 
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// `bowline chain organization-account`.
 #[derive(Debug, Args)]
@@ -15,19 +16,6 @@ pub(crate) struct Options {
     /// The organization [default: the key's own, or this machine's]
     #[arg(long, value_name = "UUID", env = "BOWLINE_ORGANIZATION")]
     organization: Option<TenantId>,
-}
-
-#[derive(Deserialize)]
-struct Response {
-    data: Account,
-}
-
-#[derive(Deserialize)]
-struct Account {
-    account: String,
-    balance: u64,
-    spent_today: u64,
-    daily_spend_max: u64,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
@@ -45,8 +33,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     if context.is_json() {
         output::line(&text)?;
     } else {
-        let Account { account, balance, spent_today, daily_spend_max } =
-            answers::parse::<Response>(&text)?.data;
+        let OrganizationAccount { account, balance, spent_today, daily_spend_max } = response::data(&text)?;
         output::fields([
             ("account", account),
             ("balance", balance.to_string()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_chain::execution::base_gas;
+use bowline_chain::responses::{Holder, OperationAnswer, Received};
 use bowline_chain::{Account, Action, ChainCode, ChainId, SignedTransaction, Transaction, TxId};
 use bowline_runtime::Backoff;
 use bowline_ves::SecretKey;
@@ -15,13 +16,14 @@ use bowline_wasm::Schedule;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::answers::{AccountFacts, ChainFacts, ReceiptFacts, Submitted, readable};
+use super::answers::{ChainFacts, ReceiptFacts, Submitted, event_line, readable};
 use super::keys::{self, DEFAULT_NAME, account_of};
 use super::rpc::{CallError, MESSAGE_CHARS_MAX, Rpc, refused};
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::parse_agent_name;
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// Gas of what a contract does, if no limit is given. What is not used is not paid.
 const CALL_GAS: u64 = 5_000_000;
@@ -178,7 +180,7 @@ pub(crate) fn params(transaction: &SignedTransaction) -> Value {
 }
 
 /// An account as the node knows it.
-pub(crate) async fn account(rpc: &Rpc, account: &Account) -> Result<AccountFacts, Failure> {
+pub(crate) async fn account(rpc: &Rpc, account: &Account) -> Result<Holder, Failure> {
     rpc.call("getAccount", json!({ "account": account })).await
 }
 
@@ -253,17 +255,13 @@ pub(crate) fn told(context: &Context, id: TxId, receipt: &ReceiptFacts) -> Outco
         if let Some(returned) = receipt.returned.as_deref().filter(|returned| !returned.is_empty()) {
             fields.push(("answer", readable(returned)));
         }
-        fields.extend(receipt.events.iter().map(|event| ("event", event.told())));
-        for operation in receipt.rest.get("operations").and_then(Value::as_array).into_iter().flatten() {
-            let [kind, account, value] =
-                ["type", "account", "value"].map(|name| operation[name].as_str().unwrap_or_default());
-            let payment = operation["amount"]
-                .as_u64()
-                .map(|amount| format!(": {amount} to {value}"))
-                .unwrap_or_default();
+        fields.extend(receipt.events.iter().map(|event| ("event", event_line(event))));
+        for OperationAnswer { kind, account, value, amount, .. } in &receipt.operations {
+            let payment = amount.map(|amount| format!(": {amount} to {value}")).unwrap_or_default();
             fields.push(("bridge operation", format!("{kind} {account}{payment}")));
         }
-        fields.extend(receipt.l0_tx_ids.iter().map(|hash| ("on Accumulate", hash.clone())));
+        let Received { l0_tx_ids, .. } = response::read(&receipt.document)?;
+        fields.extend(l0_tx_ids.into_iter().map(|hash| ("on Accumulate", hash)));
         output::fields(fields)?;
     }
     match &receipt.error {

@@ -3,21 +3,24 @@
 //! For programs they pass the node's answer on as it is. They refuse to believe more than that: `bowline verify state-proof` checks a
 //! proof, and `bowline chain replay` the blocks.
 
-use bowline_chain::{Account, Address, Height, TxId};
-use bowline_client::{ApiError, Call, answers};
+use bowline_chain::responses::{
+    Block, Blocks, Contracts, HeaderAnswer, Holder, Sent, TransactionAnswer, Versions,
+};
+use bowline_chain::{Address, Height, TxId};
+use bowline_client::{Call, answers};
 use bowline_types::{StoreId, TenantId, Timestamp};
 use clap::Args;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::answers::{AccountFacts, ReceiptFacts};
+use super::answers::ReceiptFacts;
 use super::keys::{AccountRef, DEFAULT_NAME};
 use super::rpc::Rpc;
 use super::sending::told;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::read;
 
 /// Blocks that are listed if no number is given, and at most.
 const BLOCKS_DEFAULT: u64 = 10;
@@ -135,26 +138,6 @@ struct Peer {
     problem: Option<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Header {
-    height: Height,
-    hash: String,
-    state_root: String,
-    /// Nanoseconds since 1970.
-    time: i64,
-    epoch: u64,
-    sequencer: Account,
-    tx_count: u32,
-    gas_used: u64,
-}
-
-#[derive(Deserialize)]
-struct Blocks {
-    data: Vec<Header>,
-    next: Option<Height>,
-}
-
 /// A transaction's life.
 #[derive(Deserialize)]
 struct Life {
@@ -169,32 +152,15 @@ struct TransactionStage {
     told: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Transaction {
-    hash: String,
-    sender: String,
-    nonce: u64,
-    action: String,
-    contract: Option<String>,
-    entry: Option<String>,
-    to: Option<String>,
-    amount: Option<u64>,
+/// What a transaction does, in a few words.
+fn summary(one: &TransactionAnswer) -> String {
+    let amount = one.amount.map(|amount| amount.to_string());
+    let parts = [Some(&one.action), one.contract.as_ref(), one.entry.as_ref(), one.to.as_ref()];
+    parts.into_iter().flatten().chain(&amount).map(String::as_str).collect::<Vec<_>>().join(" ")
 }
 
-impl Transaction {
-    /// What it does, in a few words.
-    fn told(&self) -> String {
-        let amount = self.amount.map(|amount| amount.to_string());
-        let parts = [Some(&self.action), self.contract.as_ref(), self.entry.as_ref(), self.to.as_ref()];
-        parts.into_iter().flatten().chain(&amount).map(String::as_str).collect::<Vec<_>>().join(" ")
-    }
-}
-
-impl Header {
-    fn time(&self) -> String {
-        Timestamp::from_micros(self.time / 1_000).to_string()
-    }
+fn time_of(header: &HeaderAnswer) -> String {
+    Timestamp::from_micros(header.time / 1_000).to_string()
 }
 
 pub(super) async fn status(context: &Context) -> Outcome {
@@ -263,7 +229,7 @@ pub(super) async fn blocks(context: &Context, options: BlocksOptions) -> Outcome
     output::table(
         ["height", "time", "transactions", "gas", "state root"],
         data.into_iter().map(|header| {
-            let time = header.time();
+            let time = time_of(&header);
             let (transactions, gas) = (header.tx_count.to_string(), header.gas_used.to_string());
             [header.height.to_string(), time, transactions, gas, header.state_root]
         }),
@@ -308,30 +274,25 @@ async fn answer(context: &Context, method: &str, params: Value) -> Result<Option
     Ok(Some(answer))
 }
 
-fn read<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
-    T::deserialize(answer).map_err(|error| ApiError::Unexpected { problem: error.to_string() }.into())
-}
-
 pub(super) async fn block(context: &Context, options: BlockOptions) -> Outcome {
     let Some(found) = answer(context, "getBlock", json!({ "height": options.height })).await? else {
         return Ok(Exit::Done);
     };
-    let header: Header = read(&found)?;
-    let transactions: Vec<Transaction> = read(&found["transactions"])?;
+    let Block { header, transactions, next } = read(&found)?;
     output::fields([
         ("block", header.height.to_string()),
         ("hash", header.hash.clone()),
         ("state root", header.state_root.clone()),
-        ("time", header.time()),
+        ("time", time_of(&header)),
         ("sequencer", format!("{}, epoch {}", header.sequencer, header.epoch)),
         ("gas", header.gas_used.to_string()),
         ("transactions", header.tx_count.to_string()),
     ])?;
     if !transactions.is_empty() {
-        let row = |one: Transaction| [one.hash.clone(), one.sender.clone(), one.told()];
+        let row = |one: TransactionAnswer| [one.hash.clone(), one.sender.clone(), summary(&one)];
         output::table(["transaction", "sender", "what"], transactions.into_iter().map(row))?;
     }
-    if !found["next"].is_null() {
+    if next.is_some() {
         output::talk(
             "there are more transactions: use --output json, and page with the `offset` parameter of `accumen.getBlock`",
         );
@@ -343,9 +304,9 @@ pub(super) async fn transaction(context: &Context, options: TransactionOptions) 
     let Some(found) = answer(context, "getTx", json!({ "txHash": options.hash })).await? else {
         return Ok(Exit::Done);
     };
-    let transaction: Transaction = read(&found["transaction"])?;
-    let place = match (found["height"].as_u64(), found["index"].as_u64()) {
-        (Some(height), Some(index)) if found["final"] == false => {
+    let Sent { transaction, height, index, is_final, .. } = read(&found)?;
+    let place = match (height, index) {
+        (Some(height), Some(index)) if is_final == Some(false) => {
             format!("block {height}, position {index}, not final")
         }
         (Some(height), Some(index)) => format!("block {height}, position {index}"),
@@ -355,7 +316,7 @@ pub(super) async fn transaction(context: &Context, options: TransactionOptions) 
         ("transaction", transaction.hash.clone()),
         ("state", place),
         ("sender", format!("{}, nonce {}", transaction.sender, transaction.nonce)),
-        ("what", transaction.told()),
+        ("what", summary(&transaction)),
     ])?;
     Ok(Exit::Done)
 }
@@ -375,7 +336,7 @@ pub(super) async fn account(context: &Context, options: AccountOptions) -> Outco
     let Some(found) = answer(context, "getAccount", json!({ "account": account })).await? else {
         return Ok(Exit::Done);
     };
-    let AccountFacts { account, balance, nonce, next_nonce } = read(&found)?;
+    let Holder { account, balance, nonce, next_nonce } = read(&found)?;
     output::fields([
         ("account", account.to_string()),
         ("balance", balance.to_string()),
@@ -386,33 +347,32 @@ pub(super) async fn account(context: &Context, options: AccountOptions) -> Outco
 }
 
 pub(super) async fn contracts(context: &Context, options: ContractsOptions) -> Outcome {
-    let text = |value: &Value| match value {
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    };
     if let Some(contract) = options.contract {
         let Some(found) = answer(context, "listVersions", json!({ "addr": contract })).await? else {
             return Ok(Exit::Done);
         };
-        let owner =
-            format!("{}{}", text(&found["owner"]), if found["paused"] == true { ", paused" } else { "" });
+        let Versions { owner, paused, versions, .. } = read(&found)?;
+        let owner = format!("{owner}{}", if paused { ", paused" } else { "" });
         output::fields([("contract", contract.to_string()), ("owner", owner)])?;
-        let versions = found["versions"].as_array().into_iter().flatten();
         output::table(
             ["version", "active", "since block", "code hash"],
-            versions.map(|one| ["version", "active", "height", "wasmHash"].map(|name| text(&one[name]))),
+            versions.into_iter().map(|one| {
+                [one.version.to_string(), one.active.to_string(), one.height.to_string(), one.wasm_hash]
+            }),
         )?;
         return Ok(Exit::Done);
     }
     let Some(found) = answer(context, "listContracts", json!({})).await? else {
         return Ok(Exit::Done);
     };
-    let contracts = found["contracts"].as_array().into_iter().flatten();
+    let Contracts { contracts, next } = read(&found)?;
     output::table(
         ["contract", "version", "paused", "owner"],
-        contracts.map(|one| ["addr", "activeVersion", "paused", "owner"].map(|name| text(&one[name]))),
+        contracts.into_iter().map(|one| {
+            [one.addr, one.active_version.to_string(), one.paused.to_string(), one.owner.to_string()]
+        }),
     )?;
-    if !found["next"].is_null() {
+    if next.is_some() {
         output::talk("there are more: page with the `after` parameter of `accumen.listContracts`");
     }
     Ok(Exit::Done)

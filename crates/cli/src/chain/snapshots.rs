@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use bowline_chain::responses::Snapshot;
 use bowline_chain::{Account, Height, Manifest, SnapshotError, Snapshots, State, StateError, StateSettings};
 use bowline_client::{Call, answers};
 use bowline_node::DataFolder;
@@ -113,11 +114,11 @@ async fn create(context: &Context) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let made: Value = answers::parse(&text)?;
+    let made: Snapshot = answers::parse(&text)?;
     output::fields([
-        ("height", made["height"].to_string()),
-        ("entries", made["entries"].to_string()),
-        ("state root", made["state_root"].as_str().unwrap_or_default().to_owned()),
+        ("height", made.height.to_string()),
+        ("entries", made.entries.to_string()),
+        ("state root", made.state_root),
     ])?;
     Ok(Exit::Done)
 }

@@ -3,7 +3,7 @@
 //! Contracts choose these strings, so control characters are never printed. A node that returns no trace
 //! produces no lines.
 
-use serde_json::Value;
+use bowline_chain::responses::{CallOutcome, Simulated, SimulatedCall};
 
 use super::answers::readable;
 use crate::terminal::output::shown;
@@ -11,40 +11,39 @@ use crate::terminal::output::shown;
 const TEXT_CHARS_MAX: usize = 4_096;
 const DATA_CHARS_MAX: usize = 120;
 
-pub(super) fn lines(simulation: &Value) -> Vec<String> {
+pub(super) fn lines(simulation: &Simulated) -> Vec<String> {
     let mut lines = Vec::new();
-    for log in items(&simulation["logs"]) {
-        lines.push(format!("log {} {}: {}", text(&log["level"]), text(&log["contract"]), text(&log["text"])));
+    for log in &simulation.logs {
+        lines.push(format!("log {} {}: {}", text(&log.level), text(log.contract.as_str()), text(&log.text)));
     }
-    add_calls(&mut lines, &simulation["calls"], "");
-    if simulation["traceTruncated"] == true {
+    add_calls(&mut lines, &simulation.calls, "");
+    if simulation.trace_truncated {
         lines.push("(the trace is truncated)".to_owned());
     }
     lines
 }
 
-fn add_calls(lines: &mut Vec<String>, calls: &Value, indent: &str) {
-    for call in items(calls) {
-        let (contract, entry, input) = (text(&call["contract"]), text(&call["entry"]), data(&call["input"]));
-        lines.push(format!("{indent}call {contract} {entry}({input}), {} gas", call["gasUsed"]));
-        add_calls(lines, &call["calls"], &format!("{indent}  "));
-        if call["success"] == true {
-            lines.push(format!("{indent}  returned {}", data(&call["return"])));
-        } else {
-            lines.push(format!("{indent}  failed ({}): {}", call["code"], text(&call["error"])));
-            lines.extend(items(&call["backtrace"]).map(|frame| format!("{indent}    at {}", text(frame))));
+fn add_calls(lines: &mut Vec<String>, calls: &[SimulatedCall], indent: &str) {
+    for call in calls {
+        let (contract, entry, input) = (text(call.contract.as_str()), text(&call.entry), data(&call.input));
+        lines.push(format!("{indent}call {contract} {entry}({input}), {} gas", call.gas_used));
+        add_calls(lines, &call.calls, &format!("{indent}  "));
+        match &call.outcome {
+            CallOutcome::Returned { r#return } => {
+                lines.push(format!("{indent}  returned {}", data(r#return)))
+            }
+            CallOutcome::Failed { error, code, backtrace } => {
+                lines.push(format!("{indent}  failed ({code}): {}", text(error)));
+                lines.extend(backtrace.iter().map(|frame| format!("{indent}    at {}", text(frame))));
+            }
         }
     }
 }
 
-fn items(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
+fn text(string: &str) -> String {
+    shown(string, TEXT_CHARS_MAX)
 }
 
-fn text(string: &Value) -> String {
-    shown(string.as_str().unwrap_or_default(), TEXT_CHARS_MAX)
-}
-
-fn data(hex: &Value) -> String {
-    shown(&readable(hex.as_str().unwrap_or_default()), DATA_CHARS_MAX)
+fn data(hex: &str) -> String {
+    shown(&readable(hex), DATA_CHARS_MAX)
 }

@@ -1,12 +1,13 @@
 //! `bowline indexer`: the progress of the indexed chains.
 
-use bowline_client::{Call, answers};
+use bowline_client::Call;
+use bowline_indexer::responses::{ChainState, IndexedChain, IndexerState};
 use clap::Subcommand;
-use serde_json::Value;
 
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, or_dash};
 
 /// Characters of an error in the table.
 const PROBLEM_CHARS_MAX: usize = 60;
@@ -23,9 +24,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     let Some(text) = context.call(&Call::get(&["api", "v1", "indexer", "status"])).await? else {
         return Ok(Exit::Done);
     };
-    let answer: Value = answers::parse(&text)?;
-    let chains: Vec<&Value> = answer["data"]["chains"].as_array().into_iter().flatten().collect();
-    let exit = if chains.iter().any(|chain| chain["state"] == "away") { Exit::No } else { Exit::Done };
+    let IndexerState { chains, .. } = response::data(&text)?;
+    let is_away =
+        |chain: &IndexedChain| matches!(chain, IndexedChain::Here(chain) if chain.state == ChainState::Away);
+    let exit = if chains.iter().any(is_away) { Exit::No } else { Exit::Done };
     if context.is_json() {
         output::line(&text)?;
         return Ok(exit);
@@ -36,26 +38,27 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         );
         return Ok(exit);
     }
-    let number = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |number| number.to_string());
-    let rows = chains.iter().map(|chain| {
-        let name = chain["name"].as_str().map_or_else(|| number(&chain["chain_id"]), str::to_owned);
-        let percent = chain["percent"].as_f64().map(|percent| format!("{percent:.1} %"));
-        let speed = chain["blocks_per_sec"].as_f64().filter(|speed| *speed > 0.0);
-        [
-            name,
-            chain["state"].as_str().unwrap_or("-").to_owned(),
-            number(&chain["block"]),
-            number(&chain["head"]),
-            number(&chain["lag_blocks"]),
-            percent.unwrap_or_else(|| "-".to_owned()),
-            speed.map_or_else(|| "-".to_owned(), |speed| format!("{speed:.0}/s")),
-            output::shown(chain["last_error"].as_str().unwrap_or_default(), PROBLEM_CHARS_MAX),
-        ]
+    let rows = chains.iter().map(|chain| match chain {
+        IndexedChain::Here(chain) => [
+            chain.name.clone(),
+            or_dash(&chain.state),
+            or_dash(&chain.block),
+            or_dash(&chain.head),
+            or_dash(&chain.lag_blocks),
+            or_dash(&chain.percent.map(|percent| format!("{percent:.1} %"))),
+            or_dash(&(chain.blocks_per_sec > 0.0).then(|| format!("{:.0}/s", chain.blocks_per_sec))),
+            output::shown(chain.last_error.as_deref().unwrap_or_default(), PROBLEM_CHARS_MAX),
+        ],
+        IndexedChain::Elsewhere(chain) => {
+            let (id, block) = (chain.chain_id.to_string(), or_dash(&chain.block));
+            [id.as_str(), chain.state.as_str(), block.as_str(), "-", "-", "-", "-", ""].map(str::to_owned)
+        }
     });
     output::table(["chain", "state", "block", "head", "behind", "done", "blocks", "error"], rows)?;
     for chain in &chains {
-        for problem in chain["unserved"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-            output::talk(&format!("not indexed on chain {}: {problem}", number(&chain["chain_id"])));
+        let IndexedChain::Here(chain) = chain else { continue };
+        for problem in &chain.unserved {
+            output::talk(&format!("not indexed on chain {}: {problem}", chain.chain_id));
         }
     }
     Ok(exit)

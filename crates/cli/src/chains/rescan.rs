@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
-use bowline_client::{Call, answers};
+use bowline_client::Call;
+use bowline_indexer::responses::{IndexedChain, IndexerState, Rescan};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, Verbatim, plain};
 
 /// Between two questions for how far a rescan is.
 const POLL: Duration = Duration::from_secs(1);
@@ -48,7 +50,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     let request = json!({ "chain_id": chain_id, "from": options.from, "to": options.to });
     let call = Call::post(&["api", "v1", "indexer", "rescans"], &request)?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let mut rescan = answers::parse::<Value>(&text)?["data"].take();
+    let mut rescan: Verbatim<Rescan> = response::data(&text)?;
     if !options.no_wait {
         rescan = done(context, &rescan).await?;
     }
@@ -56,13 +58,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         output::line(&json!({ "data": rescan }).to_string())?;
         return Ok(Exit::Done);
     }
-    let (from, to) = (&rescan["from"], &rescan["to"]);
-    let number = |name: &str| rescan[name].as_u64().unwrap_or(0);
-    output::line(&match rescan["is_done"] == true {
+    let (from, to) = (&rescan.from, &rescan.to);
+    output::line(&match rescan.is_done {
         true => format!(
             "rescanned blocks {from} to {to} of chain {chain_id}: {} on the line now, {} retracted",
-            output::counted(number("added"), "log was missing and is", "logs were missing and are"),
-            output::counted(number("retracted"), "is", "are")
+            output::counted(rescan.added, "log was missing and is", "logs were missing and are"),
+            output::counted(rescan.retracted, "is", "are")
         ),
         false => format!("blocks {from} to {to} of chain {chain_id} will be rescanned"),
     })?;
@@ -73,32 +74,30 @@ async fn only_chain(context: &Context) -> Result<u64, Failure> {
     let which = "specify the chain with --chain (bowline indexer status lists them)";
     context.refuse_curl().map_err(|failure| failure.next(which))?;
     let text = context.client()?.text(&Call::get(&["api", "v1", "indexer", "status"])).await?;
-    let answer: Value = answers::parse(&text)?;
-    match answer["data"]["chains"].as_array().map(Vec::as_slice) {
-        Some([chain]) => chain["chain_id"].as_u64(),
-        _ => None,
+    match response::data::<IndexerState>(&text)?.chains.as_slice() {
+        [IndexedChain::Here(chain)] => Ok(chain.chain_id),
+        [IndexedChain::Elsewhere(chain)] => Ok(chain.chain_id),
+        _ => Err(Failure::usage("either no chain or more than one is indexed").next(which)),
     }
-    .ok_or_else(|| Failure::usage("either no chain or more than one is indexed").next(which))
 }
 
 /// Waits until the rescan is done, and tells once what it waits for.
-async fn done(context: &Context, asked: &Value) -> Result<Value, Failure> {
+async fn done(context: &Context, asked: &Rescan) -> Result<Verbatim<Rescan>, Failure> {
     let (client, call) = (context.client()?, Call::get(&["api", "v1", "indexer", "rescans"]));
-    let mut told = Value::Null;
+    let mut told = None;
     loop {
-        let rescans: Value = answers::parse(&client.text(&call).await?)?;
-        let mut all = rescans["data"].as_array().into_iter().flatten();
-        let mine = all.find(|rescan| rescan["rescan_id"] == asked["rescan_id"]).cloned();
+        let rescans: Vec<Verbatim<Rescan>> = response::data(&client.text(&call).await?)?;
+        let mine = rescans.into_iter().find(|rescan| rescan.rescan_id == asked.rescan_id);
         let rescan = mine.ok_or_else(|| {
             Failure::new(Exit::No, "another rescan of the chain superseded this one")
                 .next("wait for it to finish, then try again")
         })?;
-        if rescan["is_done"] == true {
+        if rescan.is_done {
             return Ok(rescan);
         }
-        if !context.quiet() && !rescan["problem"].is_null() && rescan["problem"] != told {
-            told = rescan["problem"].clone();
-            output::talk(&format!("waiting: {}", told.as_str().unwrap_or_default()));
+        if !context.quiet() && rescan.problem.is_some() && rescan.problem != told {
+            told = rescan.problem.clone();
+            output::talk(&format!("waiting: {}", plain(&told)));
         }
         tokio::time::sleep(POLL).await;
     }

@@ -11,13 +11,15 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bowline_approvals::proof::{Proven, Trusted, hash_of_document, page, verify};
+use bowline_approvals::responses::{Approval, Details, Published};
+use bowline_client::answers::SequencerKeys;
 use bowline_client::{ApiKey, Call, Client};
 use bowline_node::Config;
 use bowline_runtime::{Clock, SystemClock};
 use bowline_types::{TenantId, Timestamp};
 use bowline_ves::AgentPublicKey;
 use reqwest::Url;
-use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -27,6 +29,7 @@ use crate::operate::serve::stop_signal;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, Envelope};
 
 /// The port by convention.
 const PORT: u16 = 3_001;
@@ -62,11 +65,6 @@ struct Office {
 
 /// A person of the organization.
 struct Visitor(Client);
-
-#[derive(Deserialize)]
-struct Answer {
-    data: Box<RawValue>,
-}
 
 pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
     let mut stop = Box::pin(stop_signal()?);
@@ -131,12 +129,11 @@ impl Office {
 }
 
 impl Visitor {
-    async fn asks(&self, call: &Call) -> Result<Value, Failure> {
-        let mut answer: Value = self.0.json(call).await?;
-        Ok(answer["data"].take())
+    async fn asks<T: DeserializeOwned + 'static>(&self, call: &Call) -> Result<T, Failure> {
+        Ok(response::data(&self.0.text(call).await?)?)
     }
 
-    async fn decides(&self, id: &str, to_state: u8) -> Result<Value, Failure> {
+    async fn decides(&self, id: &str, to_state: u8) -> Result<Approval, Failure> {
         let path = ["api", "v1", "workflow-instances", id, "transition"];
         self.asks(&Call::post(&path, &json!({ "toState": to_state }))?).await
     }
@@ -154,10 +151,11 @@ async fn show(
     let id = purchased(&office, node, clock).await?;
 
     let call = Call::post(&["api", "v1", "compliance-proofs", "instance", &id], &json!({}))?;
-    let Answer { data } = office.admin(node)?.0.json(&office.here(call)).await?;
-    let sequencer: Value = node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
-    let key = sequencer["keys"][0]["public_key"].as_str().unwrap_or_default();
-    let key = AgentPublicKey::parse_hex(key).map_err(|error| Failure::no(error.to_string()))?;
+    let Envelope::<Box<RawValue>> { data, .. } = office.admin(node)?.0.json(&office.here(call)).await?;
+    let sequencer: SequencerKeys =
+        node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
+    let key_hex = sequencer.keys.first().map(|key| key.public_key.clone()).unwrap_or_default();
+    let key = AgentPublicKey::parse_hex(&key_hex).map_err(|error| Failure::no(error.to_string()))?;
     let trusted = Trusted { sequencer_key: Some(key), roots: Vec::new() };
     let proven = verify(data.get(), &trusted)
         .map_err(|flaw| Failure::no(format!("the proof is invalid, which is a bug: {flaw}")))?;
@@ -174,7 +172,7 @@ async fn show(
     let file = write("approval.json", data.get())?;
     let html = write("approval.html", &page(&proven, &hash_of_document(data.get().as_bytes()), &trusted))?;
     write("offer.txt", OFFER)?;
-    let shown = Shown { proven, caught, file, html, key: sequencer["keys"][0]["public_key"].clone() };
+    let shown = Shown { proven, caught, file, html, key: key_hex };
     shown.print(context, options, node, &office)
 }
 
@@ -182,28 +180,29 @@ async fn show(
 async fn purchased(office: &Office, node: &OwnNode, clock: &Ahead) -> Result<String, Failure> {
     let admin = office.admin(node)?;
     // The last one, who has nothing to do with it at first.
-    let mut eve = Value::Null;
+    let mut eve = None;
     for (login, name, roles) in PEOPLE {
         let person = json!({ "login": login, "name": name, "roles": roles, "password": PASSWORD });
-        let added = admin.asks(&office.here(Call::post(&["api", "v1", "users"], &person)?)).await?;
-        eve = added["id"].clone();
+        let added: Details = admin.asks(&office.here(Call::post(&["api", "v1", "users"], &person)?)).await?;
+        eve = Some(added.id);
     }
-    let workflow = admin.asks(&office.here(Call::post(&["api", "v1", "workflows"], &purchase())?)).await?;
+    let workflow: Published =
+        admin.asks(&office.here(Call::post(&["api", "v1", "workflows"], &purchase())?)).await?;
 
     let ann = office.person("ann").await?;
-    let wish = json!({ "workflowId": workflow["id"], "title": "A printer", "data": { "amount": 700 } });
-    let begun = ann.asks(&Call::post(&["api", "v1", "workflow-instances"], &wish)?).await?;
-    let id = begun["id"].as_str().unwrap_or_default().to_owned();
+    let wish = json!({ "workflowId": workflow.id, "title": "A printer", "data": { "amount": 700 } });
+    let begun: Approval = ann.asks(&Call::post(&["api", "v1", "workflow-instances"], &wish)?).await?;
+    let id = begun.id.to_string();
     let documents = ["api", "v1", "workflow-instances", &id, "documents"];
     let offer = Call::post_bytes(&documents, OFFER.into()).query("name", Some("offer.txt"));
-    ann.asks(&offer).await?;
+    ann.asks::<Approval>(&offer).await?;
     ann.decides(&id, 1).await?;
     office.person("cat").await?.decides(&id, 10).await?;
 
     clock.0.fetch_add(8 * DAY_MICROS, Ordering::SeqCst);
     let path = ["api", "v1", "workflow-instances", &id];
     let late = tokio::time::timeout(WAIT_MAX, async {
-        while admin.asks(&office.here(Call::get(&path))).await?["status"] != "ESCALATED" {
+        while admin.asks::<Approval>(&office.here(Call::get(&path))).await?.status != "ESCALATED" {
             tokio::time::sleep(POLL).await;
         }
         Ok::<_, Failure>(())
@@ -213,12 +212,12 @@ async fn purchased(office: &Office, node: &OwnNode, clock: &Ahead) -> Result<Str
     let bob = office.person("bob").await?;
     let back = Timestamp::from_micros(clock.now().micros() + DAY_MICROS);
     let away = json!({ "userId": eve, "until": back });
-    bob.asks(&Call::put(&["api", "v1", "users", "me", "delegate"], &away)?).await?;
+    bob.asks::<IgnoredAny>(&Call::put(&["api", "v1", "users", "me", "delegate"], &away)?).await?;
     office.person("eve").await?.decides(&id, 10).await?;
     let approved = office.person("dan").await?.decides(&id, 10).await?;
-    match approved["status"] == "APPROVED" {
+    match approved.status == "APPROVED" {
         true => Ok(id),
-        false => Err(Failure::no(format!("three people approved, but the status is {}", approved["status"]))),
+        false => Err(Failure::no(format!("three people approved, but the status is {:?}", approved.status))),
     }
 }
 
@@ -229,7 +228,7 @@ struct Shown {
     caught: String,
     file: PathBuf,
     html: PathBuf,
-    key: Value,
+    key: String,
 }
 
 impl Shown {
@@ -261,7 +260,6 @@ impl Shown {
             ("tampered copy", format!("changed to a car; caught: {caught}")),
         ])?;
         let (bowline, data) = (called(), node.data().display());
-        let key = key.as_str().unwrap_or_default();
         let more = match options.serve {
             true => format!(
                 "\n  echo '{PASSWORD}' | {bowline} approvals --organization {} sign-in dan",

@@ -6,6 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use bowline_casper::responses::CasperStatus;
 use bowline_client::{Call, Client};
 use bowline_node::Config;
 use bowline_types::StreamId;
@@ -88,11 +89,11 @@ async fn show(
     bar.set_message("receiving the node's events");
     let stream = within("not all events are on the line", async {
         loop {
-            let status: Value = client.json(&Call::get(&["api", "v1", "casper", "status"])).await?;
-            let count = status["events"].as_u64().unwrap_or_default();
+            let status: CasperStatus = client.json(&Call::get(&["api", "v1", "casper", "status"])).await?;
+            let count = status.events;
             bar.set_position(count);
             if count >= events.len() as u64 {
-                return stream_of(&status);
+                return Ok::<_, Failure>(StreamId::new(status.tenant_id, status.store_id));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -109,14 +110,6 @@ async fn show(
     let evidence = evidence::gather(context, &client, stream, node.data(), events.len() as u64).await?;
     let seen = Played { stream, block, from_line, events: heard.len(), evidence };
     seen.print(context, options, node, addresses)
-}
-
-fn stream_of(status: &Value) -> Result<StreamId, Failure> {
-    let id = |name: &str| status[name].as_str().unwrap_or_default();
-    match (id("tenant_id").parse(), id("store_id").parse()) {
-        (Ok(tenant_id), Ok(store_id)) => Ok(StreamId { tenant_id, store_id }),
-        _ => Err(Failure::no(format!("the status contains no stream: {status}"))),
-    }
 }
 
 /// The data of each event in a recording.

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use bowline_chain::responses::{Holder, Status};
 use bowline_chain::{Account, Action, Address, SignedHeader, StateProof, keys};
 use bowline_ves::SecretKey;
 use redb::{Database, TableDefinition};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::node_process::{NodeProcess, NodeSettings};
 use super::{Options, called, data_folder, unless_stopped};
 use crate::chain::accustress::COUNTER;
-use crate::chain::answers::{AccountFacts, Submitted};
+use crate::chain::answers::Submitted;
 use crate::chain::rpc::{CallError, Rpc};
 use crate::chain::sending::{Price, Sender, account, params, receipt_of};
 use crate::operate::serve::stop_signal;
@@ -123,8 +124,8 @@ async fn show(context: &Context, folder: &Path) -> Result<(Nodes, Shown), Failur
     output::talk(&format!("A sequencer runs on {}.", sequencer.url()));
     let rpc = sequencer.rpc()?;
     within("the chain has not started", header(&rpc, None)).await?;
-    let status: Value = rpc.call("status", json!({})).await?;
-    let key = status["account"].as_str().unwrap_or_default();
+    let status: Status = rpc.call("status", json!({})).await?;
+    let key = status.account.as_str();
     let key: Account =
         key.parse().map_err(|error| Failure::no(format!("the sequencer has no key: {error}")))?;
     let follows = json!({ "mode": "follower", "peers": [format!("http://{first}")], "sequencers": [key] });
@@ -137,7 +138,7 @@ async fn show(context: &Context, folder: &Path) -> Result<(Nodes, Shown), Failur
     let sender = funded(&rpc).await?;
     let deploy = Action::Deploy { contract: contract.clone(), code: COUNTER.into(), init: None };
     let deployed = sender.receipt(sender.send(deploy, Price::default()).await?).await?;
-    if let Some(problem) = deployed.error {
+    if let Some(problem) = &deployed.error {
         return Err(Failure::no(format!("the contract can't be deployed: {problem}")));
     }
     let began = Instant::now();
@@ -190,7 +191,7 @@ async fn call(context: &Context, rpc: &Rpc, sender: &Sender, contract: &Address)
     bar.set_message("calls included in blocks");
     within("not all calls are in blocks", async {
         loop {
-            let AccountFacts { nonce, .. } = account(rpc, &sender.account()).await?;
+            let Holder { nonce, .. } = account(rpc, &sender.account()).await?;
             bar.set_position(nonce.saturating_sub(first));
             if nonce >= first + CALLS {
                 bar.finish_and_clear();

@@ -6,15 +6,16 @@
 use std::time::Duration;
 
 use bowline_client::{Call, Client};
+use bowline_triggers::responses::{Endpoint, EndpointAttempt, ReplayedMessages};
 use bowline_types::TenantId;
 use serde_json::{Value, json};
 
 use super::dev_node::DEV_CHAIN;
 use super::receiver::Receiver;
-use super::told::text;
 use super::triggers::{Chain, within};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
+use crate::terminal::response::{self, Envelope, Verbatim, or_dash};
 
 /// The rating whose event goes to the endpoint: agent, its number among the demo's ratings, and score.
 const RATING: (u64, u64, u8) = (400, 3, 97);
@@ -31,9 +32,9 @@ const POLL: Duration = Duration::from_millis(50);
 /// An endpoint, and every attempt at its one message.
 #[derive(Debug)]
 pub(super) struct Outage {
-    endpoint: Value,
+    endpoint: Verbatim<Endpoint>,
     /// The first one first; the last one is the replay.
-    attempts: Vec<Value>,
+    attempts: Vec<Verbatim<EndpointAttempt>>,
 }
 
 impl Outage {
@@ -49,18 +50,18 @@ impl Outage {
     ) -> Result<Self, Failure> {
         let own = |call: Call| call.header("x-organization-id", organization);
         receiver.refuse_next(FAILURES);
-        let made: Value = client.json(&own(endpoint(receiver)?)).await?;
-        let endpoint = made["data"].clone();
-        let id = text(&endpoint["id"]);
+        let made: Envelope<Verbatim<Endpoint>> = client.json(&own(endpoint(receiver)?)).await?;
+        let endpoint = made.data;
+        let id = or_dash(&endpoint.view.id);
         let _: Value = client.json(&own(trigger(&id)?)).await?;
         let (agent, number, score) = RATING;
         chain.rpc.give(chain.registry, agent, number, score).await?;
         let listed = own(Call::get(&["api", "v1", "endpoints", &id, "attempts"]));
         within("the endpoint's message has not arrived", attempts(client, &listed, FAILURES + 1)).await?;
-        let again = json!({ "state": "succeeded", "since": endpoint["updated_at"] });
+        let again = json!({ "state": "succeeded", "since": endpoint.view.updated_at });
         let replayed = Call::post(&["api", "v1", "endpoints", &id, "replay"], &again)?;
-        let replayed: Value = client.json(&own(replayed)).await?;
-        if replayed["data"]["count"] != 1 {
+        let replayed = client.text(&own(replayed)).await?;
+        if response::data::<ReplayedMessages>(&replayed)?.count != 1 {
             return Err(Failure::no(format!("the replay did not contain exactly one message: {replayed}")));
         }
         let attempts = attempts(client, &listed, FAILURES + 2);
@@ -83,10 +84,10 @@ impl Outage {
             } else {
                 "it has recovered"
             };
-            [text(&attempt["delivery_id"]), text(&attempt["http_status"]), what.to_owned()]
+            [or_dash(&attempt.delivery_id), or_dash(&attempt.attempt.http_status), what.to_owned()]
         });
         output::table(
-            [&format!("message to {}", text(&self.endpoint["name"])), "http", "what happened"],
+            [&format!("message to {}", or_dash(&self.endpoint.view.name)), "http", "what happened"],
             rows,
         )
     }
@@ -97,10 +98,13 @@ impl Outage {
 }
 
 /// Waits until there are so many attempts at the endpoint's message, and returns them, the first one first.
-async fn attempts(client: &Client, listed: &Call, count: usize) -> Result<Vec<Value>, Failure> {
+async fn attempts(
+    client: &Client,
+    listed: &Call,
+    count: usize,
+) -> Result<Vec<Verbatim<EndpointAttempt>>, Failure> {
     loop {
-        let page: Value = client.json(listed).await?;
-        let mut attempts = page["data"].as_array().cloned().unwrap_or_default();
+        let mut attempts: Vec<Verbatim<EndpointAttempt>> = response::data(&client.text(listed).await?)?;
         if attempts.len() >= count {
             attempts.reverse();
             return Ok(attempts);

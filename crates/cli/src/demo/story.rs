@@ -10,6 +10,7 @@ use std::time::Duration;
 use bowline_client::{Call, answers};
 use bowline_files::Document;
 use bowline_node::Config;
+use bowline_stories::StoryView;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -21,6 +22,7 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::Remembered;
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
 const PURCHASE: &str = include_str!("../../../../examples/purchase/purchase.yaml");
@@ -61,8 +63,9 @@ async fn show(shell: Shell<'_>) -> Result<(), Failure> {
     let counter = shell.show("chain call acc://counter.acme get --query").await?;
     let counter = counter.split_whitespace().last().and_then(|count| count.parse::<u64>().ok());
 
-    let keys: Value = shell.node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
-    let key = keys["keys"][0]["public_key"].as_str().unwrap_or_default();
+    let keys: answers::SequencerKeys =
+        shell.node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
+    let key = keys.keys.first().map_or("", |key| key.public_key.as_str());
     shell.show(&format!("prove {id} --out {BUNDLE}")).await?;
     shell.show(&format!("verify bundle {BUNDLE} --sequencer-key {key}")).await?;
     let bundle = shell.node.data().join(BUNDLE);
@@ -95,7 +98,12 @@ async fn show(shell: Shell<'_>) -> Result<(), Failure> {
 
 impl Shell<'_> {
     /// Appends an order, decides it, and waits for its last event. Returns the order's event id and its story.
-    async fn order(&self, name: &str, decision: &str, last_event: &str) -> Result<(String, Value), Failure> {
+    async fn order(
+        &self,
+        name: &str,
+        decision: &str,
+        last_event: &str,
+    ) -> Result<(String, Verbatim<StoryView>), Failure> {
         let order = json!({ "id": name, "amount": 700, "customer": { "country": "DE", "city": "Berlin" } });
         self.write("order.json", format!("{order}\n"))?;
         let append = "append order.json --event-type order.created --entity-type order --entity-id-field id";
@@ -103,25 +111,23 @@ impl Shell<'_> {
         let appended: Value = answers::parse(&self.run(&format!("{append} --output json")).await?)?;
         let id = appended["events"][0]["event_id"].as_str().unwrap_or_default();
         let (started, _) = self.until_step(id, "approval.started").await?;
-        self.show(&format!("approvals {decision} {}", started["entity_id"].as_str().unwrap_or_default()))
-            .await?;
+        self.show(&format!("approvals {decision} {started}")).await?;
         let (_, story) = self.until_step(id, last_event).await?;
         self.show(&format!("explain {id}")).await?;
         Ok((id.to_owned(), story))
     }
 
-    /// The first step with this event type, and the story that has it.
-    async fn until_step(&self, id: &str, event_type: &str) -> Result<(Value, Value), Failure> {
+    /// The entity id of the first step with this event type, and the story that has it.
+    async fn until_step(&self, id: &str, event_type: &str) -> Result<(String, Verbatim<StoryView>), Failure> {
         let (client, mut call) = (self.node.client()?, Call::get(&["api", "v1", "stories", id]));
         if let Some(saved) = Remembered::load(self.node.data())? {
             call = call.header("x-organization-id", saved.tenant_id);
         }
         let poll = async {
             loop {
-                let story: Value = client.json(&call).await?;
-                let mut steps = story["steps"].as_array().into_iter().flatten();
-                if let Some(step) = steps.find(|step| step["event_type"] == event_type) {
-                    return Ok((step.clone(), story));
+                let story: Verbatim<StoryView> = client.json(&call).await?;
+                if let Some(step) = story.steps.iter().find(|step| step.event_type == event_type) {
+                    return Ok((step.entity_id.clone(), story));
                 }
                 tokio::time::sleep(POLL).await;
             }

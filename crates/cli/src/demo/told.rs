@@ -1,6 +1,7 @@
 //! The output of the triggers' demo: from the transactions to the webhook, with commands to look further.
 //! It only renders; whether what happened is right was decided before.
 
+use bowline_triggers::responses::{Delivery, Explanation, Trigger};
 use bowline_types::TenantId;
 use serde_json::{Value, json};
 
@@ -14,13 +15,15 @@ use super::triggers::{Chain, Rated};
 use crate::terminal::context::Context;
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
+pub(super) use crate::terminal::response::or_dash as text;
+use crate::terminal::response::{Verbatim, or_dash};
 
 /// Everything that happened.
 #[derive(Debug)]
 pub(super) struct Told<'a> {
     pub(super) chain: &'a Chain,
     pub(super) organization: TenantId,
-    pub(super) trigger: &'a Value,
+    pub(super) trigger: &'a Verbatim<Trigger>,
     pub(super) ratings: &'a [Rated],
     pub(super) received: &'a [Received],
     /// What became of an endpoint's message.
@@ -33,12 +36,12 @@ impl Told<'_> {
         context: &Context,
         options: &Options,
         node: &OwnNode,
-        deliveries: &[Value],
+        deliveries: &[Verbatim<Delivery>],
     ) -> Result<(), Failure> {
         if context.is_json() {
             return output::line(&self.to_json(deliveries).to_string());
         }
-        let trigger = format!("{} ({})", text(&self.trigger["name"]), text(&self.trigger["id"]));
+        let trigger = format!("{} ({})", or_dash(&self.trigger.view.name), or_dash(&self.trigger.view.id));
         let mut fields = vec![
             ("chain", format!("{} with registry {} on {}", DEV_CHAIN, self.chain.registry, self.chain.url)),
             ("trigger", trigger),
@@ -51,8 +54,8 @@ impl Told<'_> {
         output::fields(fields)?;
         output::line("")?;
         let rows = self.ratings.iter().map(|rated| {
-            let fires = if rated.explanation["would_fire"] == true { "yes" } else { "no" };
-            let number = format!("{} (block {})", rated.event["sequence_number"], rated.mined.block);
+            let fires = if rated.explanation.would_fire { "yes" } else { "no" };
+            let number = format!("{} (block {})", rated.event.sequence_number, rated.mined.block);
             [
                 rated.mined.transaction.clone(),
                 number,
@@ -64,14 +67,14 @@ impl Told<'_> {
         output::table(["transaction", "event", "score", "matches", "why"], rows)?;
         output::line("")?;
         let rows = deliveries.iter().map(|delivery| {
-            let last = delivery["log"].as_array().and_then(|log| log.last()).cloned().unwrap_or_default();
+            let last = delivery.log.as_ref().and_then(|log| log.last());
             [
-                text(&delivery["id"]),
-                text(&delivery["state"]),
-                text(&delivery["attempts"]),
-                text(&last["http_status"]),
-                format!("{} ms", text(&last["duration_ms"])),
-                text(&last["destination"]),
+                or_dash(&delivery.id),
+                or_dash(&delivery.state),
+                or_dash(&delivery.attempts),
+                or_dash(&last.and_then(|last| last.http_status)),
+                format!("{} ms", or_dash(&last.map(|last| last.duration_ms))),
+                or_dash(&last.map(|last| &last.destination)),
             ]
         });
         output::table(["delivery", "state", "tries", "http", "took", "to"], rows)?;
@@ -81,15 +84,15 @@ impl Told<'_> {
         Ok(())
     }
 
-    fn to_json(&self, deliveries: &[Value]) -> Value {
+    fn to_json(&self, deliveries: &[Verbatim<Delivery>]) -> Value {
         let events = self.ratings.iter().map(|rated| {
             json!({
                 "transaction": rated.mined.transaction,
                 "block": rated.mined.block,
-                "event_id": rated.event["id"],
-                "sequence_number": rated.event["sequence_number"],
+                "event_id": rated.event.id,
+                "sequence_number": rated.event.sequence_number,
                 "score": rated.score,
-                "would_fire": rated.explanation["would_fire"],
+                "would_fire": rated.explanation.would_fire,
                 "why": why(&rated.explanation),
             })
         });
@@ -123,12 +126,12 @@ impl Told<'_> {
         u64::try_from(received.at.saturating_duration_since(rated?.at).as_millis()).ok()
     }
 
-    fn talk_of_more(&self, options: &Options, node: &OwnNode, deliveries: &[Value]) {
+    fn talk_of_more(&self, options: &Options, node: &OwnNode, deliveries: &[Verbatim<Delivery>]) {
         let (bowline, data) = (called(), node.data().display());
-        let (organization, trigger) = (self.organization, text(&self.trigger["id"]));
-        let matched = self.ratings.iter().find(|rated| rated.explanation["would_fire"] == true);
-        let event = matched.map(|rated| text(&rated.event["id"])).unwrap_or_default();
-        let delivery = deliveries.first().map(|delivery| text(&delivery["id"])).unwrap_or_default();
+        let (organization, trigger) = (self.organization, or_dash(&self.trigger.view.id));
+        let matched = self.ratings.iter().find(|rated| rated.explanation.would_fire);
+        let event = matched.map(|rated| or_dash(&rated.event.id)).unwrap_or_default();
+        let delivery = deliveries.first().map(|delivery| or_dash(&delivery.id)).unwrap_or_default();
         let (begin, ask) = match options.serve {
             true => (String::new(), format!("{bowline} --data {data} --url {}", node.url())),
             false => (format!("  {bowline} serve --data {data} &\n"), format!("{bowline} --data {data}")),
@@ -150,21 +153,9 @@ impl Told<'_> {
 }
 
 /// Why an event matches, or the first reason why it does not.
-fn why(explanation: &Value) -> String {
-    let checks = || {
-        let parts = ["scope", "conditions"].into_iter();
-        parts.flat_map(|part| explanation[part].as_array().into_iter().flatten())
-    };
-    let decisive = checks().find(|check| check["holds"] != true);
-    let decisive = decisive.or_else(|| explanation["conditions"].as_array()?.last());
-    decisive.map(|check| text(&check["told"])).unwrap_or_default()
-}
-
-/// Text without quotes, nothing as a dash.
-pub(super) fn text(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
+fn why(explanation: &Explanation) -> String {
+    let scope = explanation.scope.iter().map(|check| (check.holds, &check.told));
+    let mut conditions = explanation.conditions.iter().map(|check| (check.holds, &check.told));
+    let failed = scope.chain(conditions.clone()).find(|(holds, _)| !holds);
+    failed.or_else(|| conditions.next_back()).map(|(_, reason)| reason.clone()).unwrap_or_default()
 }

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use bowline_client::{Call, Client};
 use bowline_indexer::ChainConfig;
+use bowline_indexer::responses::{ChainEvent, ChainState, IndexedChain, IndexerState};
 use bowline_node::Config;
+use bowline_triggers::responses::{Delivery, DeliveryPage, DryRunResult, Explanation, QueueStats, Trigger};
 use bowline_types::{EvmAddress, TenantId};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -24,6 +26,7 @@ use super::{Options, SERVE_PORT, data_folder, unless_stopped};
 use crate::operate::serve::stop_signal;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::response::{Envelope, Verbatim, plain};
 use crate::terminal::{output, progress};
 
 /// Scores below it set the trigger off.
@@ -116,9 +119,9 @@ pub(super) struct Rated {
     /// When its transaction was in a block.
     pub(super) at: Instant,
     /// The event on the line.
-    pub(super) event: Value,
+    pub(super) event: ChainEvent,
     /// The result of a dry run: whether the event fires the trigger, and why.
-    pub(super) explanation: Value,
+    pub(super) explanation: Explanation,
 }
 
 async fn show(
@@ -132,9 +135,9 @@ async fn show(
     let bar = progress::count(context.quiet(), None);
     let as_organization = |call: Call| call.header("x-organization-id", organization);
     bar.set_message("creating the trigger");
-    let made: Value = client.json(&as_organization(trigger(receiver)?)).await?;
-    let trigger = made["data"].clone();
-    let trigger_id = trigger["id"].as_str().unwrap_or_default().to_owned();
+    let made: Envelope<Verbatim<Trigger>> = client.json(&as_organization(trigger(receiver)?)).await?;
+    let trigger = made.data;
+    let trigger_id = trigger.view.id.to_string();
 
     bar.set_message("waiting for the indexer");
     within("the indexer is not live", until_live(&client)).await?;
@@ -153,10 +156,10 @@ async fn show(
     let mut ratings = Vec::new();
     for (score, mined, at) in given {
         let event = within("an event is not on the line", on_the_line(&client, &mined)).await?;
-        let asked = json!({ "event_id": event["id"] });
+        let asked = json!({ "event_id": event.id });
         let call = Call::post(&["api", "v1", "triggers", &trigger_id, "dry-run"], &asked)?;
-        let explanation: Value = client.json(&as_organization(call)).await?;
-        ratings.push(Rated { score, mined, at, event, explanation: explanation["data"].clone() });
+        let dry_run: Envelope<DryRunResult> = client.json(&as_organization(call)).await?;
+        ratings.push(Rated { score, mined, at, event, explanation: dry_run.data.explanation });
     }
     bar.set_message("finishing deliveries");
     let deliveries = within("a delivery has not finished", async {
@@ -203,8 +206,10 @@ pub(super) async fn within<T>(
 
 async fn until_live(client: &Client) -> Result<(), Failure> {
     loop {
-        let status: Value = client.json(&Call::get(&["api", "v1", "indexer", "status"])).await?;
-        if status["data"]["chains"][0]["state"] == "live" {
+        let status: Envelope<IndexerState> =
+            client.json(&Call::get(&["api", "v1", "indexer", "status"])).await?;
+        if matches!(status.data.chains.first(), Some(IndexedChain::Here(chain)) if chain.state == ChainState::Live)
+        {
             return Ok(());
         }
         tokio::time::sleep(POLL).await;
@@ -223,15 +228,15 @@ async fn until_counted(client: &Client, figure: &str, count: u32) -> Result<(), 
 }
 
 /// The event that a transaction's log became.
-async fn on_the_line(client: &Client, mined: &Mined) -> Result<Value, Failure> {
+async fn on_the_line(client: &Client, mined: &Mined) -> Result<ChainEvent, Failure> {
     loop {
         let call = Call::get(&["api", "v1", "events"]).query("chainId", Some(DEV_CHAIN));
-        let page: Value = client.json(&call).await?;
-        let events = page["data"].as_array().into_iter().flatten();
+        let page: Envelope<Vec<ChainEvent>> = client.json(&call).await?;
+        let hash = json!(mined.transaction);
         if let Some(event) =
-            events.into_iter().find(|event| event["transaction_hash"] == mined.transaction.as_str())
+            page.data.into_iter().find(|event| event.payload.get("transaction_hash") == Some(&hash))
         {
-            return Ok(event.clone());
+            return Ok(event);
         }
         tokio::time::sleep(POLL).await;
     }
@@ -240,8 +245,8 @@ async fn on_the_line(client: &Client, mined: &Mined) -> Result<Value, Failure> {
 /// Waits until no job waits or is under way.
 async fn until_drained(client: &Client) -> Result<(), Failure> {
     loop {
-        let stats: Value = client.json(&Call::get(&["api", "v1", "queue", "stats"])).await?;
-        if stats["data"]["waiting"] == 0 && stats["data"]["running"] == 0 {
+        let stats: Envelope<QueueStats> = client.json(&Call::get(&["api", "v1", "queue", "stats"])).await?;
+        if stats.data.waiting == 0 && stats.data.running == 0 {
             return Ok(());
         }
         tokio::time::sleep(POLL).await;
@@ -253,21 +258,20 @@ async fn ended(
     client: &Client,
     as_organization: &impl Fn(Call) -> Call,
     trigger_id: &str,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Verbatim<Delivery>>, Failure> {
     loop {
         let call = Call::get(&["api", "v1", "deliveries"]).query("trigger_id", Some(trigger_id));
-        let page: Value = client.json(&as_organization(call)).await?;
-        let found = page["data"].as_array().cloned().unwrap_or_default();
-        if found.is_empty() || found.iter().any(|delivery| delivery["ended_at"].is_null()) {
+        let DeliveryPage { data: found, .. } = client.json(&as_organization(call)).await?;
+        if found.is_empty() || found.iter().any(|delivery| delivery.ended_at.is_none()) {
             tokio::time::sleep(POLL).await;
             continue;
         }
         let mut deliveries = Vec::new();
         for delivery in &found {
-            let id = delivery["id"].as_str().unwrap_or_default();
-            let one: Value =
-                client.json(&as_organization(Call::get(&["api", "v1", "deliveries", id]))).await?;
-            deliveries.push(one["data"].clone());
+            let id = delivery.id.to_string();
+            let one: Envelope<Verbatim<Delivery>> =
+                client.json(&as_organization(Call::get(&["api", "v1", "deliveries", &id]))).await?;
+            deliveries.push(one.data);
         }
         return Ok(deliveries);
     }
@@ -278,13 +282,13 @@ fn check(
     ratings: &[Rated],
     first: &Received,
     received: &[Received],
-    deliveries: &[Value],
+    deliveries: &[Verbatim<Delivery>],
 ) -> Result<(), Failure> {
     let wrong = |problem: String| Err(Failure::no(format!("{problem}, which is a bug")));
     if let Err(problem) = &first.signature {
         return wrong(format!("the webhook's signature is invalid: {problem}"));
     }
-    let fires: Vec<&Rated> = ratings.iter().filter(|rated| rated.explanation["would_fire"] == true).collect();
+    let fires: Vec<&Rated> = ratings.iter().filter(|rated| rated.explanation.would_fire).collect();
     let ([matched], [delivery], [_]) = (fires.as_slice(), deliveries, received) else {
         return wrong(format!(
             "expected one of each, but found: matching events {}, deliveries {}, webhooks {}",
@@ -296,7 +300,7 @@ fn check(
     if matched.score >= THRESHOLD || first.body["score"] != matched.score {
         return wrong(format!("the webhook has score {}", first.body["score"]));
     }
-    if delivery["event_id"] != matched.event["id"] || delivery["id"] != first.id.as_str() {
+    if delivery.event_id.to_string() != matched.event.id.to_string() || plain(&delivery.id) != first.id {
         return wrong("the delivery and the webhook refer to different events".to_owned());
     }
     Ok(())

@@ -2,13 +2,15 @@
 //! `bowline triggers breaker` is about a trigger's own.
 
 use bowline_client::{Call, answers};
+use bowline_triggers::responses::{EndpointBreakers, ResetBreakers};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::OrganizationArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 const PATH: [&str; 4] = ["api", "v1", "deliveries", "circuit-breakers"];
 
@@ -37,25 +39,32 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&text)?;
     if is_reset {
-        let count = answer["data"]["count"].as_u64().unwrap_or(0);
+        let count = response::data::<ResetBreakers>(&text)?.count as u64;
         let closed = output::counted(count, "endpoint circuit breaker is", "endpoint circuit breakers are");
         output::line(&format!("{closed} closed now"))?;
         return Ok(Exit::Done);
     }
-    let found: Vec<&Value> = answer["data"].as_array().into_iter().flatten().collect();
+    let EndpointBreakers { data: found, .. } = answers::parse(&text)?;
     if found.is_empty() {
         output::talk("no endpoint circuit breaker is open");
         return Ok(Exit::Done);
     }
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let rows = found
-        .iter()
-        .map(|breaker| ["endpoint", "state", "failure_count", "opened_at"].map(|name| text(&breaker[name])));
+    let rows = found.into_iter().map(|breaker| {
+        [
+            or_null(breaker.endpoint),
+            breaker.state,
+            breaker.failure_count.to_string(),
+            or_null(breaker.opened_at),
+        ]
+    });
     output::table(["endpoint", "state", "failures", "open since"], rows)?;
     output::talk("next: fix the receiver, then --reset ENDPOINT, or wait a minute");
     Ok(Exit::Done)
+}
+
+pub(super) fn or_null(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "null".to_owned(), |value| value.to_string())
 }
 
 fn reset_path() -> Vec<&'static str> {

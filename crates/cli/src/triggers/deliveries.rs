@@ -3,9 +3,10 @@
 //! A delivery keeps its id when it is repeated, so that receivers can recognize it.
 
 use bowline_client::{Call, answers};
+use bowline_triggers::responses::{Delivery, DeliveryPage, DeliveryRequest, PurgedJobs, RedeliveredJobs};
 use bowline_types::EventId;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 use uuid::Uuid;
 
 use crate::terminal::confirm::YesArgs;
@@ -13,6 +14,7 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
 use crate::terminal::progress;
+use crate::terminal::response::{self, or_dash};
 use crate::triggers::{OrganizationArgs, breakers};
 
 const PATH: [&str; 3] = ["api", "v1", "deliveries"];
@@ -122,25 +124,24 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Value = answers::parse(&text)?;
-    let jobs: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
+    let DeliveryPage { data: jobs, next, .. } = answers::parse(&text)?;
     if jobs.is_empty() {
         output::talk("no matching deliveries");
         return Ok(Exit::Done);
     }
     let rows = jobs.iter().map(|job| {
-        let problem = job["last_error"].as_str().unwrap_or_default();
+        let problem = job.last_error.as_deref().unwrap_or_default();
         [
-            text_of(&job["id"]),
-            text_of(&job["state"]),
-            text_of(&job["action_type"]),
-            text_of(&job["attempts"]),
-            text_of(&job["created_at"]),
+            or_dash(&job.id),
+            or_dash(&job.state),
+            or_dash(&job.action_type),
+            or_dash(&job.attempts),
+            or_dash(&job.created_at),
             output::shown(problem, PROBLEM_CHARS_MAX),
         ]
     });
     output::table(["id", "state", "to", "tries", "made at", "error"], rows)?;
-    output::next_page(page["next"].as_str());
+    output::next_page(next);
     Ok(Exit::Done)
 }
 
@@ -152,64 +153,59 @@ async fn show(context: &Context, options: ShowOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&text)?;
-    let job = &answer["data"];
+    let job: Delivery = response::data(&text)?;
     let mut fields = vec![
-        ("delivery", text_of(&job["id"])),
-        ("trigger", text_of(&job["trigger_id"])),
-        ("action", format!("{} ({})", text_of(&job["action_id"]), text_of(&job["action_type"]))),
-        ("event", text_of(&job["event_id"])),
-        ("state", text_of(&job["state"])),
-        ("made at", text_of(&job["created_at"])),
-        ("tries", text_of(&job["attempts"])),
+        ("delivery", or_dash(&job.id)),
+        ("trigger", or_dash(&job.trigger_id)),
+        ("action", format!("{} ({})", or_dash(&job.action_id), or_dash(&job.action_type))),
+        ("event", or_dash(&job.event_id)),
+        ("state", or_dash(&job.state)),
+        ("made at", or_dash(&job.created_at)),
+        ("tries", or_dash(&job.attempts)),
     ];
-    let later = [("due at", "due_at"), ("ended at", "ended_at"), ("last error", "last_error")];
-    let is_open = job["ended_at"].is_null();
-    fields.extend(
-        later
-            .into_iter()
-            .filter(|(_, name)| job[*name].is_string() && (*name != "due_at" || is_open))
-            .map(|(word, name)| (word, text_of(&job[name]))),
-    );
+    fields.push(match job.ended_at {
+        Some(ended_at) => ("ended at", ended_at.to_string()),
+        None => ("due at", job.due_at.to_string()),
+    });
+    fields.extend(job.last_error.map(|error| ("last error", error)));
     output::fields(fields)?;
-    let log: Vec<&Value> = job["log"].as_array().into_iter().flatten().collect();
+    let log = job.log.unwrap_or_default();
     if !log.is_empty() {
         output::line("")?;
         let rows = log.iter().map(|attempt| {
-            let said = ["error_message", "response_data"].iter().find_map(|name| attempt[*name].as_str());
+            let said = attempt.error_message.as_deref().or(attempt.response_data.as_deref());
             [
-                text_of(&attempt["attempt"]),
-                text_of(&attempt["executed_at"]),
-                text_of(&attempt["status"]),
-                text_of(&attempt["http_status"]),
-                format!("{} ms", text_of(&attempt["duration_ms"])),
-                text_of(&attempt["destination"]),
+                or_dash(&attempt.attempt),
+                or_dash(&attempt.executed_at),
+                or_dash(&attempt.status),
+                or_dash(&attempt.http_status),
+                format!("{} ms", or_dash(&attempt.duration_ms)),
+                or_dash(&attempt.destination),
                 output::shown(said.unwrap_or_default(), PROBLEM_CHARS_MAX),
             ]
         });
         output::table(["try", "at", "", "http", "took", "to", "said"], rows)?;
     }
-    for line in request_lines(&job["request"]) {
+    for line in job.request.iter().flat_map(request_lines) {
         output::line(&output::shown(&line, usize::MAX))?;
     }
-    if job["state"] == "dead" {
+    if job.state == "dead" {
         output::talk(&format!("next: fix the cause of the error, then `bowline deliveries retry {id}`"));
     }
     Ok(Exit::Done)
 }
 
 /// The request in the layout of an HTTP message. Older servers do not return one.
-fn request_lines(request: &Value) -> Vec<String> {
-    let Some(note) = request["note"].as_str() else { return Vec::new() };
-    if let Some(error) = request["error"].as_str() {
+fn request_lines(request: &DeliveryRequest) -> Vec<String> {
+    if let Some(error) = &request.error {
         return vec![String::new(), format!("The request cannot be reconstructed: {error}")];
     }
-    let target = format!("{} {}", text_of(&request["method"]), text_of(&request["url"]));
-    let mut lines = vec![String::new(), format!("Request: {note}"), target];
-    for (name, value) in request["headers"].as_object().into_iter().flatten() {
-        lines.push(format!("{name}: {}", text_of(value)));
+    let target = format!("{} {}", or_dash(&request.method), or_dash(&request.url));
+    let mut lines = vec![String::new(), format!("Request: {}", request.note), target];
+    for (name, value) in &request.headers {
+        lines.push(format!("{name}: {value}"));
     }
-    if let Some(body) = request["body"].as_str() {
+    if let Some(body) = &request.body {
         lines.push(String::new());
         lines.extend(body.lines().map(str::to_owned));
     }
@@ -227,10 +223,10 @@ async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {
                 "state": options.filter.state, "trigger_id": options.filter.trigger, "event_id": options.filter.event,
             });
             let call = Call::post(&[&PATH[..], &["redeliver"]].concat(), &body)?;
-            let answer: Value = client.json(&options.filter.organization.on(call)).await?;
-            let ids = answer["data"]["redelivered"].as_array().cloned().unwrap_or_default();
+            let RedeliveredJobs { redelivered: ids, has_more, .. } =
+                response::data(&client.text(&options.filter.organization.on(call)).await?)?;
             bar.inc(ids.len() as u64);
-            let is_last = ids.is_empty() || answer["data"]["has_more"] != true;
+            let is_last = ids.is_empty() || !has_more;
             again.extend(ids);
             if is_last {
                 break;
@@ -239,10 +235,10 @@ async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {
         bar.finish_and_clear();
     } else {
         for id in &options.id {
-            let id = id.to_string();
-            let call = Call::post(&[&PATH[..], &[&id, "redeliver"]].concat(), &json!({}))?;
+            let call =
+                Call::post(&[&PATH[..], &[id.to_string().as_str(), "redeliver"]].concat(), &json!({}))?;
             client.text(&options.filter.organization.on(call)).await?;
-            again.push(json!(id));
+            again.push(*id);
         }
     }
     let count = again.len();
@@ -263,10 +259,10 @@ async fn purge(context: &Context, options: PurgeOptions) -> Outcome {
     let client = context.client()?;
     let mut count = 0;
     loop {
-        let answer: Value = client.json(&options.filter.on(Call::delete(&PATH))).await?;
-        let gone = answer["data"]["count"].as_u64().unwrap_or(0);
-        count += gone;
-        if gone == 0 || answer["data"]["has_more"] != true {
+        let PurgedJobs { count: gone, has_more, .. } =
+            response::data(&client.text(&options.filter.on(Call::delete(&PATH))).await?)?;
+        count += gone as u64;
+        if gone == 0 || !has_more {
             break;
         }
     }
@@ -275,13 +271,4 @@ async fn purge(context: &Context, options: PurgeOptions) -> Outcome {
         false => output::line(&output::counted(count, "delivery deleted", "deliveries deleted"))?,
     }
     Ok(Exit::Done)
-}
-
-/// A value in a cell: text without quotes, null as a dash.
-fn text_of(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
 }

@@ -7,8 +7,9 @@ mod messages;
 use std::path::PathBuf;
 
 use bowline_client::{Call, answers};
+use bowline_triggers::responses::{ActionTest, Endpoint, EndpointOutage, EndpointView, Link};
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::OrganizationArgs;
@@ -17,6 +18,7 @@ use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome, located};
 use crate::terminal::output;
+use crate::terminal::response::{self, Envelope, or_dash};
 
 const PATH: [&str; 3] = ["api", "v1", "endpoints"];
 
@@ -175,13 +177,13 @@ impl One {
         let mut cursor = None;
         loop {
             let call = Call::get(&PATH).query("limit", Some(PAGE_ENDPOINTS)).query("cursor", cursor);
-            let page: Value = client.json(&self.organization.on(call)).await?;
-            for endpoint in page["data"].as_array().into_iter().flatten() {
-                if endpoint["name"].as_str() == Some(self.id.as_str()) {
-                    ids.push(text_of(&endpoint["id"]));
+            let page: Envelope<Vec<Endpoint>> = client.json(&self.organization.on(call)).await?;
+            for Endpoint { view: endpoint, .. } in page.data {
+                if endpoint.name == self.id {
+                    ids.push(or_dash(&endpoint.id));
                 }
             }
-            cursor = page["next"].as_u64();
+            cursor = page.next;
             if cursor.is_none() {
                 break;
             }
@@ -206,24 +208,23 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Value = answers::parse(&text)?;
-    let found: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
-    if found.is_empty() {
+    let page: Envelope<Vec<Endpoint>> = answers::parse(&text)?;
+    if page.data.is_empty() {
         output::talk("there are no endpoints; create one with `bowline endpoints create NAME --to ADDRESS`");
         return Ok(Exit::Done);
     }
-    let rows = found.iter().map(|endpoint| {
+    let rows = page.data.iter().map(|Endpoint { view: endpoint, .. }| {
         [
-            text_of(&endpoint["id"]),
-            output::shown(endpoint["name"].as_str().unwrap_or_default(), NAME_CHARS_MAX),
+            or_dash(&endpoint.id),
+            output::shown(&endpoint.name, NAME_CHARS_MAX),
             switch_of(endpoint),
-            text_of(&endpoint["health"]["state"]),
+            or_dash(&endpoint.health.state),
             types_of(endpoint),
-            text_of(&endpoint["config"]["url"]),
+            or_dash(&endpoint.config.get("url")),
         ]
     });
     output::table(["id", "name", "", "health", "events", "to"], rows)?;
-    output::next_page(page["next"].as_u64());
+    output::next_page(page.next);
     Ok(Exit::Done)
 }
 
@@ -250,8 +251,7 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
         return Ok(Exit::Done);
     };
     print(context, &text)?;
-    let made: Value = answers::parse(&text)?;
-    let id = text_of(&made["data"]["id"]);
+    let id = response::data::<Endpoint>(&text)?.view.id;
     output::talk(&format!(
         "next: `bowline endpoints test {id}` sends a sample event; `bowline endpoints messages {id}` lists its messages"
     ));
@@ -303,19 +303,18 @@ async fn test(context: &Context, one: One) -> Outcome {
     let id = one.find(context).await?;
     let call = one.organization.on(Call::post(&One::path(&id, &["test"]), &json!({}))?);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let answer: Value = answers::parse(&text)?;
-    let sent = &answer["data"];
-    let succeeded = sent["status"] == "success";
+    let sent: ActionTest = response::data(&text)?;
+    let succeeded = sent.status == "success";
     if context.is_json() {
         output::line(&text)?;
     } else {
-        let said = if succeeded { &sent["response"] } else { &sent["error"] };
+        let said = if succeeded { &sent.response } else { &sent.error };
         output::fields([
-            ("status", text_of(&sent["status"])),
-            ("to", text_of(&sent["destination"])),
-            ("http", text_of(&sent["http_status"])),
-            ("took", format!("{} ms", text_of(&sent["duration_ms"]))),
-            ("said", text_of(said)),
+            ("status", or_dash(&sent.status)),
+            ("to", or_dash(&sent.destination)),
+            ("http", or_dash(&sent.http_status)),
+            ("took", format!("{} ms", or_dash(&sent.duration_ms))),
+            ("said", or_dash(said)),
         ])?;
     }
     Ok(if succeeded { Exit::Done } else { Exit::No })
@@ -330,13 +329,9 @@ async fn link(context: &Context, LinkOptions { one, hours }: LinkOptions) -> Out
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&text)?;
-    let path = answer["data"]["path"].as_str().unwrap_or_default();
+    let Link { path, ends_at } = response::data(&text)?;
     output::line(&format!("{}{path}", context.server()))?;
-    output::talk(&format!(
-        "the link expires at {}; anyone who has it can use it without an API key",
-        text_of(&answer["data"]["ends_at"])
-    ));
+    output::talk(&format!("the link expires at {ends_at}; anyone who has it can use it without an API key"));
     Ok(Exit::Done)
 }
 
@@ -345,39 +340,38 @@ fn print(context: &Context, text: &str) -> Result<(), Failure> {
     if context.is_json() {
         return output::line(text);
     }
-    let answer: Value = answers::parse(text)?;
-    let endpoint = &answer["data"];
-    let health = &endpoint["health"];
+    let Endpoint { view, organization_id, signing_secret } = response::data(text)?;
+    let endpoint = &view;
+    let health = &endpoint.health;
     let mut fields = vec![
-        ("endpoint", text_of(&endpoint["id"])),
-        ("name", text_of(&endpoint["name"])),
-        ("organization", text_of(&endpoint["organization_id"])),
-        ("enabled", if endpoint["enabled"] == true { "yes" } else { "no" }.to_owned()),
+        ("endpoint", or_dash(&endpoint.id)),
+        ("name", or_dash(&endpoint.name)),
+        ("organization", or_dash(&organization_id)),
+        ("enabled", if endpoint.enabled { "yes" } else { "no" }.to_owned()),
         ("events", types_of(endpoint)),
-        ("health", text_of(&health["state"])),
+        ("health", or_dash(&health.state)),
     ];
-    if let Some(failures) = health["failures_in_a_row"].as_u64().filter(|failures| *failures > 0) {
+    let failures = health.failures_in_a_row;
+    if failures > 0 {
         fields.push((
             "failures",
-            format!("{failures} in a row, the last at {}", text_of(&health["last_failure_at"])),
+            format!("{failures} in a row, the last at {}", or_dash(&health.last_failure_at)),
         ));
     }
-    if endpoint["outage"].is_object() {
-        fields.push(("disabled", outage_of(&endpoint["outage"])));
+    if let Some(outage) = &endpoint.outage {
+        fields.push(("disabled", outage_of(outage)));
     }
-    let nothing = Map::new();
-    let config = endpoint["config"].as_object().unwrap_or(&nothing);
-    fields.extend(config.iter().map(|(name, value)| (name.as_str(), text_of(value))));
-    fields.push(("updated at", text_of(&endpoint["updated_at"])));
-    if let Some(secret) = endpoint["signing_secret"].as_str() {
+    fields.extend(endpoint.config.iter().map(|(name, value)| (name.as_str(), or_dash(value))));
+    fields.push(("updated at", or_dash(&endpoint.updated_at)));
+    if let Some(secret) = signing_secret {
         fields.push(("new secret", format!("{secret} (it is not shown again)")));
     }
     output::fields(fields)
 }
 
 /// Whether an endpoint is on, in a cell; of one that the node disabled, why.
-fn switch_of(endpoint: &Value) -> String {
-    match (endpoint["enabled"] == true, endpoint["outage"]["reason"].as_str()) {
+fn switch_of(endpoint: &EndpointView) -> String {
+    match (endpoint.enabled, endpoint.outage.as_ref().map(|outage| outage.reason)) {
         (true, _) => "on".to_owned(),
         (false, None) => "off".to_owned(),
         (false, Some(reason)) => format!("off ({reason})"),
@@ -385,30 +379,20 @@ fn switch_of(endpoint: &Value) -> String {
 }
 
 /// Why and when the node disabled an endpoint.
-fn outage_of(outage: &Value) -> String {
-    let cause = match (outage["reason"].as_str(), outage["failing_since"].as_str()) {
-        (Some("gone"), _) => "its receiver returned 410 Gone".to_owned(),
+fn outage_of(outage: &EndpointOutage) -> String {
+    let cause = match (outage.reason, outage.failing_since) {
+        ("gone", _) => "its receiver returned 410 Gone".to_owned(),
         (_, Some(since)) => format!("every attempt had failed since {since}"),
-        _ => text_of(&outage["reason"]),
+        _ => or_dash(&outage.reason),
     };
     format!(
         "at {}: {cause}; `bowline endpoints enable` sends the pending deliveries",
-        text_of(&outage["disabled_at"])
+        or_dash(&outage.disabled_at)
     )
 }
 
 /// The event types of an endpoint in a cell.
-fn types_of(endpoint: &Value) -> String {
-    let types: Vec<&str> =
-        endpoint["event_types"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+fn types_of(endpoint: &EndpointView) -> String {
+    let types = &endpoint.event_types;
     if types.is_empty() { "from triggers".to_owned() } else { types.join(", ") }
-}
-
-/// A value in a cell: text without quotes, null as a dash.
-fn text_of(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
 }

@@ -3,16 +3,18 @@
 
 use std::time::Duration;
 
-use bowline_client::{Call, Client, answers};
+use bowline_client::{Call, Client};
+use bowline_triggers::responses::{QueueStats, RedisQueueState};
 use clap::{Args, Subcommand};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
+use super::breakers::or_null;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 use crate::terminal::progress;
+use crate::terminal::response;
 
 const PATH: [&str; 4] = ["api", "v1", "queue", "stats"];
 
@@ -37,23 +39,6 @@ pub(crate) struct DrainOptions {
     timeout: u64,
 }
 
-#[derive(Debug, Deserialize)]
-struct Answer {
-    data: Stats,
-}
-
-#[derive(Debug, Deserialize)]
-struct Stats {
-    waiting: u64,
-    due: u64,
-    running: u64,
-    dead: u64,
-    oldest_due_secs: Option<u64>,
-    redis: Value,
-    breakers: Vec<Value>,
-    breakers_open: u64,
-}
-
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::Stats => stats(context).await,
@@ -67,12 +52,12 @@ async fn stats(context: &Context) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let Answer { data: stats } = answers::parse(&text)?;
+    let stats: QueueStats = response::data(&text)?;
     let oldest = stats.oldest_due_secs.map(|secs| format!(", the oldest for {secs} s")).unwrap_or_default();
-    let redis = match (&stats.redis, stats.redis["problem"].as_str()) {
-        (Value::Null, _) => "not configured".to_owned(),
-        (_, Some(problem)) => problem.to_owned(),
-        (shown, None) => format!("{} waiting, {} dead", shown["waiting"], shown["dead"]),
+    let redis = match stats.redis {
+        None => "not configured".to_owned(),
+        Some(RedisQueueState::Unavailable { problem }) => problem,
+        Some(RedisQueueState::Depth { waiting, dead }) => format!("{waiting} waiting, {dead} dead"),
     };
     output::fields([
         ("waiting", stats.waiting.to_string()),
@@ -84,13 +69,12 @@ async fn stats(context: &Context) -> Outcome {
     ])?;
     if !stats.breakers.is_empty() {
         output::line("")?;
-        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let rows = stats.breakers.iter().map(|breaker| {
-            let before = match breaker["trigger_id"].as_str() {
+            let before = match breaker.guarded.get("trigger_id") {
                 Some(id) => format!("trigger {id}"),
-                None => text(&breaker["destination"]),
+                None => or_null(breaker.guarded.get("destination")),
             };
-            [before, text(&breaker["state"]), text(&breaker["failure_count"]), text(&breaker["opened_at"])]
+            [before, breaker.state.clone(), breaker.failure_count.to_string(), or_null(breaker.opened_at)]
         });
         output::table(["breaker for", "state", "failures", "open since"], rows)?;
     }
@@ -141,7 +125,7 @@ async fn wait(context: &Context, client: &Client, patience: Duration) -> Result<
     let mut most = 0;
     let bar = progress::count(context.quiet(), Some(0));
     loop {
-        let Answer { data: stats } = client.json(&call).await?;
+        let stats: QueueStats = response::data(&client.text(&call).await?)?;
         let left = stats.waiting + stats.running;
         most = left.max(most);
         bar.set_length(most);

@@ -87,8 +87,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 }
 
 /// Prints a response's warnings to standard error.
-fn print_warnings(response: &Value) {
-    for warning in response["data"]["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
         crate::terminal::output::talk(&format!("warning: {warning}"));
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! They send only the options that were given; the node validates the values and the caller's rights.
 
+use bowline_approvals::responses::{Invitation, ShownPerson};
 use bowline_client::Call;
-use bowline_types::Timestamp;
+use bowline_types::{AgentId, Timestamp};
 use clap::{Args, Subcommand};
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::{find, sign_in};
@@ -12,6 +14,7 @@ use crate::approvals::{API, Listener, Page};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::plain;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::approvals) enum Command {
@@ -97,7 +100,7 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
             context.refuse_curl()?;
             let mut body = json!({ "login": login, "name": login, "publicKey": public_key });
             profile.add_to(&mut body, context, listener).await?;
-            listener.told(context, &listener.post(&["users"], &body)?, show).await
+            listener.told(context, &listener.post(&["users"], &body)?, |person| show(vec![person])).await
         }
         Command::ChangePerson { person, active, profile } => {
             context.refuse_curl()?;
@@ -110,13 +113,13 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
             }
             let id = find(context, listener, &person).await?.id.to_string();
             let call = Call::patch(&[API.as_slice(), &["users", &id]].concat(), &body)?;
-            listener.told(context, &listener.of(call), show).await
+            listener.told(context, &listener.of(call), |person| show(vec![person])).await
         }
         Command::Invite { person } => {
             context.refuse_curl()?;
             let id = find(context, listener, &person).await?.id.to_string();
             let call = listener.post(&["users", &id, "invite"], &json!({}))?;
-            listener.told(context, &call, |data| output::line(&text(&data["invitation"]))).await
+            listener.told(context, &call, |data: Invitation| output::line(&data.invitation)).await
         }
         Command::Delegate(delegation) => delegate(context, listener, delegation).await,
     }
@@ -167,7 +170,7 @@ async fn delegate(context: &Context, listener: &Listener, delegation: Delegation
         }
         None => (Call::delete(&path), format!("no delegate is set for {whom}")),
     };
-    listener.told(context, &listener.of(call), |_| output::line(&summary)).await
+    listener.told(context, &listener.of(call), |_: IgnoredAny| output::line(&summary)).await
 }
 
 /// Parses a timestamp, or a date, which gets the given time of day.
@@ -176,30 +179,32 @@ fn moment(text: &str, time_of_day: &str) -> Result<Timestamp, &'static str> {
     parsed.map_err(|_| "expected a date such as 2030-08-31, or a time such as 2030-08-31T08:00:00Z")
 }
 
-/// Prints one person or a list. A manager who is not in the list is shown by ID.
-fn show(data: &Value) -> Result<(), Failure> {
-    let people = data.as_array().map_or(std::slice::from_ref(data), Vec::as_slice);
-    let row = |person: &Value| {
-        let manager = people.iter().find(|other| other["id"] == person["managerId"]);
-        let manager = manager.map_or(&person["managerId"], |manager| &manager["name"]);
-        [
-            &person["id"],
-            &person["name"],
-            &person["isActive"],
-            &person["roles"],
-            &person["department"],
-            manager,
-        ]
-        .map(text)
+/// Prints a list of people. A manager who is not in the list is shown by ID.
+fn show(people: Vec<ShownPerson>) -> Result<(), Failure> {
+    let name_of = |id: AgentId| {
+        let name = people.iter().find_map(|other| match other {
+            ShownPerson::Whole(other) => (other.id == id).then(|| other.name.clone()),
+            ShownPerson::Named(other) => (other.id == id).then(|| other.name.clone()),
+        });
+        name.unwrap_or_else(|| id.to_string())
+    };
+    let row = |person: &ShownPerson| match person {
+        ShownPerson::Whole(one) => [
+            one.id.to_string(),
+            one.name.clone(),
+            one.is_active.to_string(),
+            one.roles.iter().map(String::as_str).collect::<Vec<_>>().join(","),
+            plain(&one.department),
+            one.manager_id.map(name_of).unwrap_or_default(),
+        ],
+        ShownPerson::Named(one) => [
+            one.id.to_string(),
+            one.name.clone(),
+            one.is_active.to_string(),
+            String::new(),
+            String::new(),
+            String::new(),
+        ],
     };
     output::table(["id", "name", "may act", "roles", "department", "manager"], people.iter().map(row))
-}
-
-fn text(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
-        other => other.to_string(),
-    }
 }

@@ -8,22 +8,24 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_chain::execution::check_module;
-use bowline_chain::{Account, Action, Address, Config, TxId};
+use bowline_chain::responses::{Found, Proof, Versions};
+use bowline_chain::{Action, Address, Config, TxId};
 use bowline_client::ApiError;
 use bowline_types::json_value;
 use bowline_ves::SecretKey;
 use bowline_wasm::{Limits, Schedule};
 use clap::{Args, Subcommand};
-use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
 use super::print;
 use crate::chain::acts::read_code;
+use crate::chain::answers::Submitted;
 use crate::chain::answers::text_of;
 use crate::chain::keys;
 use crate::chain::rpc::Rpc;
 use crate::chain::sending::{Price, Sender, receipt_of};
 use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::response;
 
 /// Signing options.
 #[derive(Debug, Args)]
@@ -168,8 +170,7 @@ impl SignArgs {
 
 /// The hash in the answer to a submission.
 pub(super) fn hash_of(answer: &Value) -> Result<TxId, Failure> {
-    let hash = TxId::deserialize(&answer["txHash"]);
-    hash.map_err(|error| ApiError::Unexpected { problem: error.to_string() }.into())
+    Ok(response::read::<Submitted>(answer)?.tx_hash)
 }
 
 pub(super) async fn deploy(rpc: Rpc, options: DeployOptions) -> Result<Value, Failure> {
@@ -236,7 +237,7 @@ pub(super) async fn query(rpc: &Rpc, options: QueryOptions) -> Result<Value, Fai
     let params = json!({ "contract": contract, "key": key, "entry": entry, "args": args });
     let mut answer: Value = rpc.call("query", params).await?;
     answer["contract"] = json!(contract);
-    if let Some(text) = answer["value"].as_str().and_then(text_of) {
+    if let Some(text) = response::read::<Found>(&answer)?.value.as_deref().and_then(text_of) {
         answer["text"] = text.into();
     }
     Ok(answer)
@@ -253,7 +254,7 @@ pub(super) async fn scope(rpc: Rpc, command: ScopeCommand) -> Result<Value, Fail
         ScopeCommand::Pause(options) => (options, true),
         ScopeCommand::Unpause(options) => (options, false),
         ScopeCommand::Show { contract } => {
-            let versions: Value = rpc.call("listVersions", json!({ "addr": contract })).await?;
+            let versions: Versions = rpc.call("listVersions", json!({ "addr": contract })).await?;
             return shown_scope(&rpc, &contract, &versions).await;
         }
     };
@@ -265,14 +266,14 @@ pub(super) async fn scope(rpc: Rpc, command: ScopeCommand) -> Result<Value, Fail
 }
 
 /// The binding of a contract, read from the state with its proof.
-async fn shown_scope(rpc: &Rpc, contract: &Address, versions: &Value) -> Result<Value, Failure> {
+async fn shown_scope(rpc: &Rpc, contract: &Address, versions: &Versions) -> Result<Value, Failure> {
     let key = hex::encode(bowline_chain::keys::binding(contract));
-    let proven: Value = rpc.call("getProof", json!({ "stateKey": key })).await?;
-    let record = proven["proof"]["value"].as_str().and_then(|record| hex::decode(record).ok());
-    let binding = record.map(|record| bowline_chain::Binding::decode(&record)).transpose();
+    let proven: Proof = rpc.call("getProof", json!({ "stateKey": key })).await?;
+    let binding = proven.proof.value.map(|record| bowline_chain::Binding::decode(&record)).transpose();
     let binding = binding.map_err(|error| ApiError::Unexpected { problem: error.to_string() })?;
-    let owner = versions["owner"].as_str().and_then(|owner| owner.parse::<Account>().ok());
-    Ok(json!({ "contract": contract, "owner": owner, "paused": versions["paused"], "binding": binding }))
+    Ok(
+        json!({ "contract": contract, "owner": versions.owner, "paused": versions.paused, "binding": binding }),
+    )
 }
 
 /// `accucli audit-wasm`.

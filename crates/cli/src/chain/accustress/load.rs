@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bowline_chain::responses::Holder;
 use bowline_chain::{Action, Address, TxId};
 use bowline_client::{ApiError, Call, Client, answers};
 use bowline_types::Secret;
@@ -22,7 +23,7 @@ use uuid::Uuid;
 
 use super::report::Figures;
 use super::{COUNTER, Plan};
-use crate::chain::answers::{AccountFacts, Submitted};
+use crate::chain::answers::Submitted;
 use crate::chain::rpc::{CallError, Rpc};
 use crate::chain::sending::{Price, Sender, account, receipt_of};
 use crate::terminal::exit::{Exit, Failure};
@@ -141,7 +142,7 @@ async fn fund(node: &Node, payer: Option<SecretKey>, senders: &[Sender], plan: &
         if let Some(payer) = &payer {
             let id = payer.send(Action::Transfer { to, amount: needed }, Price::default()).await?;
             let receipt = payer.receipt(id).await?;
-            if let Some(problem) = receipt.error {
+            if let Some(problem) = &receipt.error {
                 return Err(Failure::no(format!("cannot fund an account: {problem}")));
             }
             continue;
@@ -150,7 +151,7 @@ async fn fund(node: &Node, payer: Option<SecretKey>, senders: &[Sender], plan: &
         for _ in 0..FAUCET_CALLS_MAX {
             let Submitted { tx_hash } = node.rpc.call("faucet", json!({ "account": to })).await?;
             receipt_of(&node.rpc, tx_hash).await?;
-            AccountFacts { balance, .. } = account(&node.rpc, &to).await?;
+            Holder { balance, .. } = account(&node.rpc, &to).await?;
             if balance >= needed {
                 break;
             }
@@ -175,7 +176,7 @@ async fn deploy(senders: &[Sender], count: u32) -> Result<Vec<Address>, Failure>
         contracts.push((contract, id));
     }
     for ((_, id), sender) in contracts.iter().zip(senders.iter().cycle()) {
-        if let Some(problem) = sender.receipt(*id).await?.error {
+        if let Some(problem) = &sender.receipt(*id).await?.error {
             return Err(Failure::no(format!("cannot deploy a contract: {problem}")));
         }
     }

@@ -3,13 +3,16 @@
 //! A message keeps its id when it is repeated, so that the receiver recognizes it.
 
 use bowline_client::{Call, answers};
+use bowline_triggers::responses::{AttemptPage, DeliveryPage, EndpointAttempt, ReplayedMessages};
 use clap::Args;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
-use super::{One, text_of};
+use super::One;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, or_dash};
 
 /// Characters of an error in a table; `bowline deliveries show` has all of it.
 const PROBLEM_CHARS_MAX: usize = 60;
@@ -50,47 +53,45 @@ pub(crate) struct ReplayOptions {
 }
 
 pub(super) async fn list(context: &Context, options: ListOptions) -> Outcome {
-    let Some(page) = options.page(context, "messages").await? else { return Ok(Exit::Done) };
-    let found: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
-    if found.is_empty() {
+    let Some(page) = options.page::<DeliveryPage>(context, "messages").await? else { return Ok(Exit::Done) };
+    if page.data.is_empty() {
         output::talk("no matching messages");
         return Ok(Exit::Done);
     }
-    let rows = found.iter().map(|message| {
+    let rows = page.data.iter().map(|message| {
         [
-            text_of(&message["id"]),
-            text_of(&message["state"]),
-            text_of(&message["attempts"]),
-            text_of(&message["created_at"]),
-            output::shown(message["last_error"].as_str().unwrap_or_default(), PROBLEM_CHARS_MAX),
+            or_dash(&message.id),
+            or_dash(&message.state),
+            or_dash(&message.attempts),
+            or_dash(&message.created_at),
+            output::shown(message.last_error.as_deref().unwrap_or_default(), PROBLEM_CHARS_MAX),
         ]
     });
     output::table(["id", "state", "tries", "made at", "error"], rows)?;
-    output::next_page(page["next"].as_str());
+    output::next_page(page.next);
     Ok(Exit::Done)
 }
 
 pub(super) async fn attempts(context: &Context, options: ListOptions) -> Outcome {
-    let Some(page) = options.page(context, "attempts").await? else { return Ok(Exit::Done) };
-    let found: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
-    if found.is_empty() {
+    let Some(page) = options.page::<AttemptPage>(context, "attempts").await? else { return Ok(Exit::Done) };
+    if page.data.is_empty() {
         output::talk("no matching delivery attempts");
     } else {
-        let rows = found.iter().map(|attempt| {
-            let said = ["error_message", "response_data"].iter().find_map(|name| attempt[*name].as_str());
+        let rows = page.data.iter().map(|EndpointAttempt { delivery_id, attempt }| {
+            let said = attempt.error_message.as_deref().or(attempt.response_data.as_deref());
             [
-                text_of(&attempt["delivery_id"]),
-                text_of(&attempt["attempt"]),
-                text_of(&attempt["executed_at"]),
-                text_of(&attempt["status"]),
-                text_of(&attempt["http_status"]),
-                format!("{} ms", text_of(&attempt["duration_ms"])),
+                or_dash(delivery_id),
+                or_dash(&attempt.attempt),
+                or_dash(&attempt.executed_at),
+                or_dash(&attempt.status),
+                or_dash(&attempt.http_status),
+                format!("{} ms", or_dash(&attempt.duration_ms)),
                 output::shown(said.unwrap_or_default(), PROBLEM_CHARS_MAX),
             ]
         });
         output::table(["message", "try", "at", "", "http", "took", "said"], rows)?;
     }
-    output::next_page(page["next"].as_str());
+    output::next_page(page.next);
     Ok(Exit::Done)
 }
 
@@ -98,20 +99,21 @@ pub(super) async fn replay(context: &Context, options: ReplayOptions) -> Outcome
     context.refuse_curl()?;
     let client = context.client()?;
     let id = options.one.find(context).await?;
-    let mut replayed: Vec<Value> = Vec::new();
+    let mut replayed = Vec::new();
     // Dead ones last: the other way round one that succeeds at once would be sent twice.
     let states: &[&str] = if options.delivered { &["succeeded", "dead"] } else { &["dead"] };
     for state in states {
-        let mut cursor = Value::Null;
+        let mut cursor: Option<String> = None;
         loop {
             let range = json!({
                 "since": options.since, "until": options.until, "state": state, "cursor": cursor,
             });
             let call = Call::post(&One::path(&id, &["replay"]), &range)?;
-            let answer: Value = client.json(&options.one.organization.on(call)).await?;
-            replayed.extend(answer["data"]["replayed"].as_array().cloned().unwrap_or_default());
-            cursor = answer["data"]["next"].clone();
-            if cursor.is_null() {
+            let batch: ReplayedMessages =
+                response::data(&client.text(&options.one.organization.on(call)).await?)?;
+            replayed.extend(batch.replayed);
+            cursor = batch.next;
+            if cursor.is_none() {
                 break;
             }
         }
@@ -130,7 +132,11 @@ pub(super) async fn replay(context: &Context, options: ReplayOptions) -> Outcome
 
 impl ListOptions {
     /// The page that the server answers; none if it is printed as it came.
-    async fn page(&self, context: &Context, what: &str) -> Result<Option<Value>, Failure> {
+    async fn page<T: DeserializeOwned + 'static>(
+        &self,
+        context: &Context,
+        what: &str,
+    ) -> Result<Option<T>, Failure> {
         let id = self.one.find(context).await?;
         let call = Call::get(&One::path(&id, &[what]))
             .query("state", self.state.as_ref())

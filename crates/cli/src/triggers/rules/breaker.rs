@@ -1,6 +1,7 @@
 //! `bowline triggers breaker`: a trigger's circuit breaker, and since when it is open.
 
-use bowline_client::{Call, answers};
+use bowline_client::Call;
+use bowline_triggers::responses::TriggerBreaker;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
@@ -9,6 +10,7 @@ use super::show::cell;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// `bowline triggers breaker`.
 #[derive(Debug, Args)]
@@ -48,19 +50,18 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&text)?;
-    let breaker = &answer["data"];
-    let threshold = breaker["config"]["failure_threshold"].as_u64().unwrap_or(0);
+    let breaker: TriggerBreaker = response::data(&text)?;
+    let threshold = breaker.config.failure_threshold.map_or(0, u64::from);
     output::fields([
         ("trigger", id),
-        ("state", cell(&breaker["state"])),
-        ("failures in a row", cell(&breaker["failure_count"])),
-        ("last failure", cell(&breaker["last_failure_at"])),
-        ("open since", cell(&breaker["opened_at"])),
+        ("state", cell(&breaker.state)),
+        ("failures in a row", cell(&breaker.failure_count)),
+        ("last failure", cell(&breaker.last_failure_at)),
+        ("open since", cell(&breaker.opened_at)),
         ("opens after", output::counted(threshold, "failure", "failures in a row")),
-        ("tried again after", format!("{} s", cell(&breaker["config"]["recovery_timeout_seconds"]))),
+        ("tried again after", format!("{} s", cell(&breaker.config.recovery_timeout_seconds))),
     ])?;
-    if breaker["state"] == "open" {
+    if breaker.state == "open" {
         output::talk(
             "next: `bowline deliveries list --state dead` shows the cause; fix the receiver, then --reset or wait",
         );

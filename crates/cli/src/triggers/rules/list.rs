@@ -2,13 +2,14 @@
 //! The table fits a terminal; `show` and `--output json` have everything.
 
 use bowline_client::{Call, answers};
+use bowline_triggers::responses::{Trigger, TriggerView};
 use clap::Args;
-use serde::Deserialize;
 
 use super::{OrganizationArgs, PATH};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Envelope;
 
 /// Characters of a name in the table.
 const NAME_CHARS_MAX: usize = 32;
@@ -32,44 +33,19 @@ pub(crate) struct Options {
     cursor: Option<u64>,
 }
 
-#[derive(Debug, Deserialize)]
-struct Page {
-    data: Vec<Trigger>,
-    next: Option<u64>,
-}
-
-/// The fields of a trigger that a table shows.
-#[derive(Debug, Deserialize)]
-pub(super) struct Trigger {
-    pub(super) id: String,
-    pub(super) name: String,
-    pub(super) enabled: bool,
-    pub(super) chain_id: Option<u64>,
-    pub(super) registry: Option<String>,
-    pub(super) conditions: Vec<serde_json::Value>,
-    pub(super) actions: Vec<Action>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Action {
-    action_type: String,
-}
-
-impl Trigger {
-    /// The events that it examines.
-    pub(super) fn scope(&self) -> String {
-        let chain = self.chain_id.map_or_else(|| "every chain".to_owned(), |id| format!("chain {id}"));
-        match self.registry.as_deref() {
-            Some("line") => "own streams".to_owned(),
-            Some(registry) => format!("{chain}, {registry}"),
-            None => chain,
-        }
+/// The events that a trigger examines.
+pub(super) fn scope(trigger: &TriggerView) -> String {
+    let chain = trigger.chain_id.map_or_else(|| "every chain".to_owned(), |id| format!("chain {id}"));
+    match trigger.registry.as_deref() {
+        Some("line") => "own streams".to_owned(),
+        Some(registry) => format!("{chain}, {registry}"),
+        None => chain,
     }
+}
 
-    fn actions(&self) -> String {
-        let words: Vec<&str> = self.actions.iter().map(|action| action.action_type.as_str()).collect();
-        if words.is_empty() { "-".to_owned() } else { words.join(",") }
-    }
+fn actions(trigger: &TriggerView) -> String {
+    let words: Vec<&str> = trigger.actions.iter().map(|action| action.action_type.as_str()).collect();
+    if words.is_empty() { "-".to_owned() } else { words.join(",") }
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
@@ -83,19 +59,19 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Page = answers::parse(&text)?;
+    let page: Envelope<Vec<Trigger>> = answers::parse(&text)?;
     if page.data.is_empty() {
         output::talk("no matching triggers; create one with `bowline triggers create -f FILE`");
         return Ok(Exit::Done);
     }
-    let rows = page.data.iter().map(|trigger| {
+    let rows = page.data.iter().map(|Trigger { view: trigger, .. }| {
         [
-            trigger.id.clone(),
+            trigger.id.to_string(),
             output::shown(&trigger.name, NAME_CHARS_MAX),
             if trigger.enabled { "on" } else { "off" }.to_owned(),
-            trigger.scope(),
+            scope(trigger),
             trigger.conditions.len().to_string(),
-            trigger.actions(),
+            actions(trigger),
         ]
     });
     output::table(["id", "name", "", "events", "conditions", "actions"], rows)?;

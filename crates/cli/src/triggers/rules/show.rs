@@ -1,36 +1,20 @@
 //! `bowline triggers show`: one trigger with its conditions and actions.
 //! The server has masked its secrets.
 
-use bowline_client::{Call, answers};
-use serde::Deserialize;
-use serde_json::{Map, Value};
+use bowline_client::Call;
+use bowline_triggers::responses::Trigger;
+use bowline_triggers::{ActionInput, ConditionInput};
+use serde::Serialize;
 
-use super::list::Trigger;
+use super::list::scope;
 use super::{One, PATH};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, or_dash, plain};
 
 /// Characters of a condition's or an action's settings.
 const SETTINGS_CHARS_MAX: usize = 60;
-
-#[derive(Debug, Deserialize)]
-struct Answer {
-    data: TriggerDetail,
-}
-
-#[derive(Debug, Deserialize)]
-struct TriggerDetail {
-    #[serde(flatten)]
-    trigger: Trigger,
-    organization_id: String,
-    description: Option<String>,
-    is_stateful: bool,
-    breaker: Map<String, Value>,
-    created_at: String,
-    updated_at: String,
-    revision: u64,
-}
 
 pub(super) async fn run(context: &Context, one: One) -> Outcome {
     let id = one.id.to_string();
@@ -45,38 +29,34 @@ pub(super) fn print(context: &Context, text: &str) -> Result<(), Failure> {
     if context.is_json() {
         return output::line(text);
     }
-    let Answer { data: shown } = answers::parse(text)?;
-    // The parts again, with all their fields.
-    let parts: Value = answers::parse(text)?;
-    let word = |name: &str| shown.breaker.get(name).map(Value::to_string).unwrap_or_default();
-    let threshold = shown.breaker.get("failure_threshold").and_then(Value::as_u64).unwrap_or(0);
+    let Trigger { view: shown, organization_id, .. } = response::data(text)?;
+    let threshold = shown.breaker.failure_threshold.map_or(0, u64::from);
     let breaker = format!(
         "opens after {}, tried again after {} s",
         output::counted(threshold, "failure", "failures"),
-        word("recovery_timeout_seconds")
+        plain(&shown.breaker.recovery_timeout_seconds)
     );
     let mut fields = vec![
-        ("trigger", shown.trigger.id.clone()),
-        ("name", shown.trigger.name.clone()),
-        ("organization", shown.organization_id),
-        ("enabled", if shown.trigger.enabled { "yes" } else { "no" }.to_owned()),
-        ("events", shown.trigger.scope()),
+        ("trigger", shown.id.to_string()),
+        ("name", shown.name.clone()),
+        ("organization", organization_id.to_string()),
+        ("enabled", if shown.enabled { "yes" } else { "no" }.to_owned()),
+        ("events", scope(&shown)),
         ("remembers", if shown.is_stateful { "yes" } else { "no" }.to_owned()),
         ("breaker", breaker),
-        ("created at", shown.created_at),
+        ("created at", shown.created_at.to_string()),
         ("updated at", format!("{} (revision {})", shown.updated_at, shown.revision)),
     ];
     fields.extend(shown.description.map(|text| ("description", text)));
     output::fields(fields)?;
-    let list = |name: &str| parts["data"][name].as_array().cloned().unwrap_or_default();
-    table(["condition", "type", "test", "settings"], list("conditions"), condition)?;
-    table(["action", "type", "priority", "settings"], list("actions"), action)
+    table(["condition", "type", "test", "settings"], &shown.conditions, condition)?;
+    table(["action", "type", "priority", "settings"], &shown.actions, action)
 }
 
-fn table<const N: usize>(
+fn table<T, const N: usize>(
     header: [&str; N],
-    parts: Vec<Value>,
-    row: fn(&Value) -> [String; N],
+    parts: &[T],
+    row: fn(&T) -> [String; N],
 ) -> Result<(), Failure> {
     if parts.is_empty() {
         return Ok(());
@@ -86,22 +66,19 @@ fn table<const N: usize>(
 }
 
 /// Field, operator and value share a cell, so that a narrow table has room for the value.
-fn condition(part: &Value) -> [String; 4] {
-    let test = ["field", "operator", "value"].map(|name| &part[name]);
-    let test: Vec<String> = test.into_iter().filter(|value| !value.is_null()).map(cell).collect();
+fn condition(part: &ConditionInput) -> [String; 4] {
+    let test =
+        [part.field.as_ref().map(cell), part.operator.as_ref().map(cell), part.value.as_ref().map(cell)];
+    let test: Vec<String> = test.into_iter().flatten().collect();
     let test = if test.is_empty() { "-".to_owned() } else { test.join(" ") };
-    [cell(&part["id"]), cell(&part["condition_type"]), test, cell(&part["config"])]
+    [cell(&part.id), cell(&part.condition_type), test, cell(&part.config)]
 }
 
-fn action(part: &Value) -> [String; 4] {
-    ["id", "action_type", "priority", "config"].map(|name| cell(&part[name]))
+fn action(part: &ActionInput) -> [String; 4] {
+    [cell(&part.id), cell(&part.action_type), cell(&part.priority), cell(&part.config)]
 }
 
 /// A value in a cell: text without quotes, null as a dash.
-pub(super) fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => output::shown(text, SETTINGS_CHARS_MAX),
-        other => output::shown(&other.to_string(), SETTINGS_CHARS_MAX),
-    }
+pub(super) fn cell(value: &impl Serialize) -> String {
+    output::shown(&or_dash(value), SETTINGS_CHARS_MAX)
 }

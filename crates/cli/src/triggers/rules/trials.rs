@@ -3,10 +3,12 @@
 
 use std::path::PathBuf;
 
-use bowline_client::{Call, answers};
+use bowline_client::Call;
+use bowline_triggers::responses::{
+    ActionTest, Backtest, ConditionExplanation, ConditionState, DryRunResult, Trigger,
+};
 use bowline_types::EventId;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -15,6 +17,7 @@ use super::{One, OrganizationArgs, PATH, call_for_one, read_json};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, Envelope, Verbatim, plain};
 
 /// An existing trigger, or one in a file.
 #[derive(Debug, Args)]
@@ -138,50 +141,45 @@ pub(super) async fn dry_run(context: &Context, options: DryRunOptions) -> Outcom
     let Some(text) = options.which.call(context, options.organization, "dry-run", body).await? else {
         return Ok(Exit::Done);
     };
-    let answer: Value = answers::parse(&text)?;
-    let told = &answer["data"];
-    super::print_warnings(&answer);
-    let exit = if told["would_fire"] == true { Exit::Done } else { Exit::No };
+    let DryRunResult { explanation: told, warnings } = response::data(&text)?;
+    super::print_warnings(&warnings);
+    let exit = if told.would_fire { Exit::Done } else { Exit::No };
     if context.is_json() {
         output::line(&text)?;
         return Ok(exit);
     }
-    let event = &told["event"];
+    let event = &told.event;
     output::fields([
         ("would fire", if exit == Exit::Done { "yes" } else { "no" }.to_owned()),
-        ("jobs", cell(&told["jobs"])),
-        ("event", format!("{} of {}", cell(&event["event_type"]), cell(&event["happened_at"]))),
-        ("agent", cell(&event["agent_id"])),
+        ("jobs", cell(&told.jobs)),
+        ("event", format!("{} of {}", cell(&event.event_type), cell(&event.happened_at))),
+        ("agent", cell(&event.agent_id)),
     ])?;
     let mut rows = Vec::new();
-    for check in told["scope"].as_array().into_iter().flatten() {
-        rows.push(check_row(0, check, "name"));
+    for check in &told.scope {
+        rows.push(check_row(0, check.name, check.holds, &check.told));
     }
-    for condition in told["conditions"].as_array().into_iter().flatten() {
+    for condition in &told.conditions {
         condition_rows(0, condition, &mut rows);
     }
     output::line("")?;
     output::table(["", "asked", "why"], rows)?;
-    if let Some(memory) = told["memory"].as_str() {
+    if let Some(memory) = &told.memory {
         output::talk(&output::shown(memory, 400));
     }
     Ok(exit)
 }
 
-fn condition_rows(depth: usize, condition: &Value, rows: &mut Vec<[String; 3]>) {
-    rows.push(check_row(depth, condition, "condition_type"));
-    for inner in condition["conditions"].as_array().into_iter().flatten() {
+fn condition_rows(depth: usize, condition: &ConditionExplanation, rows: &mut Vec<[String; 3]>) {
+    rows.push(check_row(depth, &condition.condition_type, condition.holds, &condition.told));
+    for inner in &condition.conditions {
         condition_rows(depth + 1, inner, rows);
     }
 }
 
-fn check_row(depth: usize, check: &Value, name: &str) -> [String; 3] {
-    let mark = if check["holds"] == true { "yes" } else { "NO" };
-    [mark.to_owned(), format!("{}{}", "  ".repeat(depth), cell(&check[name])), cell_long(&check["told"])]
-}
-
-fn cell_long(value: &Value) -> String {
-    value.as_str().map(|text| output::shown(text, 200)).unwrap_or_default()
+fn check_row(depth: usize, name: &str, holds: bool, reason: &str) -> [String; 3] {
+    let mark = if holds { "yes" } else { "NO" };
+    [mark.to_owned(), format!("{}{}", "  ".repeat(depth), cell(&name)), output::shown(reason, 200)]
 }
 
 pub(super) async fn backtest(context: &Context, options: BacktestOptions) -> Outcome {
@@ -200,38 +198,34 @@ pub(super) async fn backtest(context: &Context, options: BacktestOptions) -> Out
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&text)?;
-    let found = &answer["data"];
+    let found: Backtest = response::data(&text)?;
     let mut fields = vec![
-        ("would have fired", output::counted(found["count"].as_u64().unwrap_or(0), "time", "times")),
-        ("events examined", cell(&found["events_looked_at"])),
+        ("would have fired", output::counted(found.count, "time", "times")),
+        ("events examined", cell(&found.events_looked_at)),
     ];
-    if found["retracted"].as_u64().unwrap_or(0) > 0 {
-        fields.push(("on retracted events", cell(&found["retracted"])));
+    if found.retracted > 0 {
+        fields.push(("on retracted events", cell(&found.retracted)));
     }
-    if found["first"].is_string() {
-        fields.push(("first", cell(&found["first"])));
-        fields.push(("last", cell(&found["last"])));
-        fields.push((
-            "when",
-            format!("{}  {} s per bar", cell(&found["sparkline"]), cell(&found["bucket_secs"])),
-        ));
+    if found.first.is_some() {
+        fields.push(("first", cell(&found.first)));
+        fields.push(("last", cell(&found.last)));
+        fields.push(("when", format!("{}  {} s per bar", cell(&found.sparkline), cell(&found.bucket_secs))));
     }
     output::fields(fields)?;
-    let fired: Vec<&Value> = found["fired"].as_array().into_iter().flatten().collect();
+    let fired = &found.fired;
     if !fired.is_empty() {
         output::line("")?;
-        let rows = fired
-            .iter()
-            .map(|one| ["happened_at", "event_type", "agent_id", "event_id"].map(|name| cell(&one[name])));
+        let rows = fired.iter().map(|one| {
+            [cell(&one.happened_at), cell(&one.event_type), cell(&one.agent_id), cell(&one.event_id)]
+        });
         output::table(["when", "type", "agent", "event"], rows)?;
     }
-    if found["memory_lost"] == true {
+    if found.memory_lost {
         output::talk(
             "the conditions' state was too large for the cursor: the next part begins without state",
         );
     }
-    if let Some(cursor) = found["cursor"].as_str() {
+    if let Some(cursor) = &found.cursor {
         output::talk(&format!("there are more events; continue with --cursor {cursor}"));
     }
     Ok(Exit::Done)
@@ -248,21 +242,9 @@ pub(super) async fn test(context: &Context, options: TestOptions) -> Outcome {
     let actions = match options.action {
         Some(action) => vec![action.to_string()],
         None => {
-            #[derive(Deserialize)]
-            struct Answer {
-                data: Trigger,
-            }
-            #[derive(Deserialize)]
-            struct Trigger {
-                actions: Vec<Action>,
-            }
-            #[derive(Deserialize)]
-            struct Action {
-                id: String,
-            }
             let call = options.one.organization.on(Call::get(&One::path(&id, &[])));
-            let Answer { data } = client.json(&call).await?;
-            data.actions.into_iter().map(|action| action.id).collect()
+            let trigger: Trigger = response::data(&client.text(&call).await?)?;
+            trigger.view.actions.iter().map(|action| plain(&action.id)).collect()
         }
     };
     if actions.is_empty() {
@@ -271,10 +253,10 @@ pub(super) async fn test(context: &Context, options: TestOptions) -> Outcome {
     let mut tried = Vec::new();
     for action in &actions {
         let call = Call::post(&One::path(&id, &["actions", action, "test"]), &body)?;
-        let answer: Value = client.json(&options.one.organization.on(call)).await?;
-        tried.push((action.clone(), answer["data"].clone()));
+        let answer: Envelope<Verbatim<ActionTest>> = client.json(&options.one.organization.on(call)).await?;
+        tried.push((action.clone(), answer.data));
     }
-    let exit = match tried.iter().all(|(_, attempt)| attempt["status"] == "success") {
+    let exit = match tried.iter().all(|(_, attempt)| attempt.status == "success") {
         true => Exit::Done,
         false => Exit::No,
     };
@@ -284,20 +266,20 @@ pub(super) async fn test(context: &Context, options: TestOptions) -> Outcome {
         output::line(&json!({ "data": attempts.collect::<Vec<_>>() }).to_string())?;
         return Ok(exit);
     }
-    let row = |(action, attempt): &(String, Value)| {
-        let why = ["error", "response"].iter().find_map(|name| attempt[*name].as_str()).unwrap_or_default();
+    let row = |(action, attempt): &(String, Verbatim<ActionTest>)| {
+        let why = attempt.error.as_deref().or(attempt.response.as_deref()).unwrap_or_default();
         [
             action.clone(),
-            cell(&attempt["status"]),
-            cell(&attempt["http_status"]),
-            format!("{} ms", cell(&attempt["duration_ms"])),
-            cell(&attempt["destination"]),
+            cell(&attempt.status),
+            cell(&attempt.http_status),
+            format!("{} ms", cell(&attempt.duration_ms)),
+            cell(&attempt.destination),
             output::shown(why, 80),
         ]
     };
     output::table(["action", "", "http", "took", "to", "said"], tried.iter().map(row))?;
     // A table of 80 characters has no room for the reason.
-    for why in tried.iter().filter_map(|(_, attempt)| attempt["error"].as_str()) {
+    for why in tried.iter().filter_map(|(_, attempt)| attempt.error.as_deref()) {
         output::talk(&output::shown(why, 400));
     }
     Ok(exit)
@@ -311,15 +293,14 @@ pub(super) async fn state(context: &Context, one: One) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&text)?;
-    let remembered: Vec<&Value> = answer["data"].as_array().into_iter().flatten().collect();
+    let remembered: Vec<ConditionState> = response::data(&text)?;
     if remembered.is_empty() {
         output::talk("the trigger has no state");
         return Ok(Exit::Done);
     }
     let rows = remembered
         .iter()
-        .map(|one| ["condition_id", "subject", "state", "updated_at"].map(|name| cell(&one[name])));
+        .map(|one| [cell(&one.condition_id), cell(&one.subject), cell(&one.state), cell(&one.updated_at)]);
     output::table(["condition", "agent", "remembers", "since"], rows)?;
     Ok(Exit::Done)
 }

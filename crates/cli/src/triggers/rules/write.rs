@@ -2,15 +2,17 @@
 //!
 //! A trigger is read from a file or from standard input and sent as it is: the node judges it.
 
-use bowline_client::{Call, answers};
+use bowline_client::Call;
+use bowline_triggers::responses::Trigger;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{FileArgs, One, OrganizationArgs, PATH, call_for_one, show, with_file};
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome, located};
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// `bowline triggers create`.
 #[derive(Debug, Args)]
@@ -56,9 +58,9 @@ pub(super) async fn create(context: &Context, options: CreateOptions) -> Outcome
         return Ok(Exit::Done);
     };
     show::print(context, &text)?;
-    let made: Value = answers::parse(&text)?;
-    super::print_warnings(&made);
-    let id = show::cell(&made["data"]["id"]);
+    let made: Trigger = response::data(&text)?;
+    super::print_warnings(&made.warnings);
+    let id = made.view.id;
     output::talk(&format!(
         "next: `bowline triggers test {id}` runs its actions once; `bowline deliveries list` shows its deliveries"
     ));
@@ -76,9 +78,9 @@ pub(super) async fn update(context: &Context, options: UpdateOptions) -> Outcome
         return Ok(Exit::Done);
     };
     show::print(context, &text)?;
-    let answer: Value = answers::parse(&text)?;
-    super::print_warnings(&answer);
-    let waiting = answer["data"]["waiting_deliveries"].as_u64().unwrap_or(0);
+    let answer: Trigger = response::data(&text)?;
+    super::print_warnings(&answer.warnings);
+    let waiting = answer.waiting_deliveries.unwrap_or(0);
     if waiting > 0 && !context.is_json() {
         let waiting = output::counted(waiting, "delivery is waiting", "deliveries are waiting");
         output::line(&format!("{waiting} and will use the updated trigger"))?;
@@ -111,8 +113,8 @@ pub(super) async fn switch(context: &Context, one: One, enabled: bool) -> Outcom
             "trigger {id} is enabled: it matches events from now on, and parked deliveries resume"
         ))?;
     } else {
-        let answer: Value = answers::parse(&text)?;
-        let parked = answer["data"]["parked_deliveries"].as_u64().unwrap_or(0);
+        let answer: Trigger = response::data(&text)?;
+        let parked = answer.parked_deliveries.unwrap_or(0);
         let parked = output::counted(parked, "delivery is", "deliveries are");
         output::line(&format!("trigger {id} is disabled; {parked} parked until it is enabled"))?;
     }

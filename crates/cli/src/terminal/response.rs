@@ -1,0 +1,90 @@
+//! Reads the node's responses into the types that the server crates serialize.
+//!
+//! Each server crate exports those types from its `responses` module, so a changed member fails to compile here.
+//! JSON output is never rebuilt from them: it is the response text or a [`Verbatim`], which keeps unknown members.
+#![cfg_attr(not(feature = "demo"), allow(dead_code, reason = "each feature uses a part of it"))]
+
+use std::ops::Deref;
+
+use bowline_client::{ApiError, answers};
+use bowline_types::LiteralValue;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Value, json};
+
+/// The members that the envelopes of all listeners share. `C` is the type of a list's cursor.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Envelope<T, C = u64> {
+    pub(crate) data: T,
+    pub(crate) next: Option<C>,
+}
+
+/// Dereferences to a `T`, and serializes as the document that it was read from.
+#[derive(Debug, Clone)]
+pub(crate) struct Verbatim<T> {
+    typed: T,
+    pub(crate) document: Value,
+}
+
+impl<T> Deref for Verbatim<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.typed
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Verbatim<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let LiteralValue(document) = LiteralValue::deserialize(deserializer)?;
+        let typed = T::deserialize(&document).map_err(D::Error::custom)?;
+        Ok(Self { typed, document })
+    }
+}
+
+impl<T> Serialize for Verbatim<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.document.serialize(serializer)
+    }
+}
+
+/// Parses the `data` member of a response.
+pub(crate) fn data<T: DeserializeOwned + 'static>(text: &str) -> Result<T, ApiError> {
+    answers::parse::<Envelope<T, LiteralValue>>(text).map(|envelope| envelope.data)
+}
+
+/// Reads a response that is already parsed.
+pub(crate) fn read<T: DeserializeOwned>(document: &Value) -> Result<T, ApiError> {
+    T::deserialize(document).map_err(|error| ApiError::Unexpected { problem: error.to_string() })
+}
+
+/// A value as the API spells it, with strings unquoted and null empty.
+pub(crate) fn plain(value: &impl Serialize) -> String {
+    spelled(json!(value), "")
+}
+
+/// Like [`plain`], with a dash for null.
+pub(crate) fn or_dash(value: &impl Serialize) -> String {
+    spelled(json!(value), "-")
+}
+
+fn spelled(value: Value, null: &str) -> String {
+    match value {
+        Value::Null => null.to_owned(),
+        Value::String(text) => text,
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_members_are_kept_and_missing_ones_are_an_error() {
+        let page: Verbatim<Envelope<u8>> = data(r#"{"data":{"added":true,"data":7},"next":"a"}"#).unwrap();
+        assert_eq!((page.data, page.next), (7, None));
+        assert_eq!(json!(page), json!({ "added": true, "data": 7 }));
+        assert!(data::<Verbatim<Envelope<u8>>>(r#"{"data":{"added":true}}"#).is_err());
+    }
+}
