@@ -15,6 +15,7 @@ mod json;
 mod licences;
 mod links;
 pub(crate) mod migrations;
+mod modules;
 mod sources;
 mod spdx;
 mod tree;
@@ -43,6 +44,7 @@ type Rule = fn(&Repo) -> Vec<Finding>;
 /// Every rule, in the order in which findings are printed.
 const RULES: &[(&str, Rule)] = &[
     ("dependencies between crates point down", edges::layers),
+    ("imports within `agents` point down", modules::order),
     ("pure crates know no server and no database", edges::pure_crates),
     ("files open with a head", sources::heads),
     ("files stay short", sources::lengths),

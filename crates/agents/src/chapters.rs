@@ -10,9 +10,9 @@ use bowline_store::{StoreError, StoredEvent};
 use bowline_types::AgentId;
 use serde::Deserialize;
 
-use crate::host::Host;
 use crate::model::{AgentState, MessageId};
 use crate::notices::AGENTS;
+use crate::services::Services;
 use crate::traces::{Hop, Outcome};
 
 /// The type of the entity of events that concern all agents of a node.
@@ -20,7 +20,7 @@ const NODE: &str = "node";
 
 /// Tells of the events of this node's agents.
 #[derive(Debug)]
-pub(crate) struct AgentChapters(pub(crate) Host);
+pub(crate) struct AgentChapters(pub(crate) Services);
 
 /// The member of an event that names its message, if it has one.
 #[derive(Debug, Deserialize)]

@@ -15,8 +15,8 @@ use bowline_http::{Error, OpenLimits, Server, ServerLimits, open_framed};
 use bowline_runtime::{Tasks, compute};
 use serde_json::json;
 
-use crate::host::Host;
 use crate::metrics::{AgentMetrics, OWN_PREFIXES};
+use crate::services::Services;
 
 /// Time that open requests have when the process stops.
 const GRACE: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ pub(crate) struct Listener(Server);
 
 #[derive(Debug, Clone)]
 struct Open {
-    host: Host,
+    host: Services,
     metrics: AgentMetrics,
 }
 
@@ -48,7 +48,11 @@ impl Listener {
     ///
     /// # Errors
     /// It can't be listened on.
-    pub(crate) async fn bind(address: SocketAddr, host: Host, metrics: AgentMetrics) -> Result<Self, Error> {
+    pub(crate) async fn bind(
+        address: SocketAddr,
+        host: Services,
+        metrics: AgentMetrics,
+    ) -> Result<Self, Error> {
         let server = Server::bind(address, CONNECTIONS).await?;
         tracing::info!(component = "agents", listener = "agents metrics", address = %server.address(), "Listening");
         let routes = Router::new().route("/metrics", get(render)).route("/health", get(health));

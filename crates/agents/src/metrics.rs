@@ -6,7 +6,6 @@
 
 mod list;
 mod machine;
-pub(crate) mod rare_events;
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,9 +18,10 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogra
 use self::list::{Metric, MetricsSnapshot, Value, metrics_of};
 use self::machine::Machine;
 pub(crate) use self::machine::MachineFigures;
-use self::rare_events::{COMPLETED, FAILED, TASKS};
-use crate::host::{Host, HostFigures};
+use crate::host::HostFigures;
 use crate::model::{AgentState, FailureReason};
+use crate::rare_events::{self, COMPLETED, FAILED, TASKS};
+use crate::services::Services;
 use crate::store::StoreFigures;
 
 /// Time between two readings.
@@ -58,7 +58,7 @@ pub(crate) struct AgentMetrics(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    host: Host,
+    host: Services,
     node: MetricsHandle,
     machine: Machine,
     /// The figures that were shown last.
@@ -74,7 +74,7 @@ struct PublishedFigures {
 
 impl AgentMetrics {
     /// Declares the metrics of agents; `node` reads back what the node measures.
-    pub(crate) fn new(host: Host, node: MetricsHandle) -> Self {
+    pub(crate) fn new(host: Services, node: MetricsHandle) -> Self {
         declare();
         Self(Arc::new(Inner { host, node, machine: Machine::new(), shown: Mutex::default() }))
     }

@@ -27,12 +27,13 @@ use crate::chapters::AgentChapters;
 use crate::checks::CHECKS;
 use crate::cluster::{ClusterMember, MemberOptions};
 use crate::config::Config;
-use crate::host::{Host, OpenError};
+use crate::host::OpenError;
 use crate::listener::Listener;
 use crate::metrics::{AgentMetrics, METRICS_READ};
-use crate::native::{SendToAgent, Subscriber};
+use crate::native::SendToAgent;
 use crate::notices::AGENTS;
 use crate::routes::AgentRoutes;
+use crate::services::Services;
 use crate::store::{StoreFault, archive_at_rest, faults};
 
 const NAME: &str = "agents";
@@ -52,7 +53,7 @@ pub struct AgentPart {
     config: Config,
     dir: PathBuf,
     /// The host, in the process that runs it.
-    host: OnceLock<Host>,
+    host: OnceLock<Services>,
     cluster: Option<(Settings, Offer<ClusterNode>)>,
     member: OnceLock<ClusterMember>,
 }
@@ -69,10 +70,10 @@ impl AgentPart {
         Self { cluster: Some((settings, offer)), ..self }
     }
 
-    async fn open(&self, line: Line, secret: Secret) -> Result<Host, OpenError> {
+    async fn open(&self, line: Line, secret: Secret) -> Result<Services, OpenError> {
         let (config, dir) = (self.config.clone(), self.dir.clone());
         let Some((settings, offer)) = self.cluster.clone() else {
-            return Host::open(config, line, dir, secret).await;
+            return Services::open(config, line, dir, secret).await;
         };
         let secret_file = dir.with_file_name(KEY_FILE);
         let member =
@@ -222,7 +223,11 @@ impl Part for AgentPart {
             Some(address) => Some(Listener::bind(address, host.clone(), metrics.clone()).await?),
             None => None,
         };
-        let handler = SendToAgent { host: host.clone(), journal: automation.journal().clone() };
+        let handler = SendToAgent {
+            host: (*host).clone(),
+            router: host.router().clone(),
+            journal: automation.journal().clone(),
+        };
         automation.register(ActionKind::SendToAgent, Arc::new(handler));
         let automation = automation.clone();
         let stopping = Shutdown::new();
@@ -237,7 +242,10 @@ impl Part for AgentPart {
                 host.tools().connect(automation.clone());
                 host.subscriber().connect(automation);
                 host.start(followers);
-                followers.spawn("agents subscriptions", Subscriber::run(host, followers.shutdown().clone()));
+                let shutdown = followers.shutdown().clone();
+                followers.spawn("agents subscriptions", async move {
+                    host.subscriber().run(&host, shutdown).await
+                });
                 if let Some(member) = member {
                     member.start(followers, metrics.clone());
                 }
@@ -267,7 +275,7 @@ async fn worked<T: Send + 'static>(
 
 /// The agents' figures for the node's health pages.
 #[derive(Debug)]
-struct Figures(Host);
+struct Figures(Services);
 
 #[async_trait]
 impl FactSource for Figures {

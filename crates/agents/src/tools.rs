@@ -16,6 +16,7 @@ use bowline_causation::Automation;
 use bowline_deliveries::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
 use bowline_runtime::OpaqueArc;
 use bowline_types::{AgentId, Secret};
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
@@ -26,12 +27,12 @@ use tokio_util::task::TaskTracker;
 use self::queue::CallQueue;
 use self::secrets::ToolSecrets;
 use crate::Config;
-use crate::host::{Agent, WeakHost};
+use crate::host::{Agent, Origin, ToolCaller};
 use crate::model::{
     CONTENT_BYTES_MAX, Content, Draft, FailureReason, Manifest, ManifestError, Message, MessageId, Party,
     Performative, TOOL_TIMEOUT_MS_MAX, ToolAccess, ToolKind,
 };
-use crate::router::Origin;
+use crate::router::Router;
 use crate::sandbox::ToolCall;
 use crate::store::{Change, ToolCallRecord};
 
@@ -55,7 +56,7 @@ pub(crate) struct Tools(OpaqueArc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    host: WeakHost,
+    router: Router,
     client: ToolClient,
     /// Set once all parts of the node have registered their actions.
     automation: OnceLock<Automation>,
@@ -87,59 +88,8 @@ struct PendingToolCall {
     tool: String,
 }
 
-impl Tools {
-    /// Callers MUST call this within the runtime, which runs the tools' calls.
-    ///
-    /// # Errors
-    /// A setting that can't be read, for people.
-    pub(crate) fn new(host: WeakHost, config: &Config, secret: &Secret) -> Result<Self, String> {
-        let client = ToolClient::new(&config.tools_allow, SETTING);
-        let client = client.map_err(|problem| format!("{SETTING}: {problem}"))?;
-        let runtime = Handle::try_current().map_err(|error| error.to_string())?;
-        let (calls, stop, abort) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
-        let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
-        Ok(Self(OpaqueArc::new(Inner {
-            host,
-            client,
-            automation: OnceLock::new(),
-            runtime,
-            queue,
-            secrets,
-            calls,
-            stop,
-            abort,
-        })))
-    }
-
-    pub(crate) fn secrets(&self) -> &ToolSecrets {
-        &self.0.secrets
-    }
-
-    pub(crate) fn is_calling(&self, agent: AgentId) -> bool {
-        self.0.queue.has_calls_of(agent)
-    }
-
-    /// The problems of the tools that a manifest names.
-    pub(crate) fn problems(&self, manifest: &Manifest) -> Vec<ManifestError> {
-        let problem = |(name, access): (&String, &ToolAccess)| {
-            let is_mcp = access.kind == ToolKind::Mcp;
-            let kib_max = if is_mcp { MCP_RESPONSE_KIB_MAX } else { HTTP_RESPONSE_KIB_MAX };
-            let problem = if !(1..=TOOL_TIMEOUT_MS_MAX).contains(&access.timeout_ms) {
-                format!("timeout_ms must be between 1 and {TOOL_TIMEOUT_MS_MAX}")
-            } else if access.response_kib.is_some_and(|kib| !(1..=kib_max).contains(&kib)) {
-                format!("response_kib must be between 1 and {kib_max}")
-            } else if is_mcp && access.method.is_some() {
-                "method applies only to HTTP tools".to_owned()
-            } else {
-                self.0.client.check_with(&access.url, &options(access)).err()?
-            };
-            Some(ManifestError { field: "tools", problem: format!("{name}: {problem}") })
-        };
-        manifest.tools.iter().filter_map(problem).collect()
-    }
-
-    /// Queues a call that an agent made while it handled `cause`. Returns at once.
-    pub(crate) fn call(&self, agent: &Arc<Agent>, cause: &Arc<Message>, call: ToolCall) {
+impl ToolCaller for Tools {
+    fn call(&self, agent: &Arc<Agent>, cause: &Arc<Message>, call: ToolCall) {
         let ToolCall { id, tool, arguments } = call;
         let mut ticket = self.0.queue.enqueue(agent.tenant_id(), agent.id(), arguments.as_str().len());
         // A queued call must not keep a large message in memory.
@@ -169,8 +119,7 @@ impl Tools {
         self.0.calls.spawn_on(work, &self.0.runtime);
     }
 
-    /// Tells an agent that the process ended before the tool answered, or resumes a native action. Returns at once.
-    pub(crate) fn interrupted(&self, agent: Arc<Agent>, call: ToolCallRecord) {
+    fn interrupted(&self, agent: Arc<Agent>, call: ToolCallRecord) {
         let ToolCallRecord { id, tool, cause, .. } = call;
         if agent.manifest().actions.contains_key(&tool)
             && let Ok([arguments]) = serde_json::from_str::<[Content; 1]>(cause.content.as_str())
@@ -184,12 +133,11 @@ impl Tools {
         self.0.calls.spawn_on(work, &self.0.runtime);
     }
 
-    /// Fails the queued calls at once. The future drains the calls in flight, and ends when every call has an outcome.
-    pub(crate) fn close(&self) -> impl Future<Output = ()> {
+    fn close(&self) -> BoxFuture<'_, ()> {
         self.0.stop.cancel();
         self.0.calls.close();
         let deadline = Instant::now() + DRAIN_TIME;
-        async move {
+        Box::pin(async move {
             if timeout_at(deadline, self.0.calls.wait()).await.is_err() {
                 let calls = self.0.calls.len();
                 tracing::warn!(
@@ -200,12 +148,64 @@ impl Tools {
                 self.0.abort.cancel();
                 self.0.calls.wait().await;
             }
-        }
+        })
+    }
+
+    fn is_calling(&self, agent: AgentId) -> bool {
+        self.0.queue.has_calls_of(agent)
+    }
+}
+
+impl Tools {
+    /// Callers MUST call this within the runtime, which runs the tools' calls.
+    ///
+    /// # Errors
+    /// A setting that can't be read, for people.
+    pub(crate) fn new(router: Router, config: &Config, secret: &Secret) -> Result<Self, String> {
+        let client = ToolClient::new(&config.tools_allow, SETTING);
+        let client = client.map_err(|problem| format!("{SETTING}: {problem}"))?;
+        let runtime = Handle::try_current().map_err(|error| error.to_string())?;
+        let (calls, stop, abort) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
+        let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
+        Ok(Self(OpaqueArc::new(Inner {
+            router,
+            client,
+            automation: OnceLock::new(),
+            runtime,
+            queue,
+            secrets,
+            calls,
+            stop,
+            abort,
+        })))
+    }
+
+    pub(crate) fn secrets(&self) -> &ToolSecrets {
+        &self.0.secrets
+    }
+
+    /// The problems of the tools that a manifest names.
+    pub(crate) fn problems(&self, manifest: &Manifest) -> Vec<ManifestError> {
+        let problem = |(name, access): (&String, &ToolAccess)| {
+            let is_mcp = access.kind == ToolKind::Mcp;
+            let kib_max = if is_mcp { MCP_RESPONSE_KIB_MAX } else { HTTP_RESPONSE_KIB_MAX };
+            let problem = if !(1..=TOOL_TIMEOUT_MS_MAX).contains(&access.timeout_ms) {
+                format!("timeout_ms must be between 1 and {TOOL_TIMEOUT_MS_MAX}")
+            } else if access.response_kib.is_some_and(|kib| !(1..=kib_max).contains(&kib)) {
+                format!("response_kib must be between 1 and {kib_max}")
+            } else if is_mcp && access.method.is_some() {
+                "method applies only to HTTP tools".to_owned()
+            } else {
+                self.0.client.check_with(&access.url, &options(access)).err()?
+            };
+            Some(ManifestError { field: "tools", problem: format!("{name}: {problem}") })
+        };
+        manifest.tools.iter().filter_map(problem).collect()
     }
 
     /// Waits until this node may act for the agent. False if it stops or loses the agent first.
     async fn may_call(&self, agent: &Agent) -> bool {
-        let cluster = self.0.host.upgrade().and_then(|host| host.store().cluster().cloned());
+        let cluster = self.0.router.store().cluster().cloned();
         loop {
             // The lease is read first: that of a new session is valid only after the old placements have ended.
             let has_lease =
@@ -270,8 +270,6 @@ impl Tools {
             }),
         });
         let draft = drafted(&asked, &result);
-        // Without a host the call's record stays, and the next start reports an unknown outcome.
-        let Some(host) = self.0.host.upgrade() else { return };
         let PendingToolCall { agent, cause, id, tool } = asked;
         let mut changes = Vec::new();
         if cause.delivery.is_durable() {
@@ -282,7 +280,7 @@ impl Tools {
             sender: Party::Tool(tool.as_str().into()),
             cause: Some(cause),
         };
-        let routed = host.router().dispatch(&origin, &draft, &mut changes).unwrap_or_else(|error| {
+        let routed = self.0.router.dispatch(&origin, &draft, &mut changes).unwrap_or_else(|error| {
             let agent_id = agent.id();
             tracing::warn!(component = "agents", %agent_id, tool, %error, "A tool result became a dead letter");
             Vec::new()
@@ -291,7 +289,7 @@ impl Tools {
         let guard = written.clone().drop_guard();
         // The next owner reports the outcome of a durable call itself.
         let fence = agent.fence().filter(|_| draft.delivery.is_durable());
-        host.router().commit_as(fence, routed, changes, move || drop(guard));
+        self.0.router.commit_as(fence, routed, changes, move || drop(guard));
         self.0.stop.run_until_cancelled(written.cancelled()).await;
     }
 }

@@ -25,7 +25,6 @@ use bowline_cluster::{
 use bowline_line::Handle as Line;
 use bowline_runtime::{Shutdown, Tasks, compute};
 use bowline_types::Secret;
-use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -36,10 +35,12 @@ use self::queue::MinorityQueue;
 pub(crate) use self::queue::QueuedWrite;
 use self::secret::SharedSecret;
 use crate::config::Config;
-use crate::host::{AgentPause, Host, OpenError};
-use crate::metrics::{AgentMetrics, rare_events};
+use crate::host::{AgentPause, OpenError};
+use crate::metrics::AgentMetrics;
+use crate::rare_events;
 use crate::router::LINK_SERVICE;
 use crate::sandbox::Sandbox;
+use crate::services::Services;
 use crate::store::{Change, ClusterChange, Found, Limits, Replica, ReplicaSettings};
 
 const TICK: Duration = Duration::from_millis(500);
@@ -53,7 +54,7 @@ const STARTING_TIME: Duration = Duration::from_secs(10);
 pub(crate) struct ClusterMember(Arc<Inner>);
 
 struct Inner {
-    host: Host,
+    host: Services,
     cluster: Cluster,
     secret: SharedSecret,
     /// Cancelled once this node has the cluster's secret.
@@ -98,14 +99,8 @@ impl ClusterMember {
             ))
         };
         let ((store, mut replica), queue, sandbox) = compute(open_files).await.map_err(failed)??;
-        let host = Host::assemble(config, line, &secret, (sandbox, store, Found::default())).await?;
-        let (observed, runtime) = (host.downgrade(), Handle::current());
-        let observer = move |update| {
-            let _runtime = runtime.enter();
-            if let Some(host) = observed.upgrade() {
-                host.observe(update);
-            }
-        };
+        let host = Services::assemble(config, line, &secret, (sandbox, store, Found::default())).await?;
+        let observer = host.observer();
         let replica = compute(move || replica.start(observer).map(|()| Box::new(replica)))
             .await
             .map_err(failed)?
@@ -135,7 +130,7 @@ impl ClusterMember {
         tasks.spawn("cluster member", Box::pin(self.clone().run(metrics, tasks.shutdown().clone())));
     }
 
-    pub(crate) fn host(&self) -> &Host {
+    pub(crate) fn host(&self) -> &Services {
         &self.0.host
     }
 

@@ -16,8 +16,8 @@ use bowline_ves::Hash;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use serde::{Deserialize, Serialize};
 
+use crate::host::Origin;
 use crate::model::{Draft, FailureReason, Party, SendError};
-use crate::router::Origin;
 use crate::store::{StoreFault, json_record, read_json_record};
 
 /// Next to the agents' folder.

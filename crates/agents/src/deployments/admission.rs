@@ -11,15 +11,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::record::{Deployment, DeploymentRecord, DeploymentState, Strategy};
 use super::{BEGAN, Deployments, check, event};
 use crate::host::{AgentRegistration, Host, HostError};
+use crate::model::deployment::{Deployment, DeploymentRecord, DeploymentState, Strategy};
 use crate::model::{AgentName, Manifest};
 use crate::sandbox::{AgentModule, Identity, raise_default_limits};
 use crate::store::{Change, VersionRecord};
-
-/// The size limit of a module or component.
-pub const MODULE_BYTES_MAX: usize = 64 << 20;
 
 /// How long a deployment may wait for its compilation and its trial start.
 const COMPILE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
@@ -67,8 +64,8 @@ impl Deployments {
     /// The module, the manifest or the signature is refused, or another deployment of the agent is open. Nothing has
     /// changed then.
     pub(crate) async fn deploy(&self, request: DeployRequest) -> Result<Deployment, HostError> {
-        let host = self.host()?;
-        let signer = check::request(&host, &request)?;
+        let host = self.0.host.clone();
+        let signer = check::request(&host, &self.0.tools, &request)?;
         let record = DeploymentRecord {
             id: Uuid::new_v4(),
             tenant_id: request.tenant_id,
@@ -155,7 +152,7 @@ impl Deployments {
         }
         let previous = present.map(|agent| agent.manifest());
         let sealed =
-            host.tools().secrets().seal(record.tenant_id, &mut request.manifest, previous.as_deref());
+            self.0.tools.secrets().seal(record.tenant_id, &mut request.manifest, previous.as_deref());
         sealed.map_err(|problem| HostError::Manifest(vec![problem]))
     }
 

@@ -4,13 +4,14 @@
 
 use bowline_runtime::compute;
 
-use super::record::DeploymentRecord;
 use super::turns::CompileTurn;
-use super::{DeployRequest, instances, rules, signature};
-use crate::host::{Agent, Host, HostError};
-use crate::model::Manifest;
-use crate::sandbox::{AgentKeys, AgentModule, Identity, LogLevel, ModuleRefused, Resident};
+use super::{DeployRequest, rules, signature};
+use crate::host::{Agent, Host, HostError, instances};
+use crate::model::deployment::DeploymentRecord;
+use crate::model::{LogLevel, Manifest};
+use crate::sandbox::{AgentKeys, AgentModule, Identity, ModuleRefused, Resident};
 use crate::store::Change;
+use crate::tools::Tools;
 
 const LOG_LINES_SHOWN: usize = 40;
 
@@ -18,10 +19,14 @@ const LOG_LINES_SHOWN: usize = 40;
 ///
 /// # Errors
 /// All problems of the manifest and the strategy, or the signature's.
-pub(super) fn request(host: &Host, request: &DeployRequest) -> Result<Option<String>, HostError> {
+pub(super) fn request(
+    host: &Host,
+    tools: &Tools,
+    request: &DeployRequest,
+) -> Result<Option<String>, HostError> {
     let DeployRequest { name, code, manifest, strategy, signature, .. } = request;
     let mut problems = manifest.problems();
-    problems.extend(host.tools().problems(manifest));
+    problems.extend(tools.problems(manifest));
     problems.extend(rules::problems(strategy));
     if !problems.is_empty() {
         return Err(HostError::Manifest(problems));

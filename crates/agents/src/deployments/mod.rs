@@ -7,8 +7,6 @@
 
 mod admission;
 mod check;
-mod instances;
-mod record;
 mod registry;
 mod replication;
 mod rollout;
@@ -30,15 +28,14 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 pub(crate) use self::admission::DeployRequest;
-pub use self::admission::MODULE_BYTES_MAX;
-pub(crate) use self::instances::{first_of, instance_id, instances};
-pub(crate) use self::record::{Deployment, DeploymentRecord, DeploymentState, Strategy};
 use self::registry::{DeploymentRegistry, Halt};
 use self::rollout::{Rollout, Setback, group, switch_all};
 pub use self::signature::deployment_hash;
 use self::turns::CompileTurns;
-use crate::host::{Agent, Host, HostError, WeakHost};
+use crate::host::{Agent, Host, HostError};
+use crate::model::deployment::{Deployment, DeploymentRecord, DeploymentState, Strategy};
 use crate::store::Change;
+use crate::tools::Tools;
 
 /// The longest time that an answer waits for a deployment to end.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
@@ -54,7 +51,8 @@ pub(crate) struct Deployments(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    host: WeakHost,
+    host: Host,
+    tools: Tools,
     registry: Mutex<DeploymentRegistry>,
     /// The records as a cluster's log has them.
     committed: Mutex<HashMap<Uuid, DeploymentRecord>>,
@@ -65,7 +63,7 @@ struct Inner {
 
 impl Deployments {
     /// The deployments that the store has. The open ones go on once [`Self::run`] is called.
-    pub(crate) fn new(host: WeakHost, mut found: Vec<DeploymentRecord>) -> Self {
+    pub(crate) fn new(host: Host, tools: Tools, mut found: Vec<DeploymentRecord>) -> Self {
         for record in found.iter_mut().filter(|record| record.state == DeploymentState::Validating) {
             record.state = DeploymentState::Failed;
             record.problem =
@@ -73,6 +71,7 @@ impl Deployments {
         }
         Self(Arc::new(Inner {
             host,
+            tools,
             registry: Mutex::new(DeploymentRegistry::new(found)),
             committed: Mutex::default(),
             turns: CompileTurns::new(thread::available_parallelism().map_or(2, usize::from)),
@@ -83,11 +82,11 @@ impl Deployments {
 
     /// Continues open deployments until the shutdown. Those that are still open then go on after the next start.
     pub(crate) async fn run(self, shutdown: Shutdown) {
-        if let Some(host) = self.0.host.upgrade().filter(|host| !host.store().is_replicated()) {
+        if !self.0.host.store().is_replicated() {
             let open = self.registry().open();
             open.into_iter()
                 .filter(|record| record.state == DeploymentState::Running)
-                .for_each(|record| drop(self.begin(&host, record)));
+                .for_each(|record| drop(self.begin(&self.0.host, record)));
         }
         shutdown.begun().await;
         self.0.stop.cancel();
@@ -100,7 +99,7 @@ impl Deployments {
     /// # Errors
     /// It is not in force, or there is no version before it.
     pub(crate) async fn rollback(&self, id: Uuid, by: &str) -> Result<Deployment, HostError> {
-        let host = self.host()?;
+        let host = self.0.host.clone();
         let halt = self.registry().halt_of(id);
         if let Some(halt) = halt {
             halt.ask(format!("{by} rolled it back"));
@@ -131,7 +130,7 @@ impl Deployments {
         by: &str,
         allow_state_loss: bool,
     ) -> Result<Deployment, HostError> {
-        let host = self.host()?;
+        let host = self.0.host.clone();
         check::first(&host, agent)?;
         let open = self.registry().open_of(agent.tenant_id(), agent.name()).map(|open| open.id);
         if let Some(open) = open {
@@ -251,10 +250,6 @@ impl Deployments {
     fn known(&self, id: Uuid) -> Result<Deployment, HostError> {
         let gone = || HostError::Failed("the deployment record is no longer available".to_owned());
         self.get(None, id).ok_or_else(gone)
-    }
-
-    fn host(&self) -> Result<Host, HostError> {
-        self.0.host.upgrade().ok_or_else(|| HostError::Failed("the node is shutting down".to_owned()))
     }
 
     fn registry(&self) -> MutexGuard<'_, DeploymentRegistry> {

@@ -10,9 +10,9 @@ use bowline_types::TenantId;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::record::{Deployment, DeploymentRecord, DeploymentState};
 use crate::host::HostError;
 use crate::model::AgentName;
+use crate::model::deployment::{Deployment, DeploymentRecord, DeploymentState};
 
 /// Deployments that ended and are still known.
 const ENDED_MAX: usize = 1_000;
@@ -174,7 +174,7 @@ mod tests {
     use bowline_types::{AgentId, Timestamp};
 
     use super::*;
-    use crate::deployments::record::Strategy;
+    use crate::model::deployment::Strategy;
 
     fn record(number: u128, agent: &str, state: DeploymentState) -> DeploymentRecord {
         DeploymentRecord {

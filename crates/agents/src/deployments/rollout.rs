@@ -10,11 +10,13 @@ use bowline_runtime::compute;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::instances::{beyond, instance_id, instance_name, instances};
-use super::record::{Canary, CandidateTotals, DeploymentRecord, Limits, Shadow, Stage, Strategy};
 use super::registry::{DeploymentRegistry, Halt};
 use super::rules::objection;
+use crate::host::instances::{beyond, instance_name, instances};
 use crate::host::{Agent, AgentRegistration, Candidate, Host, HostError, LifecycleCommand, Revision};
+use crate::model::deployment::{
+    Canary, CandidateTotals, DeploymentRecord, Limits, Shadow, Stage, Strategy, instance_id,
+};
 use crate::store::{Change, VersionRecord};
 
 /// Time between two readings of a candidate's figures.

@@ -3,9 +3,9 @@
 //! Everything here is a function of numbers. The share of failures among few calls says little, so it counts only at
 //! the end of a stage.
 
-use super::record::{Canary, CandidateTotals, Limits, Shadow, Strategy};
 use crate::host::CandidateFigures;
 use crate::model::ManifestError;
+use crate::model::deployment::{Canary, CandidateTotals, Limits, Shadow, Strategy};
 
 /// Stages of one canary.
 const STAGES_MAX: usize = 20;
@@ -82,7 +82,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::deployments::record::Stage;
+    use crate::model::deployment::Stage;
 
     #[test]
     fn a_version_is_taken_back_for_its_share_of_failures_or_its_slowest_calls() {

@@ -14,8 +14,8 @@ use super::execution::ExecutionState;
 use super::state::export_canary;
 use super::trial::Trial;
 use super::turn::Worker;
-use crate::model::Message;
-use crate::sandbox::{CallReport, Effects, Event, LogLevel};
+use crate::model::{LogLevel, Message};
+use crate::sandbox::{CallReport, Effects, Event};
 use crate::traces::Outcome;
 
 impl Worker {

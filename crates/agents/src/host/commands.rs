@@ -16,8 +16,8 @@ use super::execution::ExecutionState;
 use super::loading::ModuleLoad;
 use super::revision::{Current, Revision};
 use super::turn::Worker;
-use crate::model::AgentState;
-use crate::sandbox::{Event, LogLevel};
+use crate::model::{AgentState, LogLevel};
+use crate::sandbox::Event;
 use crate::store::StoreFault;
 
 /// Why an instance leaves the memory. The reason decides whether its state is kept.

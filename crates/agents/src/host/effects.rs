@@ -12,11 +12,11 @@ use serde_json::Value;
 
 use super::agent::Agent;
 use super::turn::Worker;
+use super::{Origin, Routed};
 use crate::model::{
-    Content, ConversationId, Delivery, Message, MessageId, MessagePriority, Party, Performative,
+    Content, ConversationId, Delivery, LogLevel, Message, MessageId, MessagePriority, Party, Performative,
 };
-use crate::router::{Origin, Routed};
-use crate::sandbox::{Effects, LogLevel, Send, ToolCall};
+use crate::sandbox::{Effects, Send, ToolCall};
 use crate::store::{Change, ToolCallRecord};
 
 /// The messages and tool calls that leave once every earlier change is on the disk.

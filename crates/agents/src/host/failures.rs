@@ -17,8 +17,10 @@ use super::execution::ExecutionState;
 use super::mailbox::QueuedMessage;
 use super::supervision::{CrashCause, Verdict, is_drawn_in, rest_after};
 use super::turn::Worker;
-use crate::model::{AgentState, FailureReason, Message, Party, SendError, Supervision, SupervisionStrategy};
-use crate::sandbox::{CallFailure, CallReport, Effects, LogLevel, Resident};
+use crate::model::{
+    AgentState, FailureReason, LogLevel, Message, Party, SendError, Supervision, SupervisionStrategy,
+};
+use crate::sandbox::{CallFailure, CallReport, Effects, Resident};
 use crate::store::{Change, LetterAddress};
 use crate::traces::{Hop, Outcome};
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::checkpoint::AgentPause;
 use super::lifecycle::LOOK;
 use super::{Agent, Host};
-use crate::deployments::first_of;
+use crate::host::instances::first_of;
 use crate::store::{Change, ClusterChange, Unit};
 
 /// How long a move waits for tool calls. The new owner reports the outcome of later ones as unknown.

@@ -10,7 +10,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 
 use super::{Agent, Host};
-use crate::sandbox::{AgentModule, LogLevel};
+use crate::model::LogLevel;
+use crate::sandbox::AgentModule;
 
 /// A module up to this size compiles faster than a slow call runs, so it does not queue behind large ones.
 const INLINE_BYTES_MAX: u64 = 256 << 10;

@@ -10,10 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bowline_types::Timestamp;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::sandbox::{LogLevel, LogLine};
+use crate::model::{KeptLine, LogLevel};
+use crate::sandbox::LogLine;
 
 /// Lines that are kept.
 const LINES_MAX: usize = 1_000;
@@ -27,16 +27,6 @@ const RECORDED_BYTES_MAX: usize = 16 << 10;
 
 /// Lines that the host adds within a second.
 const HOST_LINES_MAX: u32 = 20;
-
-/// A line that is kept.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptLine {
-    /// Counts from 1; no number comes twice while the process lives.
-    pub(crate) number: u64,
-    pub(crate) at: Timestamp,
-    pub(crate) level: LogLevel,
-    pub(crate) text: String,
-}
 
 /// An agent's log.
 #[derive(Debug, Default)]

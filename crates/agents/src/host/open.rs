@@ -1,17 +1,15 @@
-//! Opens the host: makes its parts, and restores agents, timers and messages as they were when the process ended.
+//! Opens the host: restores agents, timers and messages as they were when the process ended.
 //!
 //! No agent is called before the threads start. An agent gets its instance with its first message, unless its start sets a timer.
 //! An agent whose version is missing is there in the state `failed`,
 //! with the reason.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bowline_line::Handle as Line;
-use bowline_runtime::{Clock, compute};
-use bowline_types::Secret;
+use bowline_runtime::Clock;
 
 use super::agent::Agent;
 use super::alarms::Alarm;
@@ -20,23 +18,16 @@ use super::budget::MailboxBudget;
 use super::error::OpenError;
 use super::failures::ATTEMPTS_MAX;
 use super::gate::Gate;
-use super::loading::ModuleLoader;
 use super::node::Node;
 use super::registry::Registry;
 use super::revision::Current;
 use super::tally::Meters;
 use super::timers::PendingTimer;
-use super::{Host, Inner, WeakHost};
+use super::{Host, Routed};
 use crate::config::Config;
-use crate::deployments::Deployments;
-use crate::metrics::rare_events;
 use crate::model::{AgentState, FailureReason, Manifest, Message, SendError};
-use crate::notices::Notices;
-use crate::router::{Routed, Router, Tasks};
 use crate::sandbox::Sandbox;
 use crate::store::{AgentRecord, Change, Found, Placement, Store, StoreSettings, Switches, TimerRecord};
-use crate::tools::Tools;
-use crate::traces::Traces;
 
 /// Threads that execute agents, at most: each has a slot in the store's file of messages in hand.
 const THREADS_MAX: usize = 256;
@@ -48,75 +39,20 @@ const THREADS_MIN: usize = 4;
 const TIMER_MICROS_MAX: i64 = 10 * 366 * 86_400 * 1_000_000;
 
 impl Host {
-    /// Opens the agents' folder. Nothing runs yet.
-    ///
-    /// # Errors
-    /// The engine does not start, the folder can't be used, or a setting can't be read.
-    pub(crate) async fn open(
-        config: Config,
-        line: Line,
-        dir: PathBuf,
-        secret: Secret,
-    ) -> Result<Self, OpenError> {
-        let (settings, clock) = (config.clone(), Arc::clone(&line.clock));
-        let began = Instant::now();
-        let opened = compute(move || open_folder(&settings, &dir, clock)).await;
-        let opened = opened.map_err(|error| OpenError::Failed(error.to_string()))??;
-        let host = Self::assemble(config, line, &secret, opened).await?;
-        rare_events::process_recovered(host.agents().len(), began.elapsed());
-        Ok(host)
-    }
-
-    /// Builds the host on an open store, and restores what was found in it.
-    pub(crate) async fn assemble(
-        config: Config,
-        line: Line,
-        secret: &Secret,
-        (sandbox, store, found): (Sandbox, Store, Found),
-    ) -> Result<Self, OpenError> {
-        let Found { agents, messages, timers, tool_calls, deployments, switches } = found;
-        let registry =
-            Registry::new(node(&config, &switches, &line.clock)?, config.agents_max, config.per_tenant_max);
-        if store.is_replicated() {
-            registry.node().gate.require_lease();
+    /// Restores the agents, timers, messages and tool calls that were found in the store. Blocks.
+    pub(crate) fn restore(&self, found: Found) {
+        if self.store().is_replicated() {
+            self.node().gate.require_lease();
         }
-        let traces = Traces::new(&config);
-        let clock = Arc::clone(&line.clock);
-        let router =
-            Router::new(registry.clone(), store.clone(), traces.clone(), Arc::clone(&clock), &config);
-        let link = WeakHost::default();
-        let host = Self(Arc::new(Inner {
-            tasks: Tasks::new(router.clone(), registry.clone(), Arc::clone(&clock)),
-            notices: Notices::new(line.clone(), store.clone(), secret),
-            subscriber: crate::native::Subscriber::default(),
-            tools: Tools::new(link.clone(), &config, secret).map_err(OpenError::Failed)?,
-            deployments: Deployments::new(link.clone(), deployments),
-            config,
-            clock,
-            line,
-            sandbox,
-            store,
-            registry,
-            traces,
-            router,
-            loader: ModuleLoader::new(),
-            switching: Mutex::default(),
-        }));
-        link.link(&host);
-        let restored = host.clone();
-        let restore = move || {
-            agents.into_iter().for_each(|record| restored.restore_agent(record));
-            timers.iter().for_each(|timer| restored.restore_timer(timer));
-            messages.into_iter().for_each(|(message, attempts)| restored.restore_message(message, attempts));
-            restored.agents().of_tenant(None).iter().for_each(Agent::request_start);
-            for call in tool_calls {
-                if let Some(agent) = restored.agents().get(call.agent) {
-                    restored.tools().interrupted(agent, call);
-                }
+        found.agents.into_iter().for_each(|record| self.restore_agent(record));
+        found.timers.iter().for_each(|timer| self.restore_timer(timer));
+        found.messages.into_iter().for_each(|(message, attempts)| self.restore_message(message, attempts));
+        self.agents().of_tenant(None).iter().for_each(Agent::request_start);
+        for call in found.tool_calls {
+            if let Some(agent) = self.agents().get(call.agent) {
+                self.tools().interrupted(agent, call);
             }
-        };
-        compute(restore).await.map_err(|error| OpenError::Failed(error.to_string()))?;
-        Ok(host)
+        }
     }
 
     pub(super) fn stored_agent(&self, mut record: AgentRecord, placement: Option<Placement>) -> Arc<Agent> {
@@ -181,7 +117,7 @@ impl Host {
         let (router, mut changes) = (self.router(), vec![Change::MessageGone(id, message.id)]);
         let failures = router.fail(&message, reason, problem, &mut changes);
         changes.push(router.bury(message, SendError::new(reason, problem), attempts, None));
-        router.commit(failures, changes, || {});
+        router.commit(failures, changes);
     }
 }
 
@@ -192,7 +128,7 @@ pub(super) fn threads(config: &Config) -> usize {
     threads.min(THREADS_MAX)
 }
 
-fn open_folder(
+pub(crate) fn open_folder(
     config: &Config,
     dir: &Path,
     clock: Arc<dyn Clock>,
@@ -203,15 +139,16 @@ fn open_folder(
     Ok((Sandbox::new(config, Some(dir))?, store, found))
 }
 
-fn node(config: &Config, switches: &Switches, clock: &Arc<dyn Clock>) -> Result<Arc<Node>, OpenError> {
+pub(crate) fn open_registry(
+    config: &Config,
+    switches: &Switches,
+    clock: &Arc<dyn Clock>,
+) -> Result<Registry, OpenError> {
     let breaker = Breaker::new(switches.breaker.clone(), clock.now(), Instant::now());
     let bytes_max = usize::try_from(config.mailboxes_mib.saturating_mul(1 << 20)).unwrap_or(usize::MAX);
     let meters = Meters::new(threads(config)).map_err(|error| OpenError::Failed(error.to_string()))?;
-    Ok(Arc::new(Node::new(
-        Gate::new(breaker, switches.agents_stopped),
-        MailboxBudget::new(bytes_max),
-        meters,
-    )))
+    let node = Node::new(Gate::new(breaker, switches.agents_stopped), MailboxBudget::new(bytes_max), meters);
+    Ok(Registry::new(Arc::new(node), config.agents_max, config.per_tenant_max))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! Every node has an [`Agent`] for each agent of the cluster. On the owner it executes; elsewhere it only mirrors the record and
 //! the size of the mailbox. Each placement replaces it with a new one, so no instance or cached key outlives its epoch.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -24,10 +24,7 @@ impl Host {
     /// Runs on the thread that applies the log, so it MUST NOT wait for a write.
     pub(crate) fn observe(&self, update: Update) {
         match update {
-            Update::Reset(deployments) => {
-                self.agents().clear().iter().for_each(|agent| self.retire(agent));
-                self.deployments().reset(deployments);
-            }
+            Update::Reset(_) => self.agents().clear().iter().for_each(|agent| self.retire(agent)),
             Update::Placed(agents, cause) => self.place(agents, cause),
             Update::Record(record) => self.mirror(*record),
             Update::AgentGone(id) => {
@@ -49,8 +46,7 @@ impl Host {
                 }
             }
             Update::Notice(notice) => self.notices().announce(&notice),
-            Update::Deployment { record, is_own } => self.deployments().committed(*record, is_own),
-            Update::DeploymentGone(id) => self.deployments().forgotten(id),
+            Update::Deployment { .. } | Update::DeploymentGone(_) => {}
             Update::Stopped(is_stopped) => {
                 self.node().gate.stop(is_stopped);
                 self.node().queue.look_again();
@@ -65,11 +61,7 @@ impl Host {
     fn place(&self, agents: Vec<PlacedAgent>, cause: PlacementCause) {
         let began = Instant::now();
         let is_redistribution = self.report_migrations(&agents, cause);
-        let ids: HashSet<_> = agents.iter().map(|placed| placed.record.id).collect();
         agents.into_iter().for_each(|placed| self.place_agent(placed));
-        if cause != PlacementCause::Created {
-            self.deployments().follow_agents(self, &ids);
-        }
         if is_redistribution {
             self.publish(format!(
                 "All agents successfully redistributed ({:.1}s)",

@@ -16,9 +16,9 @@ use super::commands::UnloadReason;
 use super::error::HostError;
 use super::lifecycle::{LOOK, disk_answer, dismissed};
 use super::schedule::AgentSchedule;
-use crate::deployments::instances;
-use crate::metrics::rare_events;
+use crate::host::instances::instances;
 use crate::model::AgentState;
+use crate::rare_events;
 use crate::store::Change;
 
 impl Host {

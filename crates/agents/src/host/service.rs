@@ -4,7 +4,6 @@
 //! store closes. All messages that still wait are in their mailboxes after the next start.
 
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -29,31 +28,8 @@ const SWEEP_MAX: Duration = Duration::from_secs(30);
 const LINK_DRAIN_TIME: Duration = Duration::from_secs(1);
 
 impl Host {
-    /// Starts the threads that execute agents, and the tasks of all parts. They end with the shutdown of `tasks`.
-    pub(crate) fn start(&self, tasks: &bowline_runtime::Tasks) {
-        let shutdown = tasks.shutdown();
-        tasks.spawn("agents", self.clone().run(shutdown.clone()));
-        let router = self.router().clone().run(shutdown.clone());
-        tasks.spawn("agents' router", async move {
-            router.await;
-            Ok::<_, Infallible>(())
-        });
-        // A member writes notices once it has the key of its cluster.
-        if !self.store().is_replicated() {
-            let notices = self.notices().clone().run(shutdown.clone());
-            tasks.spawn("agents' notices", async move {
-                notices.await;
-                Ok::<_, Infallible>(())
-            });
-        }
-        let deployments = self.deployments().clone().run(shutdown.clone());
-        tasks.spawn("agents' deployments", async move {
-            deployments.await;
-            Ok::<_, Infallible>(())
-        });
-    }
-
-    async fn run(self, shutdown: Shutdown) -> Result<(), io::Error> {
+    /// Executes agents until the shutdown, and then closes the store.
+    pub(crate) async fn run(self, shutdown: Shutdown) -> Result<(), io::Error> {
         let threads = self.start_threads()?;
         let idle = Duration::from_secs(self.config().idle_secs);
         let period =

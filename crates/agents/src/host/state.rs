@@ -15,8 +15,9 @@ use super::execution::ExecutionState;
 use super::supervision::CrashCause;
 use super::turn::Worker;
 use super::{Agent, Host, HostError, Revision};
-use crate::metrics::rare_events;
-use crate::sandbox::{AgentKeys, CallReport, LogLevel, Resident};
+use crate::model::LogLevel;
+use crate::rare_events;
+use crate::sandbox::{AgentKeys, CallReport, Resident};
 use crate::store::{Change, StoreFault, TimerRecord};
 
 impl Host {

@@ -16,8 +16,8 @@ use super::agent::Agent;
 use super::alarms::Alarm;
 use super::schedule::TIMERS_MAX;
 use super::turn::Worker;
-use crate::model::{Delivery, FailureReason, Message, Party, Performative, SendError};
-use crate::sandbox::{LogLevel, TimerChange};
+use crate::model::{Delivery, FailureReason, LogLevel, Message, Party, Performative, SendError};
+use crate::sandbox::TimerChange;
 use crate::store::{Change, TimerRecord};
 
 /// The leading bytes of an agent's id that mark a conversation id as carrying a slot.

@@ -15,8 +15,8 @@ use super::figures::CandidateFigures;
 use super::revision::Revision;
 use super::tally::Times;
 use super::turn::Worker;
-use crate::model::{ConversationId, Message};
-use crate::sandbox::{AgentKeys, CallReport, Effects, Event, LogLevel, Resident, TimerChange, ToolCall};
+use crate::model::{ConversationId, LogLevel, Message};
+use crate::sandbox::{AgentKeys, CallReport, Effects, Event, Resident, TimerChange, ToolCall};
 
 /// A candidate that failed to start is tried again after this time.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -3,11 +3,13 @@
 //! Text from outside becomes one of these types or an error that names the field; afterwards nothing is checked twice.
 //! This module refuses to know where an agent runs and how a message is stored.
 
+pub(crate) mod deployment;
 mod failure;
 mod manifest;
 mod message;
 mod names;
 mod performative;
+mod records;
 mod state;
 mod tool;
 
@@ -21,6 +23,13 @@ pub use self::message::{
 };
 pub use self::names::{AgentName, Capability, ConversationId, MessageId, NameError};
 pub use self::performative::Performative;
+pub(crate) use self::records::{KeptLine, KeyChange, LogLevel};
 pub use self::state::AgentState;
 pub(crate) use self::tool::TOOL_TIMEOUT_MS_MAX;
 pub use self::tool::{ActionGrant, McpExposure, ToolAccess, ToolKind};
+
+/// The size limit of a module or component.
+pub const MODULE_BYTES_MAX: usize = 64 << 20;
+
+/// The client name of messages that native actions send, which no credential has.
+pub(crate) const AUTOMATION_SENDER: &str = "automation";

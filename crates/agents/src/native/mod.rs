@@ -3,5 +3,5 @@
 mod send;
 mod subscriptions;
 
-pub(crate) use self::send::{SENDER, SendToAgent};
+pub(crate) use self::send::SendToAgent;
 pub(crate) use self::subscriptions::Subscriber;

@@ -13,17 +13,16 @@ use bowline_store::{StoreError, StoredEvent};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::host::Host;
-use crate::model::{Content, Delivery, Draft, FailureReason, MessageId, Party, Performative};
-use crate::router::Origin;
-
-/// The client name of these messages, which no credential has.
-pub(crate) const SENDER: &str = "automation";
-const FULL_MAILBOX_WAIT: Duration = Duration::from_secs(1);
+use crate::host::{Host, Origin};
+use crate::model::{
+    AUTOMATION_SENDER, Content, Delivery, Draft, FailureReason, MessageId, Party, Performative,
+};
+use crate::router::Router;
 
 #[derive(Debug)]
 pub(crate) struct SendToAgent {
     pub(crate) host: Host,
+    pub(crate) router: Router,
     pub(crate) journal: Journal,
 }
 
@@ -58,8 +57,8 @@ impl ActionHandler for SendToAgent {
                 delivery: Delivery::ExactlyOnce,
                 ..Draft::to(agent, Performative::Request, content)
             };
-            let origin = Origin { tenant_id, sender: Party::Client(SENDER.into()), cause: None };
-            self.host.router().send(origin, draft).await.map_err(|error| match error.reason {
+            let origin = Origin { tenant_id, sender: Party::Client(AUTOMATION_SENDER.into()), cause: None };
+            self.router.send(origin, draft).await.map_err(|error| match error.reason {
                 FailureReason::QueueFull => ActionError::Pending(FULL_MAILBOX_WAIT),
                 FailureReason::AgentNotFound
                 | FailureReason::MessageTooLarge

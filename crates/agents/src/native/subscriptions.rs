@@ -12,7 +12,7 @@ use bowline_runtime::Shutdown;
 use bowline_types::{AgentId, TenantId};
 use tokio::sync::Mutex;
 
-use crate::deployments::first_of;
+use crate::host::instances::first_of;
 use crate::host::{Agent, Host};
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -28,10 +28,10 @@ impl Subscriber {
         self.automation.get_or_init(|| automation);
     }
 
-    pub(crate) async fn run(host: Host, shutdown: Shutdown) -> Result<(), Infallible> {
+    pub(crate) async fn run(&self, host: &Host, shutdown: Shutdown) -> Result<(), Infallible> {
         while !shutdown.has_begun() {
             let round = async {
-                host.subscriber().reconcile_all(&host).await;
+                self.reconcile_all(host).await;
                 tokio::time::sleep(INTERVAL).await;
             };
             tokio::select! { () = round => {}, () = shutdown.begun() => {} }

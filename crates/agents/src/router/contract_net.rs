@@ -19,10 +19,10 @@ use super::task::{Proposal, Task, TaskRequest, TaskState};
 use super::tender::{Meaning, Tender, meaning};
 use super::{Answers, Origin, Router, Sent};
 use crate::host::Registry;
-use crate::metrics::rare_events;
 use crate::model::{
     Content, ConversationId, Draft, FailureReason, Message, Party, Performative, Selection, SendError,
 };
+use crate::rare_events;
 
 /// The protocol that the messages of a task name.
 const PROTOCOL: &str = "contract-net";

@@ -18,6 +18,7 @@ mod letters;
 mod links;
 mod listeners;
 mod network;
+mod port;
 mod queued;
 mod replies;
 mod reservation;
@@ -54,7 +55,7 @@ use self::replies::ReplyCache;
 use self::reservation::MissedCopies;
 pub(crate) use self::task::{Task, TaskRequest};
 use crate::config::Config;
-use crate::host::{MailboxSlot, Registry};
+use crate::host::{Origin, Registry, Routed};
 use crate::model::{ConversationId, Draft, FailureReason, Message, MessageId, Party, SendError};
 use crate::store::Store;
 use crate::traces::{Hop, Outcome, Traces};
@@ -88,26 +89,6 @@ struct Inner {
     cut_lines: RateLimit,
 }
 
-/// The sender of a draft, and its cause.
-#[derive(Debug, Clone)]
-pub(crate) struct Origin {
-    /// The organization.
-    pub(crate) tenant_id: TenantId,
-    /// The sender.
-    pub(crate) sender: Party,
-    /// The message that the sender is handling.
-    pub(crate) cause: Option<Arc<Message>>,
-}
-
-/// A message that has its slot at its receiver. Dropping it gives the slot back.
-#[derive(Debug)]
-pub(crate) struct Routed<P = MailboxSlot> {
-    /// The message.
-    pub(crate) message: Arc<Message>,
-    /// Its slot in the mailbox; none if the receiver is a client.
-    pub(crate) slot: Option<P>,
-}
-
 impl Router {
     /// A router for the agents of a registry.
     pub(crate) fn new(
@@ -132,6 +113,14 @@ impl Router {
             counts: Counts::default(),
             cut_lines: RateLimit::per_second(CUT_LINES_PER_SEC),
         }))
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.0.store
+    }
+
+    pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
+        &self.0.clock
     }
 
     /// Makes the messages of a draft, each with its slot. Nothing is delivered or written yet.

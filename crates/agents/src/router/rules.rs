@@ -79,7 +79,8 @@ pub(super) fn is_answer_awaited(message: &Message) -> bool {
 
 /// Keeps clients out of conversations that carry a signed cause, where their messages would borrow that cause.
 pub(super) fn check_conversation(origin: &super::Origin, draft: &Draft) -> Result<(), SendError> {
-    let is_client = matches!(&origin.sender, Party::Client(name) if **name != *crate::native::SENDER);
+    let is_client =
+        matches!(&origin.sender, Party::Client(name) if **name != *crate::model::AUTOMATION_SENDER);
     let named = draft.conversation_id.as_ref().filter(|_| is_client);
     match named.and_then(|id| bowline_causation::EventRef::of_conversation(origin.tenant_id, id.as_str())) {
         Some(_) => Err(SendError::new(

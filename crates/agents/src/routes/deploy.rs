@@ -28,9 +28,10 @@ use utoipa::{IntoParams, ToSchema};
 use super::forwarding::node_unavailable;
 use super::node_request::{NodeRequest, Rendered};
 use super::{AgentRoutes, Open, read, wait_max, whole};
-use crate::deployments::{DeployRequest, Deployment, MODULE_BYTES_MAX, Strategy};
+use crate::deployments::DeployRequest;
 use crate::host::HostError;
-use crate::model::{AgentName, Manifest};
+use crate::model::deployment::{Deployment, Strategy};
+use crate::model::{AgentName, MODULE_BYTES_MAX, Manifest};
 use crate::store::VersionRecord;
 
 /// The largest module in base64, and a manifest.

@@ -18,8 +18,8 @@ use super::consistency::SilentNodes;
 use super::messages::LimitQuery;
 use super::node_request::{NodeRequest, OwnerRequest, Rendered, render};
 use super::{AgentRoutes, Open, whole};
-use crate::deployments::{Deployment, DeploymentState};
 use crate::host::Agent;
+use crate::model::deployment::{Deployment, DeploymentState};
 
 impl Open {
     pub(super) async fn roll_back_here(&self, id: Uuid, by: String) -> Result<Deployment, ApiError> {

@@ -27,10 +27,11 @@ use super::consistency::require_majority;
 use super::jobs::Job;
 use super::node_request::{NodeRequest, Rendered, render};
 use super::{AgentRoutes, Open, wait_max};
+use crate::host::Origin;
 use crate::model::{
     Content, ConversationId, Delivery, Draft, FailureReason, Message, MessageId, Performative, SendError,
 };
-use crate::router::{Answers, Origin, PendingReply, RepeatError};
+use crate::router::{Answers, PendingReply, RepeatError};
 
 /// Time for an answer, if the request does not say.
 const TIME_DEFAULT: Duration = Duration::from_secs(30);

@@ -15,8 +15,8 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::node_request::{OwnerRequest, Rendered};
 use super::{AgentRoutes, Open, wait_max};
-use crate::host::{Agent, KeptLine};
-use crate::sandbox::LogLevel;
+use crate::host::Agent;
+use crate::model::{KeptLine, LogLevel};
 
 /// The approximate largest size of a ring, in bytes.
 const LINES_BYTES: usize = 512 << 10;

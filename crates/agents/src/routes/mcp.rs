@@ -26,10 +26,9 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::{AgentRoutes, Open};
-use crate::deployments::first_of;
-use crate::host::Agent;
+use crate::host::instances::first_of;
+use crate::host::{Agent, Origin};
 use crate::model::{Content, Draft, McpExposure, Message, Performative};
-use crate::router::Origin;
 
 const PAGE_TOOLS: usize = 100;
 

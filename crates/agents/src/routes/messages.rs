@@ -19,8 +19,9 @@ use super::answers::HopAnswer;
 use super::consistency::{SilentNodes, require_majority};
 use super::{AgentRoutes, Open, read, which_organization};
 use crate::cluster::QueuedWrite;
+use crate::host::Origin;
 use crate::model::{ConversationId, Draft, MessageId, Party};
-use crate::router::{Origin, Router};
+use crate::router::Router;
 use crate::traces::{HopQuery, HopSelection};
 
 /// Bytes of a hop on a page.

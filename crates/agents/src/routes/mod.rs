@@ -43,8 +43,9 @@ use serde_json::json;
 use self::forwarding::NodeService;
 use self::jobs::Jobs;
 use crate::cluster::ClusterMember;
-use crate::host::{Agent, Host, HostError};
+use crate::host::{Agent, HostError};
 use crate::metrics::AgentMetrics;
+use crate::services::Services;
 
 /// Requests that wait for an agent at once, shared between organizations.
 const WAITING_MAX: usize = 10_000;
@@ -72,7 +73,7 @@ pub(crate) enum AgentRoutes {
 /// The parts that routes need where agents are hosted.
 #[derive(Debug)]
 pub(crate) struct Open {
-    host: Host,
+    host: Services,
     member: Option<ClusterMember>,
     metrics: AgentMetrics,
     /// Begins when the node stops: waiting requests are answered then.
@@ -86,7 +87,7 @@ pub(crate) struct Open {
 impl AgentRoutes {
     /// The routes of agents that this process hosts.
     pub(crate) fn here(
-        host: Host,
+        host: Services,
         member: Option<ClusterMember>,
         metrics: AgentMetrics,
         stopping: Shutdown,

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::consistency::{SilentNodes, require_majority};
 use super::node_request::NodeRequest;
 use super::{Open, whole};
-use crate::host::{BreakerCommand, Host, HostError};
+use crate::host::{BreakerCommand, HostError};
+use crate::services::Services;
 use crate::store::{BreakerSwitch, Update};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -35,7 +36,7 @@ pub(super) struct Halt {
 }
 
 impl Switch {
-    fn last_index(self, host: &Host) -> u64 {
+    fn last_index(self, host: &Services) -> u64 {
         match self {
             Self::EmergencyStop => host.store().view().stop_index,
             Self::Breaker => host.store().view().breaker_index,
@@ -44,7 +45,7 @@ impl Switch {
 }
 
 impl Halt {
-    pub(super) fn apply_in_memory(self, host: &Host) {
+    pub(super) fn apply_in_memory(self, host: &Services) {
         if !self.is_superseded(host) {
             host.observe(match self.switch {
                 Switch::EmergencyStop => Update::Stopped(true),
@@ -53,11 +54,11 @@ impl Halt {
         }
     }
 
-    fn is_superseded(self, host: &Host) -> bool {
+    fn is_superseded(self, host: &Services) -> bool {
         self.switch.last_index(host) > self.after_index
     }
 
-    async fn commit_when_possible(self, host: Host, by: String) {
+    async fn commit_when_possible(self, host: Services, by: String) {
         let Some(cluster) = host.store().cluster() else { return };
         while !host.agents().is_ending() {
             // The standing comes first: in the majority, the replica has the changes that were made meanwhile.

@@ -21,13 +21,11 @@ use std::time::Duration;
 use bowline_runtime::Clock;
 use bowline_types::{AgentId, TenantId};
 use bowline_wasm::Trap;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 pub(crate) use self::engine::{AgentModule, ModuleRefused, Sandbox, raise_default_limits};
 pub(crate) use self::keys::AgentKeys;
 pub(crate) use self::resident::Resident;
-use crate::model::{AgentName, Content, Draft, FailureReason, Manifest, Message};
+use crate::model::{AgentName, Content, Draft, FailureReason, KeyChange, LogLevel, Manifest, Message};
 
 /// The identity of an instance, and its manifest.
 #[derive(Debug, Clone)]
@@ -130,13 +128,6 @@ pub(crate) struct Send {
     pub(crate) has_delivery: bool,
 }
 
-/// A key's new value, or none if it is deleted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct KeyChange {
-    pub(crate) key: Vec<u8>,
-    pub(crate) value: Option<Arc<[u8]>>,
-}
-
 /// A timer to be set or cancelled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimerChange {
@@ -158,15 +149,4 @@ pub(crate) struct ToolCall {
 pub(crate) struct LogLine {
     pub(crate) level: LogLevel,
     pub(crate) text: String,
-}
-
-/// A log level.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = AgentLogLevel)]
-pub(crate) enum LogLevel {
-    Debug,
-    Info,
-    Warn,
-    Error,
 }

@@ -22,7 +22,7 @@ use super::tables::{
     TOOL_CALLS,
 };
 use super::{CODE, FILE};
-use crate::deployments::DeploymentRecord;
+use crate::model::deployment::DeploymentRecord;
 
 /// Faults of the copy in that folder, at most `limit`. Blocks.
 pub(crate) fn faults(folder: &Path, limit: usize) -> Result<Vec<Fault>, StoreFault> {

@@ -12,8 +12,9 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::records::{Change, LetterRecord, TimerRecord};
-use crate::model::{Delivery, FailureReason, Message, MessageId, MessagePriority, Party, Performative};
-use crate::sandbox::KeyChange;
+use crate::model::{
+    Delivery, FailureReason, KeyChange, Message, MessageId, MessagePriority, Party, Performative,
+};
 
 /// The format of new records. A build with a new format MUST still read the former ones.
 const FORMAT: u8 = 1;

@@ -14,12 +14,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::replica::ClusterChange;
-use crate::deployments::DeploymentRecord;
-use crate::host::KeptLine;
+use crate::model::deployment::DeploymentRecord;
 use crate::model::{
-    AgentName, AgentState, Capability, FailureReason, Manifest, Message, MessageId, Selection,
+    AgentName, AgentState, Capability, FailureReason, KeptLine, KeyChange, Manifest, Message, MessageId,
+    Selection,
 };
-use crate::sandbox::KeyChange;
 
 /// The store's settings.
 #[derive(Debug, Clone, Copy)]

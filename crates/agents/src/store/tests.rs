@@ -18,9 +18,9 @@ use tempfile::TempDir;
 use super::crash_journal::DEATH_ATTEMPTS;
 use super::*;
 use crate::model::{
-    AgentState, Content, Delivery, FailureReason, Manifest, Message, MessagePriority, Party, Performative,
+    AgentState, Content, Delivery, FailureReason, KeyChange, Manifest, Message, MessagePriority, Party,
+    Performative,
 };
-use crate::sandbox::KeyChange;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

@@ -13,8 +13,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
 use super::{LEASE_POLL_INTERVAL, PendingToolCall, Tools, not_called};
-use crate::model::{ActionGrant, Content};
-use crate::sandbox::LogLevel;
+use crate::model::{ActionGrant, Content, LogLevel};
 
 const ARGUMENTS_BYTES_MAX: usize = 1 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,9 +37,9 @@ impl Tools {
                 return Some(Err(not_called("the agent's manifest has no such tool")));
             };
             let result = self.0.stop.run_until_cancelled(self.retry(grant, call, arguments)).await.flatten();
-            if let (Some(Err(error)), Some(host)) = (&result, self.0.host.upgrade()) {
+            if let Some(Err(error)) = &result {
                 let line = format!("action `{}` failed: {}", call.tool, error.problem);
-                call.agent.logs().tell(LogLevel::Warn, line, host.clock().now());
+                call.agent.logs().tell(LogLevel::Warn, line, self.0.router.clock().now());
             }
             let unknown = ToolError {
                 outcome: ToolOutcome::Unknown,

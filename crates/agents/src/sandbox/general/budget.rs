@@ -6,7 +6,7 @@
 use wasmparser::{ComponentInstance, FunctionBody, Operator, Parser, Payload};
 
 use super::{ModuleRefused, invalid};
-use crate::MODULE_BYTES_MAX;
+use crate::model::MODULE_BYTES_MAX;
 
 /// The largest sparse memory that is compiled into a copy-on-write image.
 pub(super) const IMAGE_BYTES_MAX: u64 = 64 << 20;

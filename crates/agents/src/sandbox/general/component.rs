@@ -12,11 +12,12 @@ use wasmtime::component::{
 use wasmtime::{Store, StoreContextMut};
 
 use super::store::{GuestState, GuestStore};
+use crate::model::LogLevel;
 use crate::sandbox::abi::{self, Function};
 use crate::sandbox::host::AgentHost;
 use crate::sandbox::instance::{AgentInstance, Call};
 use crate::sandbox::resident::CallBudget;
-use crate::sandbox::{CallFailure, LogLevel, ModuleRefused, NOT_UNDERSTOOD};
+use crate::sandbox::{CallFailure, ModuleRefused, NOT_UNDERSTOOD};
 
 /// Each export's name in the world and in the core ABI.
 const EXPORTS: [(&str, &str); 6] = [

@@ -17,10 +17,11 @@ use wasmtime::{Engine, Memory, ResourceLimiter, Store};
 use wasmtime_wasi::{WasiCtxView, WasiView};
 
 use super::wasi::Wasi;
+use crate::model::LogLevel;
+use crate::sandbox::Identity;
 use crate::sandbox::abi::PRICES;
 use crate::sandbox::host::AgentHost;
 use crate::sandbox::resident::CallBudget;
-use crate::sandbox::{Identity, LogLevel};
 
 /// Elements in all tables of an instance.
 const TABLE_ELEMENTS_MAX: usize = 200_000;

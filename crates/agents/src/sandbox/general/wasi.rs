@@ -17,8 +17,9 @@ use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 use wasmtime_wasi::{HostWallClock, WasiCtxBuilder, WasiView as _};
 
 use super::lock;
+use crate::model::LogLevel;
+use crate::sandbox::Identity;
 use crate::sandbox::host::AgentHost;
-use crate::sandbox::{Identity, LogLevel};
 
 /// Output per stream and call. Further writes succeed and are discarded.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;

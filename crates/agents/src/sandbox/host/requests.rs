@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use super::border::{Answer, Refusal, Stop, fill, read};
 use super::{AgentHost, no_randomness};
-use crate::model::{CONTENT_BYTES_MAX, Content, Delivery, Draft};
-use crate::sandbox::{LogLevel, Send, TimerChange, ToolCall};
+use crate::model::{CONTENT_BYTES_MAX, Content, Delivery, Draft, LogLevel};
+use crate::sandbox::{Send, TimerChange, ToolCall};
 
 /// Bytes of a draft or of a tool's call as JSON text: the content, and the fields beside it.
 const REQUEST_BYTES_MAX: usize = CONTENT_BYTES_MAX + (64 << 10);

@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::state::Limits;
-use crate::model::MessageId;
-use crate::sandbox::KeyChange;
+use crate::model::{KeyChange, MessageId};
 use crate::store::encoding::{
     Damage, opened, read_json, read_letter, read_message, read_timer, read_tool_call,
 };

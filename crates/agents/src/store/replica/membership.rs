@@ -12,7 +12,7 @@ use super::command::ClusterChange;
 use super::placement::{Placement, accepts_work};
 use super::state::{Limits, record_of};
 use super::updates::{PlacedAgent, PlacementCause, Update};
-use crate::deployments::{DeploymentRecord, DeploymentState};
+use crate::model::deployment::{DeploymentRecord, DeploymentState};
 use crate::store::encoding::read_json;
 use crate::store::{Change, Written};
 

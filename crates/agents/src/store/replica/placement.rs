@@ -10,7 +10,7 @@ use bowline_types::{AgentId, TenantId};
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 
-use crate::deployments::instance_id;
+use crate::model::deployment::instance_id;
 use crate::store::AgentRecord;
 
 /// The owner of an agent.

@@ -12,9 +12,8 @@ use uuid::Uuid;
 
 use super::command::WireJob;
 use super::*;
-use crate::deployments::instance_id;
-use crate::model::Message;
-use crate::sandbox::KeyChange;
+use crate::model::deployment::instance_id;
+use crate::model::{KeyChange, Message};
 use crate::store::encoding::encoded;
 use crate::store::indexes::EncodedChange;
 use crate::store::tests::{message, record};

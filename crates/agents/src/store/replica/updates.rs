@@ -10,7 +10,7 @@ use redb::ReadableTable as _;
 use uuid::Uuid;
 
 use super::placement::Placement;
-use crate::deployments::DeploymentRecord;
+use crate::model::deployment::DeploymentRecord;
 use crate::model::{Message, MessageId};
 use crate::store::encoding::{read_timer, read_tool_call};
 use crate::store::indexes::StoreIndexes;

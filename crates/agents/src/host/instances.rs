@@ -7,21 +7,16 @@
 use std::sync::Arc;
 
 use bowline_types::{AgentId, TenantId};
-use uuid::Uuid;
 
-use crate::host::{Agent, Registry};
+use super::{Agent, Registry};
+use crate::model::deployment::instance_id;
 use crate::model::{AgentName, ManifestError};
 
 /// The number of the last instance that an agent can have.
 const LAST: u32 = 100;
 
-/// The id of an agent's instance, whose number is 2 or more.
-pub(crate) fn instance_id(first: AgentId, number: u32) -> AgentId {
-    AgentId::new(Uuid::new_v5(&first.uuid(), &number.to_be_bytes()))
-}
-
 /// The name of an instance; none if it is too long.
-pub(super) fn instance_name(first: &AgentName, number: u32) -> Option<AgentName> {
+pub(crate) fn instance_name(first: &AgentName, number: u32) -> Option<AgentName> {
     format!("{first}-{number}").parse().ok()
 }
 
@@ -31,7 +26,7 @@ pub(crate) fn instances(registry: &Registry, first: &Agent) -> Vec<Arc<Agent>> {
 }
 
 /// The instances with a number above `number`.
-pub(super) fn beyond(registry: &Registry, first: AgentId, number: u32) -> Vec<Arc<Agent>> {
+pub(crate) fn beyond(registry: &Registry, first: AgentId, number: u32) -> Vec<Arc<Agent>> {
     (number + 1..=LAST).filter_map(|number| registry.get(instance_id(first, number))).collect()
 }
 
@@ -47,7 +42,7 @@ pub(crate) fn first_of(registry: &Registry, agent: &Agent) -> Option<AgentName> 
 ///
 /// # Errors
 /// The first name that is too long, or another agent's.
-pub(super) fn check_names(
+pub(crate) fn check_names(
     registry: &Registry,
     tenant_id: TenantId,
     (first, name): (AgentId, &AgentName),

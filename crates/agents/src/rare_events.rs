@@ -8,9 +8,9 @@ use std::time::Duration;
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
 /// Ended tasks, by their last state.
-pub(super) const TASKS: &str = "bowline_agents_tasks_total";
-pub(super) const COMPLETED: &str = "completed";
-pub(super) const FAILED: &str = "failed";
+pub(crate) const TASKS: &str = "bowline_agents_tasks_total";
+pub(crate) const COMPLETED: &str = "completed";
+pub(crate) const FAILED: &str = "failed";
 
 const TASK_SECONDS: &str = "caxton_task_duration_seconds";
 const REMOVALS: &str = "caxton_agents_unregistered_total";
@@ -20,7 +20,7 @@ const RECOVERED: &str = "caxton_recovered_agents";
 const RECOVERY_SECONDS: &str = "caxton_recovery_time_seconds";
 
 /// Describes these metrics, and sets them to zero, except those of the start, which have their values already.
-pub(super) fn declare() {
+pub(crate) fn declare() {
     describe_counter!(
         TASKS,
         Unit::Count,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::model::AgentName;
+use super::AgentName;
 
 /// How a new version replaces the current one. Ignored for a new agent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -186,7 +186,7 @@ pub(crate) struct Deployment {
 
 impl DeploymentRecord {
     /// The deployment as answers show it.
-    pub(super) fn told(&self) -> Deployment {
+    pub(crate) fn told(&self) -> Deployment {
         let stage = match &self.strategy {
             Strategy::Canary(Canary { stages, .. }) => stages.get(self.stage),
             _ => None,
@@ -213,6 +213,11 @@ impl DeploymentRecord {
             ended_at: self.ended_at,
         }
     }
+}
+
+/// The id of an agent's instance, whose number is 2 or more.
+pub(crate) fn instance_id(first: AgentId, number: u32) -> AgentId {
+    AgentId::new(Uuid::new_v5(&first.uuid(), &number.to_be_bytes()))
 }
 
 #[cfg(test)]

@@ -1,0 +1,101 @@
+//! What the host needs from the layers above it: routing messages and calling tools.
+//!
+//! The host knows them only through these traits. Methods run on agents' threads and on the store's writer, so they MUST NOT block.
+
+use std::sync::Arc;
+
+use bowline_types::{AgentId, TenantId};
+use futures_util::future::BoxFuture;
+
+use super::{Agent, MailboxSlot};
+use crate::model::{Draft, FailureReason, Message, Party, SendError};
+use crate::sandbox::ToolCall;
+use crate::store::{Change, LetterAddress, ToolCallRecord};
+
+/// Carries the messages that agents send. The caller MUST write `changes` before it releases the returned messages.
+pub(crate) trait MessageRouter: Send + Sync {
+    /// Resolves a draft's receivers and reserves their mailbox slots.
+    fn dispatch(
+        &self,
+        origin: &Origin,
+        draft: &Draft,
+        changes: &mut Vec<Change>,
+    ) -> Result<Vec<Routed>, SendError>;
+
+    /// The `failure` for the sender of a rejected draft.
+    fn refused(
+        &self,
+        origin: &Origin,
+        draft: &Draft,
+        error: &SendError,
+        changes: &mut Vec<Change>,
+    ) -> Option<Routed>;
+
+    /// The `failure` for a sender that awaits a reply to an unhandled message.
+    fn fail(
+        &self,
+        message: &Arc<Message>,
+        reason: FailureReason,
+        problem: &str,
+        changes: &mut Vec<Change>,
+    ) -> Vec<Routed>;
+
+    /// The change that stores a dead letter.
+    fn bury(
+        &self,
+        message: Arc<Message>,
+        error: SendError,
+        attempts: u32,
+        address: Option<LetterAddress>,
+    ) -> Change;
+
+    /// Delivers messages in order.
+    fn release(&self, routed: Vec<Routed>);
+
+    /// Writes the changes, and then delivers the messages.
+    fn commit(&self, routed: Vec<Routed>, changes: Vec<Change>);
+
+    /// Updates conversations and expected replies.
+    fn track(&self, message: &Message, is_sent_here: bool);
+
+    /// Forwards a message whose agent has moved.
+    fn redirect(&self, message: Arc<Message>);
+
+    /// Resolves when no message is in flight to another node.
+    fn links_drained(&self) -> BoxFuture<'_, ()>;
+}
+
+/// Makes agents' tool calls, and reports each outcome to its agent as a message.
+pub(crate) trait ToolCaller: Send + Sync {
+    /// Queues a call that an agent made while it handled `cause`.
+    fn call(&self, agent: &Arc<Agent>, cause: &Arc<Message>, call: ToolCall);
+
+    /// Reports that the process ended before the tool responded, or resumes a native action.
+    fn interrupted(&self, agent: Arc<Agent>, call: ToolCallRecord);
+
+    /// Whether the agent has a call that is queued or in flight.
+    fn is_calling(&self, agent: AgentId) -> bool;
+
+    /// Fails the queued calls at once. The future resolves when every call in flight has an outcome.
+    fn close(&self) -> BoxFuture<'_, ()>;
+}
+
+/// The sender of a draft, and its cause.
+#[derive(Debug, Clone)]
+pub(crate) struct Origin {
+    /// The organization.
+    pub(crate) tenant_id: TenantId,
+    /// The sender.
+    pub(crate) sender: Party,
+    /// The message that the sender is handling.
+    pub(crate) cause: Option<Arc<Message>>,
+}
+
+/// A message that has its slot at its receiver. Dropping it gives the slot back.
+#[derive(Debug)]
+pub(crate) struct Routed<P = MailboxSlot> {
+    /// The message.
+    pub(crate) message: Arc<Message>,
+    /// Its slot in the mailbox; none if the receiver is a client.
+    pub(crate) slot: Option<P>,
+}

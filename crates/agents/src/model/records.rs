@@ -1,0 +1,35 @@
+//! What a call leaves behind, which the sandbox produces and the store keeps: key changes and log lines.
+
+use std::sync::Arc;
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A key's new value, or none if it is deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct KeyChange {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Option<Arc<[u8]>>,
+}
+
+/// A line that is kept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptLine {
+    /// Counts from 1; no number comes twice while the process lives.
+    pub(crate) number: u64,
+    pub(crate) at: Timestamp,
+    pub(crate) level: LogLevel,
+    pub(crate) text: String,
+}
+
+/// A log level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = AgentLogLevel)]
+pub(crate) enum LogLevel {
+    Debug,
+    Info,
+    Warn,
+    Error,
+}

@@ -1,0 +1,71 @@
+//! Offers the router to the host, which cannot import it.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use super::Router;
+use crate::host::{MessageRouter, Origin, Routed};
+use crate::model::{Draft, FailureReason, Message, SendError};
+use crate::store::{Change, LetterAddress};
+
+impl MessageRouter for Router {
+    fn dispatch(
+        &self,
+        origin: &Origin,
+        draft: &Draft,
+        changes: &mut Vec<Change>,
+    ) -> Result<Vec<Routed>, SendError> {
+        Router::dispatch(self, origin, draft, changes)
+    }
+
+    fn refused(
+        &self,
+        origin: &Origin,
+        draft: &Draft,
+        error: &SendError,
+        changes: &mut Vec<Change>,
+    ) -> Option<Routed> {
+        Router::refused(self, origin, draft, error, changes)
+    }
+
+    fn fail(
+        &self,
+        message: &Arc<Message>,
+        reason: FailureReason,
+        problem: &str,
+        changes: &mut Vec<Change>,
+    ) -> Vec<Routed> {
+        Router::fail(self, message, reason, problem, changes)
+    }
+
+    fn bury(
+        &self,
+        message: Arc<Message>,
+        error: SendError,
+        attempts: u32,
+        address: Option<LetterAddress>,
+    ) -> Change {
+        Router::bury(self, message, error, attempts, address)
+    }
+
+    fn release(&self, routed: Vec<Routed>) {
+        Router::release(self, routed);
+    }
+
+    fn commit(&self, routed: Vec<Routed>, changes: Vec<Change>) {
+        Router::commit(self, routed, changes, || {});
+    }
+
+    fn track(&self, message: &Message, is_sent_here: bool) {
+        Router::track(self, message, is_sent_here);
+    }
+
+    fn redirect(&self, message: Arc<Message>) {
+        Router::redirect(self, message);
+    }
+
+    fn links_drained(&self) -> BoxFuture<'_, ()> {
+        Box::pin(Router::links_drained(self))
+    }
+}

@@ -1,0 +1,51 @@
+//! The modules of the `agents` crate import each other in one direction only.
+//!
+//! Cargo rejects cycles between crates, but not within one. A new top-level module needs a position in [`ORDER`].
+
+use super::{Finding, Repo};
+
+const SOURCES: &str = "crates/agents/src/";
+
+/// A module may name only those before it.
+const ORDER: &str = "config rare_events model store traces notices sandbox workbench host router tools native deployments \
+    services metrics profile cluster routes audit chapters checks listener part lib";
+
+pub(super) fn order(repo: &Repo) -> Vec<Finding> {
+    repo.tree.ending_with(".rs").flat_map(|file| check(&file.path, &file.text)).collect()
+}
+
+fn check(path: &str, text: &str) -> Vec<Finding> {
+    let Some(module) = path.strip_prefix(SOURCES) else { return Vec::new() };
+    let Some(own) = position(module) else {
+        return vec![Finding::new(
+            path,
+            1,
+            "the module has no layer",
+            "add it to ORDER in xtask/src/tidy/modules.rs",
+        )];
+    };
+    let points_up = |line: &str| line.split("crate::").skip(1).any(|used| position(used) > Some(own));
+    let lines = text.lines().zip(1..).filter(|(line, _)| points_up(line));
+    lines
+        .map(|(_, number)| {
+            Finding::new(path, number, "it imports a higher layer", "move the item down, or use a trait")
+        })
+        .collect()
+}
+
+/// The position of the module with which a path begins.
+fn position(path: &str) -> Option<usize> {
+    let name = path.split(|c: char| !c.is_alphanumeric() && c != '_').next()?;
+    ORDER.split_whitespace().position(|module| module == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upward_imports_and_unknown_modules_are_found() {
+        let findings = |file| check(&format!("{SOURCES}{file}"), "use crate::router::Router;").len();
+        assert_eq!(["host/mod.rs", "router/ids.rs", "tools.rs", "new.rs"].map(findings), [1, 0, 0, 1]);
+    }
+}
