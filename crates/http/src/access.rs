@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, MatchedPath};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap};
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, FairSemaphore};
 use bowline_store::{BudgetStore, ChangeKind, LineStore, Permission};
 use bowline_types::{Code, Limits};
 use tokio::sync::{Semaphore, watch};
@@ -25,8 +25,8 @@ use crate::limiter::Limiter;
 use crate::names::unknown_parameter;
 use crate::queryless::Queryless;
 use crate::read_scope::unexpected_parameter;
-use crate::shares::Shares;
-use crate::turn::{TURNS_PER_CORE, Work};
+use crate::shares::{Account, Shares};
+use crate::turn::{TURNS_PER_CORE, Work, permits};
 
 /// Further pieces of long answers that are made at once, at least.
 const LONG_ANSWERS_MIN: usize = 2;
@@ -70,8 +70,8 @@ struct Inner {
     under_way: Shares,
     long_answers: Semaphore,
     bulk: BulkTurns,
-    computing: Shares,
-    sending: Shares,
+    computing: FairSemaphore<Account>,
+    sending: FairSemaphore<Account>,
     store: Arc<dyn LineStore>,
 }
 
@@ -100,7 +100,7 @@ impl Access {
         let budgets: Arc<dyn BudgetStore> = Arc::clone(&store) as _;
         let limiter = Limiter::new(config.rate_limits, budgets, clock);
         let cores = std::thread::available_parallelism().map_or(LONG_ANSWERS_MIN, usize::from);
-        let turns = (TURNS_PER_CORE * cores.max(LONG_ANSWERS_MIN)) as u64;
+        let turns = TURNS_PER_CORE * cores.max(LONG_ANSWERS_MIN);
         Self(Arc::new(Inner {
             authenticator,
             origins,
@@ -113,8 +113,8 @@ impl Access {
             log_requests: config.log_requests,
             long_answers: Semaphore::new(cores.max(LONG_ANSWERS_MIN)),
             bulk: BulkTurns::new(cores),
-            computing: Shares::new(turns),
-            sending: Shares::new(turns),
+            computing: permits(turns),
+            sending: permits(turns),
             store,
         }))
     }
@@ -213,7 +213,7 @@ impl Access {
     }
 
     /// The turns of long work of that kind.
-    pub(crate) fn turns(&self, work: Work) -> &Shares {
+    pub(crate) fn turns(&self, work: Work) -> &FairSemaphore<Account> {
         match work {
             Work::Computes => &self.0.computing,
             Work::Sends => &self.0.sending,

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The part of all units that is left to operators: one in eight.
-const OPERATORS_PART: u64 = 8;
+pub(crate) const OPERATORS_PART: u64 = 8;
 
 /// The holder of a share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

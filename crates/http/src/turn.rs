@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bowline_runtime::{FairPermit, FairSemaphore, PermitUsage, fits_share};
 use bowline_store::StoreError;
 use bowline_types::{Code, TenantId};
 use metrics::counter;
@@ -13,7 +14,7 @@ use crate::access::Access;
 use crate::bulk::BulkTurn;
 use crate::error::ApiError;
 use crate::metrics::SHARE_REFUSALS;
-use crate::shares::{Account, Share};
+use crate::shares::{Account, OPERATORS_PART};
 
 /// The kind of work. Each has turns of its own, so that slow receivers hold up no computation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +34,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// A turn, held until it is dropped.
 #[derive(Debug)]
 pub struct Turn {
-    _share: Share,
+    _permit: FairPermit<Account>,
 }
 
 impl Turn {
@@ -64,9 +65,9 @@ impl Access {
     /// # Errors
     /// `SERVICE_UNAVAILABLE`: the tenant's other requests held all of its turns for ten seconds.
     pub async fn turn(&self, work: Work, tenant_id: TenantId) -> Result<Turn, ApiError> {
-        let turn = self.turns(work).wait_for(Account::of_tenant(tenant_id), 1);
+        let turn = self.turns(work).acquire(Account::of_tenant(tenant_id));
         match tokio::time::timeout(WAIT_MAX, turn).await {
-            Ok(share) => Ok(Turn { _share: share }),
+            Ok(permit) => Ok(Turn { _permit: permit }),
             Err(_) => {
                 counter!(SHARE_REFUSALS, "of" => "turns").increment(1);
                 let message = "this tenant has too many requests of this kind in progress: send fewer at a time; nothing was done";
@@ -76,23 +77,30 @@ impl Access {
     }
 }
 
+/// Permits of which each tenant leaves some to the next one, and all tenants leave some to operators.
+pub(crate) fn permits(total: usize) -> FairSemaphore<Account> {
+    let reserved = total as u64 / OPERATORS_PART;
+    FairSemaphore::with_policy(total, move |account, PermitUsage { held, free }| {
+        account == Account::Operators || fits_share(held as u64, (free as u64).saturating_sub(reserved), 1)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::shares::Shares;
 
     #[tokio::test]
     async fn work_keeps_its_turn_after_its_request_is_given_up() {
-        let (turns, account) = (Shares::new(1), Account::Tenant(TenantId::random()));
+        let (turns, account) = (permits(1), Account::Tenant(TenantId::random()));
         let (end, ended) = oneshot::channel::<()>();
-        let turn = Turn { _share: turns.wait_for(account, 1).await };
+        let turn = Turn { _permit: turns.acquire(account).await };
         assert!(turn.spend(ended).now_or_never().is_none());
         tokio::task::yield_now().await;
-        assert!(turns.wait_for(account, 1).now_or_never().is_none());
+        assert!(turns.acquire(account).now_or_never().is_none());
         drop(end);
-        turns.wait_for(account, 1).await;
+        turns.acquire(account).await;
     }
 }

@@ -99,6 +99,7 @@ impl LimiterSetup {
 
 fn principal(key_limit: Option<u32>) -> Principal {
     Principal {
+        person: None,
         tenant_id: TenantId::from_bytes([1; 16]),
         agent_id: None,
         permissions: vec![Permission::Write],
