@@ -195,18 +195,12 @@ impl SingleSignOn {
     }
 
     async fn client(&self) -> Result<(&OpenIdClient, QuotaPermit<IpAddr>), ApiError> {
-        let SsoProvider { client, in_flight, .. } = &*self.provider;
+        let SsoProvider { client, in_flight, throttle, .. } = &*self.provider;
         let client = client.as_ref().map_err(|problem| failure(OpenIdError::Unavailable(problem.clone())))?;
         let permit = in_flight.permit(self.address).ok_or_else(|| {
             ApiError::new(Code::RateLimitExceeded, "too many sign-ins are in flight").with_retry_after(1)
         })?;
-        let provider = Arc::clone(&self.provider);
-        // The permit outlives a cancelled request, so clients that disconnect cannot reserve slots without bound.
-        let waiting = tokio::spawn(async move {
-            provider.throttle.acquire().await;
-            permit
-        });
-        let permit = waiting.await.map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
+        throttle.acquire().await;
         Ok((client, permit))
     }
 }
