@@ -27,6 +27,7 @@ mod notices;
 mod part;
 mod profile;
 mod rare_events;
+pub mod responses;
 mod router;
 mod routes;
 mod sandbox;

@@ -6,53 +6,53 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::host::Agent;
 use crate::traces::{Call, Traces};
 
 /// A profile of an agent's recent calls.
-#[derive(Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentProfile)]
-pub(crate) struct Profile {
+pub struct Profile {
     /// The agent's name.
-    agent: String,
+    pub agent: String,
     /// The requested window in seconds.
-    secs: u64,
+    pub secs: u64,
     /// Statistics for all message handler calls.
     #[serde(flatten)]
-    all: CallStats,
+    pub all: CallStats,
     /// Call statistics by performative.
-    by_performative: BTreeMap<String, CallStats>,
+    pub by_performative: BTreeMap<String, CallStats>,
     /// Current memory usage in bytes.
-    memory_bytes: u64,
+    pub memory_bytes: u64,
     /// Peak memory usage in bytes since the process started.
-    memory_peak_bytes: u64,
+    pub memory_peak_bytes: u64,
 }
 
 /// Statistics for message handler calls.
-#[derive(Debug, Default, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCallStats)]
-struct CallStats {
+pub struct CallStats {
     /// Number of calls.
-    calls: u64,
+    pub calls: u64,
     /// Number of failed calls.
-    failed: u64,
+    pub failed: u64,
     /// Total duration in milliseconds.
-    total_ms: f64,
+    pub total_ms: f64,
     /// Mean duration in milliseconds.
-    average_ms: f64,
+    pub average_ms: f64,
     /// Median duration in milliseconds.
-    p50_ms: f64,
+    pub p50_ms: f64,
     /// The p99 duration in milliseconds.
-    p99_ms: f64,
+    pub p99_ms: f64,
     /// Mean time in the mailbox, in milliseconds.
-    queued_ms: f64,
+    pub queued_ms: f64,
     /// Total gas used.
-    gas_used: u64,
+    pub gas_used: u64,
     /// Number of host calls.
-    host_calls: u64,
+    pub host_calls: u64,
 }
 
 /// Sums up an agent's calls within `last`. This reads all traces, so callers MUST NOT run it on a thread that serves.

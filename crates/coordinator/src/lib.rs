@@ -24,6 +24,7 @@ mod operations;
 mod part;
 mod peers;
 pub mod releases;
+pub mod responses;
 mod rollout;
 mod routes;
 pub mod standby;

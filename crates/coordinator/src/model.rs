@@ -22,201 +22,233 @@ pub(crate) struct StatusResponse {
 /// The cluster as one node sees it. In a minority it may be stale.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterStatus)]
-pub(crate) struct Status {
+pub struct Status {
     /// Null until the node has joined.
-    pub(crate) cluster_id: Option<String>,
+    pub cluster_id: Option<String>,
     /// The node that responds.
-    pub(crate) node: String,
+    pub node: String,
     /// `starting`, `majority`, `minority`, `isolated`, `damaged` or `removed`.
     #[schema(value_type = String)]
-    pub(crate) standing: Standing,
+    pub standing: Standing,
     /// Null during an election and in a minority.
-    pub(crate) leader: Option<String>,
+    pub leader: Option<String>,
     /// The election term.
-    pub(crate) term: u64,
+    pub term: u64,
     /// The setting `cluster.bootstrap_expect`.
-    pub(crate) members_expected: u32,
+    pub members_expected: u32,
     /// Sorted by name.
-    pub(crate) members: Vec<MemberStatus>,
+    pub members: Vec<MemberStatus>,
     /// One entry if all members are connected; otherwise the larger side comes first.
-    pub(crate) partitions: Vec<Partition>,
+    pub partitions: Vec<Partition>,
     /// Messages that this node accepted in a minority and has not replayed.
-    pub(crate) queued_writes: u64,
+    pub queued_writes: u64,
     /// Whether replay waits for an operator.
-    pub(crate) is_replay_held: bool,
+    pub is_replay_held: bool,
     /// Why new messages are rejected.
-    pub(crate) disk_problem: Option<String>,
+    pub disk_problem: Option<String>,
     /// The length of this node's log.
-    pub(crate) log_entries: u64,
+    pub log_entries: u64,
     /// Its size.
-    pub(crate) log_bytes: u64,
+    pub log_bytes: u64,
     /// The age of the oldest report from a live peer.
-    pub(crate) convergence_ms: f64,
+    pub convergence_ms: f64,
     /// Connections that were rejected in the last ten minutes.
-    pub(crate) rejections: Vec<Rejection>,
+    pub rejections: Vec<Rejection>,
     /// When the authority's certificate expires.
     #[schema(value_type = Option<String>, format = "date-time")]
-    pub(crate) authority_expires_at: Option<Timestamp>,
+    pub authority_expires_at: Option<Timestamp>,
     /// The organization that the command line uses if it knows no other.
     #[schema(value_type = Option<String>, format = "uuid")]
-    pub(crate) default_organization: Option<TenantId>,
+    pub default_organization: Option<TenantId>,
     /// The latest upgrade, rollback or rolling restart.
-    pub(crate) plan: Option<Plan>,
+    pub plan: Option<Plan>,
     /// This node's clock.
     #[schema(value_type = String, format = "date-time")]
-    pub(crate) time: Timestamp,
+    pub time: Timestamp,
 }
 
 /// One member. What it reports about itself is null until it has responded.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterMember)]
-pub(crate) struct MemberStatus {
-    pub(crate) node: String,
+pub struct MemberStatus {
+    /// The member's name.
+    pub node: String,
     /// Its cluster address.
-    pub(crate) address: String,
+    pub address: String,
     /// `alive`, `suspect` or `failed`.
     #[schema(value_type = String)]
-    pub(crate) status: Health,
+    pub status: Health,
     /// Its last reported state.
     #[schema(value_type = Option<String>)]
-    pub(crate) standing: Option<Standing>,
+    pub standing: Option<Standing>,
     /// `leader`, `voter`, `learner` or `isolated`.
-    pub(crate) role: String,
+    pub role: String,
     /// Whether it receives no new agents.
-    pub(crate) is_cordoned: bool,
-    pub(crate) last_seen_secs: Option<u64>,
-    pub(crate) rtt_ms: Option<f64>,
+    pub is_cordoned: bool,
+    /// Seconds since its last response.
+    pub last_seen_secs: Option<u64>,
+    /// The round-trip time in milliseconds.
+    pub rtt_ms: Option<f64>,
     /// How far its clock is ahead of the responding node's.
-    pub(crate) clock_offset_ms: i64,
-    pub(crate) agents: u64,
-    pub(crate) version: Option<String>,
+    pub clock_offset_ms: i64,
+    /// The number of agents that it hosts.
+    pub agents: u64,
+    /// The version that it runs.
+    pub version: Option<String>,
     /// The last log entry that it applied.
-    pub(crate) applied_index: Option<u64>,
+    pub applied_index: Option<u64>,
     /// Live members that do not respond to it.
-    pub(crate) cannot_reach: Vec<String>,
-    pub(crate) cpu_percent: Option<f64>,
-    pub(crate) memory_bytes: Option<u64>,
-    pub(crate) memory_limit_bytes: Option<u64>,
-    pub(crate) mailbox_messages: Option<u64>,
-    pub(crate) queued_writes: Option<u64>,
-    pub(crate) is_disk_low: bool,
+    pub cannot_reach: Vec<String>,
+    /// Its share of total CPU time.
+    pub cpu_percent: Option<f64>,
+    /// Its memory usage.
+    pub memory_bytes: Option<u64>,
+    /// Its memory limit.
+    pub memory_limit_bytes: Option<u64>,
+    /// The number of messages in its mailboxes.
+    pub mailbox_messages: Option<u64>,
+    /// Messages that it accepted in a minority and has not replayed.
+    pub queued_writes: Option<u64>,
+    /// Whether it is low on disk space.
+    pub is_disk_low: bool,
+    /// When its certificate expires.
     #[schema(value_type = Option<String>, format = "date-time")]
-    pub(crate) certificate_expires_at: Option<Timestamp>,
+    pub certificate_expires_at: Option<Timestamp>,
     /// Why it needs a rebuild.
-    pub(crate) damage: Option<String>,
+    pub damage: Option<String>,
 }
 
 /// The members on one side of a partition. Stopped nodes look the same as unreachable ones.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterPartition)]
-pub(crate) struct Partition {
-    pub(crate) nodes: Vec<String>,
+pub struct Partition {
+    /// The members' names.
+    pub nodes: Vec<String>,
     /// Whether it has more than half of the voters.
-    pub(crate) is_majority: bool,
+    pub is_majority: bool,
 }
 
 /// A rejected connection.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterRejection)]
-pub(crate) struct Rejection {
+pub struct Rejection {
     /// A name or an IP address.
-    pub(crate) peer: String,
-    pub(crate) problem: String,
+    pub peer: String,
+    /// The cause of the failure.
+    pub problem: String,
+    /// When it happened.
     #[schema(value_type = String, format = "date-time")]
-    pub(crate) time: Timestamp,
+    pub time: Timestamp,
 }
 
 /// A member that did not complete a request.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterSilentNode)]
-pub(crate) struct SilentNode {
-    pub(crate) node: String,
-    pub(crate) problem: String,
+pub struct SilentNode {
+    /// The member's name.
+    pub node: String,
+    /// The cause of the failure.
+    pub problem: String,
 }
 
 /// One line of `cluster watch`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterEvent)]
-pub(crate) struct Event {
+pub struct Event {
     /// Counts from 1 in each process.
-    pub(crate) sequence: u64,
+    pub sequence: u64,
+    /// When it happened.
     #[schema(value_type = String, format = "date-time")]
-    pub(crate) time: Timestamp,
+    pub time: Timestamp,
     /// `info`, `warn` or `error`.
     #[schema(value_type = String)]
-    pub(crate) level: EventLevel,
-    pub(crate) text: String,
+    pub level: EventLevel,
+    /// What happened.
+    pub text: String,
 }
 
 /// A round trip to a member.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterPing)]
-pub(crate) struct Ping {
-    pub(crate) node: String,
+pub struct Ping {
+    /// The member's name.
+    pub node: String,
     /// Null if it did not respond.
-    pub(crate) rtt_ms: Option<f64>,
-    pub(crate) problem: Option<String>,
+    pub rtt_ms: Option<f64>,
+    /// The cause of the failure.
+    pub problem: Option<String>,
 }
 
 /// One node's diagnostic report.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterNodeDiagnostics)]
-pub(crate) struct Diagnostics {
-    pub(crate) status: Status,
-    pub(crate) events: Vec<Event>,
+pub struct Diagnostics {
+    /// The cluster as this node sees it.
+    pub status: Status,
+    /// Its recent cluster events.
+    pub events: Vec<Event>,
     /// Its effective settings as a JSON document, with secrets masked.
-    pub(crate) settings: String,
+    pub settings: String,
     /// The settings that came from flags or the environment.
-    pub(crate) overrides: Vec<String>,
+    pub overrides: Vec<String>,
     /// In the Prometheus text format.
-    pub(crate) metrics: String,
+    pub metrics: String,
 }
 
 /// A planned move of an agent.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterAgentMove)]
-pub(crate) struct Move {
-    pub(crate) agent: String,
-    pub(crate) from: String,
-    pub(crate) to: String,
+pub struct Move {
+    /// The agent's name.
+    pub agent: String,
+    /// The source node.
+    pub from: String,
+    /// The destination node.
+    pub to: String,
     /// Why the agent was not moved.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
 }
 
 /// The state of one node's replica.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterReplica)]
-pub(crate) struct Replica {
-    pub(crate) node: String,
+pub struct Replica {
+    /// The member's name.
+    pub node: String,
     /// The log index that the digests describe.
-    pub(crate) index: u64,
-    pub(crate) rows: u64,
+    pub index: u64,
+    /// The number of rows in all tables.
+    pub rows: u64,
     /// SHA-256 over the digests of all tables.
-    pub(crate) digest: String,
+    pub digest: String,
     /// SHA-256 of each table.
-    pub(crate) tables: BTreeMap<String, String>,
+    pub tables: BTreeMap<String, String>,
     /// Corruption that a rebuild repairs.
-    pub(crate) problems: Vec<String>,
+    pub problems: Vec<String>,
     /// Faults in its event line, which is not replicated.
-    pub(crate) line_problems: Vec<String>,
+    pub line_problems: Vec<String>,
 }
 
 /// The result of an operation. Lists that do not apply are empty.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterOutcome)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// The members that it changed.
-    pub(crate) nodes: Vec<String>,
-    pub(crate) moves: Vec<Move>,
-    pub(crate) replicas: Vec<Replica>,
-    pub(crate) silent: Vec<SilentNode>,
+    pub nodes: Vec<String>,
+    /// The planned moves of agents.
+    pub moves: Vec<Move>,
+    /// The replicas that were checked.
+    pub replicas: Vec<Replica>,
+    /// The members that did not complete the request.
+    pub silent: Vec<SilentNode>,
 }
 
 /// An operation, which continues if the client disconnects.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterOperation)]
-pub(crate) struct Operation {
-    pub(crate) id: String,
+pub struct Operation {
+    /// The unique ID.
+    pub id: String,
     /// Null while it runs: poll `/api/v1/cluster/operations/{id}` on the same node.
-    pub(crate) result: Option<Outcome>,
+    pub result: Option<Outcome>,
 }

@@ -8,7 +8,7 @@ const SOURCES: &str = "crates/agents/src/";
 
 /// A module may name only those before it.
 const ORDER: &str = "config rare_events model store traces notices sandbox workbench host router tools native deployments \
-    services metrics profile cluster routes audit chapters checks listener part lib";
+    services metrics profile cluster routes responses audit chapters checks listener part lib";
 
 pub(super) fn order(repo: &Repo) -> Vec<Finding> {
     repo.tree.ending_with(".rs").flat_map(|file| check(&file.path, &file.text)).collect()

@@ -94,7 +94,7 @@ impl Strategy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentDeploymentState)]
-pub(crate) enum DeploymentState {
+pub enum DeploymentState {
     /// The module is being validated and started once, separately from the agent.
     Validating,
     /// The rollout is in progress.
@@ -117,15 +117,15 @@ impl DeploymentState {
 /// Metrics of the new version while it ran alongside the current one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCandidate)]
-pub(crate) struct CandidateTotals {
+pub struct CandidateTotals {
     /// Number of messages handled.
-    pub(crate) handled: u64,
+    pub handled: u64,
     /// Number of messages that it failed to handle.
-    pub(crate) failed: u64,
+    pub failed: u64,
     /// Number of mirrored messages whose effects differed from those of the current version.
-    pub(crate) differing: u64,
+    pub differing: u64,
     /// The p99 call latency in milliseconds.
-    pub(crate) p99_ms: u64,
+    pub p99_ms: u64,
 }
 
 /// A deployment as it is kept.
@@ -154,34 +154,39 @@ pub(crate) struct DeploymentRecord {
 }
 
 /// A deployment.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentDeployment)]
-pub(crate) struct Deployment {
+pub struct Deployment {
+    /// The deployment ID.
     #[schema(value_type = String, format = "uuid")]
-    pub(crate) deployment_id: Uuid,
+    pub deployment_id: Uuid,
     /// The agent's name.
-    pub(crate) agent: String,
+    pub agent: String,
+    /// The agent's ID.
     #[schema(value_type = String, format = "uuid")]
-    pub(crate) agent_id: AgentId,
+    pub agent_id: AgentId,
     /// The version that is deployed.
-    pub(crate) version: u32,
+    pub version: u32,
     /// `immediate`, `rolling`, `blue_green`, `canary` or `shadow`.
-    pub(crate) strategy: &'static str,
-    pub(crate) state: DeploymentState,
+    pub strategy: String,
+    /// The current state.
+    pub state: DeploymentState,
     /// The canary stage, starting at 1; not set for other strategies.
-    pub(crate) stage: Option<usize>,
+    pub stage: Option<usize>,
     /// Percentage of conversations routed to this version.
-    pub(crate) percent: u8,
+    pub percent: u8,
     /// Metrics of the version while it ran alongside the current one, if it did.
-    pub(crate) candidate: Option<CandidateTotals>,
+    pub candidate: Option<CandidateTotals>,
     /// The reason for the failure or rollback.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// Who requested it.
-    pub(crate) by: String,
+    pub by: String,
+    /// When it started.
     #[schema(value_type = String, format = "date-time")]
-    pub(crate) began_at: Timestamp,
+    pub began_at: Timestamp,
+    /// When it ended; null until then.
     #[schema(value_type = Option<String>, format = "date-time")]
-    pub(crate) ended_at: Option<Timestamp>,
+    pub ended_at: Option<Timestamp>,
 }
 
 impl DeploymentRecord {
@@ -202,7 +207,7 @@ impl DeploymentRecord {
             agent: self.agent.to_string(),
             agent_id: self.agent_id,
             version: self.version,
-            strategy: self.strategy.as_str(),
+            strategy: self.strategy.as_str().to_owned(),
             state: self.state,
             stage: stage.map(|_| self.stage + 1),
             percent,

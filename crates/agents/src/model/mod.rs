@@ -9,7 +9,7 @@ mod manifest;
 mod message;
 mod names;
 mod performative;
-mod records;
+pub(crate) mod records;
 mod state;
 mod tool;
 

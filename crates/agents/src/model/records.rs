@@ -27,9 +27,13 @@ pub(crate) struct KeptLine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = AgentLogLevel)]
-pub(crate) enum LogLevel {
+pub enum LogLevel {
+    /// Diagnostic detail.
     Debug,
+    /// Normal operation.
     Info,
+    /// A possible problem.
     Warn,
+    /// A failure.
     Error,
 }

@@ -25,7 +25,7 @@ mod reservation;
 mod rules;
 mod selection;
 mod shards;
-mod task;
+pub(crate) mod task;
 mod tender;
 #[cfg(test)]
 mod tests;

@@ -86,45 +86,45 @@ pub(crate) enum Choice {
 }
 
 /// A task that agents bid for.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentTask)]
-pub(crate) struct Task {
+pub struct Task {
     /// The task ID.
-    pub(crate) task_id: Uuid,
+    pub task_id: Uuid,
     /// The conversation that contains the task's messages.
     #[schema(value_type = String)]
-    pub(crate) conversation_id: ConversationId,
+    pub conversation_id: ConversationId,
     /// The required capability.
     #[schema(value_type = String)]
-    pub(crate) capability: Capability,
+    pub capability: Capability,
     /// The task's state.
-    pub(crate) state: TaskState,
+    pub state: TaskState,
     /// The credential that created the task.
-    pub(crate) by: String,
+    pub by: String,
     /// Agents invited to bid.
-    pub(crate) asked: usize,
+    pub asked: usize,
     /// Their proposals, in the order of arrival.
-    pub(crate) proposals: Vec<Proposal>,
+    pub proposals: Vec<Proposal>,
     /// The name of the agent whose proposal was accepted.
-    pub(crate) winner: Option<String>,
+    pub winner: Option<String>,
     /// That agent's reply.
     #[schema(value_type = Option<serde_json::Value>)]
-    pub(crate) answer: Option<Content>,
+    pub answer: Option<Content>,
     /// Why it failed.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// When the call for proposals was sent.
     #[schema(value_type = String, format = "date-time")]
-    pub(crate) began_at: Timestamp,
+    pub began_at: Timestamp,
     /// When it was completed or failed.
     #[schema(value_type = Option<String>, format = "date-time")]
-    pub(crate) ended_at: Option<Timestamp>,
+    pub ended_at: Option<Timestamp>,
 }
 
 /// The state of a task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentTaskState)]
-pub(crate) enum TaskState {
+pub enum TaskState {
     /// Proposals are being collected.
     Calling,
     /// The chosen agent is working on the task.
@@ -136,16 +136,16 @@ pub(crate) enum TaskState {
 }
 
 /// An agent's proposal.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentTaskProposal)]
-pub(crate) struct Proposal {
+pub struct Proposal {
     /// The agent's name.
-    pub(crate) agent: String,
+    pub agent: String,
     /// The number that is compared. A proposal without one can win only if `choice` is `first`.
-    pub(crate) value: Option<f64>,
+    pub value: Option<f64>,
     /// The full proposal; omitted if it exceeds 1 KiB.
     #[schema(value_type = Option<serde_json::Value>)]
-    pub(crate) content: Option<Content>,
+    pub content: Option<Content>,
     /// Whether it was accepted.
-    pub(crate) is_accepted: bool,
+    pub is_accepted: bool,
 }

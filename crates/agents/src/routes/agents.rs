@@ -121,7 +121,10 @@ pub(super) async fn show(
     let is_administrator = member.any(Permission::Admin).is_ok();
     let (agent, mut silent) = (open.agent(organization, &named)?, SilentNodes::default());
     let details = open.try_owner(agent.id(), OwnerRequest::Show { is_administrator }, &mut silent).await;
-    Ok((silent, Json(details.map_or_else(|| render(Details::of(&open.host, &agent, is_administrator)), Ok)?)))
+    Ok((
+        silent,
+        Json(details.map_or_else(|| render(Details::of(&open.host, &agent, is_administrator)?), Ok)?),
+    ))
 }
 
 /// Options for removing an agent.

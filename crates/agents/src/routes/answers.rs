@@ -5,10 +5,12 @@
 
 use std::time::{Duration, Instant};
 
+use bowline_http::ApiError;
 use bowline_types::{AgentId, TenantId, Timestamp};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::node_request::{Rendered, render};
 use crate::host::{Agent, Host, Latency};
 use crate::model::{
     AgentName, AgentState, Capability, Content, ConversationId, Delivery, FailureReason, Manifest, Message,
@@ -21,86 +23,88 @@ use crate::traces::{Hop, Outcome};
 const HIDDEN: &str = "***";
 
 /// An agent. Counters reset when the process starts or the agent moves to another node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Agent)]
-pub(super) struct AgentAnswer {
+pub struct AgentAnswer {
     /// The unique ID.
     #[schema(value_type = String, format = "uuid")]
-    agent_id: AgentId,
+    pub agent_id: AgentId,
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// Its name, unique in the organization.
     #[schema(value_type = String)]
-    name: AgentName,
+    pub name: AgentName,
     /// The node that runs it, or that ran it last.
-    node: String,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub node: String,
     /// Its state.
-    state: AgentState,
+    pub state: AgentState,
     /// Why the agent failed or was stopped; otherwise null.
-    reason: Option<String>,
+    pub reason: Option<String>,
     /// The agent's priority.
-    priority: Priority,
+    pub priority: Priority,
     /// The active version.
-    version: u32,
+    pub version: u32,
     /// The agent's capabilities.
     #[schema(value_type = Vec<String>)]
-    capabilities: Vec<Capability>,
+    pub capabilities: Vec<Capability>,
     /// When the agent was first deployed.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// When its instance started; null while it has none.
     #[schema(value_type = Option<String>, format = "date-time")]
-    started_at: Option<Timestamp>,
+    pub started_at: Option<Timestamp>,
     /// Instance uptime in seconds; null if there is no instance.
-    uptime_secs: Option<u64>,
+    pub uptime_secs: Option<u64>,
     /// When the agent last received a message; null if it never has.
     #[schema(value_type = Option<String>, format = "date-time")]
-    last_message_at: Option<Timestamp>,
+    pub last_message_at: Option<Timestamp>,
     /// The agent's mailbox.
-    mailbox: Mailbox,
+    pub mailbox: Mailbox,
     /// Memory used by the instance.
-    memory_bytes: u64,
+    pub memory_bytes: u64,
     /// Key-value storage used, in bytes.
-    storage_bytes: u64,
+    pub storage_bytes: u64,
     /// Number of messages handled.
-    messages_handled: u64,
+    pub messages_handled: u64,
     /// Number of failed calls.
-    messages_failed: u64,
+    pub messages_failed: u64,
     /// Number of calls that trapped.
-    crashes: u64,
+    pub crashes: u64,
     /// Number of instance restarts.
-    restarts: u64,
+    pub restarts: u64,
     /// Call duration in milliseconds.
-    latency_ms: Latencies,
+    pub latency_ms: Latencies,
     /// Total gas used by all calls.
-    gas_used: u64,
+    pub gas_used: u64,
     /// Number of calls to host functions, such as `send`.
-    host_calls: u64,
+    pub host_calls: u64,
 }
 
 /// An agent's mailbox.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentMailbox)]
-struct Mailbox {
+pub struct Mailbox {
     /// Number of messages, including the one being handled.
-    messages: u64,
+    pub messages: u64,
     /// Total size in bytes.
-    bytes: u64,
+    pub bytes: u64,
     /// Capacity in messages.
-    messages_max: u64,
+    pub messages_max: u64,
 }
 
 /// Call durations in milliseconds.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentLatency)]
-struct Latencies {
+pub struct Latencies {
     /// The mean.
-    average: f64,
+    pub average: f64,
     /// The median.
-    p50: f64,
+    pub p50: f64,
     /// The 99th percentile.
-    p99: f64,
+    pub p99: f64,
 }
 
 pub(super) fn millis(time: Duration) -> f64 {
@@ -160,57 +164,60 @@ impl AgentAnswer {
 }
 
 /// An agent with its manifest and its versions.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentDetails)]
-pub(super) struct Details {
+pub struct Details {
+    /// The agent.
     #[serde(flatten)]
-    agent: AgentAnswer,
+    pub agent: AgentAnswer,
     /// The manifest of the active version. Only administrators see the values in `environment`; others see `***`.
-    manifest: Manifest,
+    // `Manifest` rejects unknown members, so a client could not read a newer node's response with it.
+    #[schema(value_type = Manifest)]
+    pub manifest: Rendered,
     /// The retained versions, oldest first.
-    versions: Vec<Version>,
+    pub versions: Vec<Version>,
     /// The candidate version being trialled alongside the current one; null if there is none.
-    candidate: Option<CandidateAnswer>,
+    pub candidate: Option<CandidateAnswer>,
 }
 
 /// A version of an agent.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentVersion)]
-struct Version {
+pub struct Version {
     /// The version number, starting at 1.
-    version: u32,
+    pub version: u32,
     /// SHA-256 of its module.
-    code_hash: String,
+    pub code_hash: String,
     /// Module size in bytes.
-    code_bytes: u64,
+    pub code_bytes: u64,
     /// When it was deployed.
     #[schema(value_type = String, format = "date-time")]
-    deployed_at: Timestamp,
+    pub deployed_at: Timestamp,
     /// The credential that deployed it.
-    deployed_by: String,
+    pub deployed_by: String,
     /// The key that signed the deployment; null if none did.
-    signer: Option<String>,
+    pub signer: Option<String>,
     /// Whether this version is active.
-    is_current: bool,
+    pub is_current: bool,
 }
 
 /// A candidate version. Counters start at the beginning of the trial.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCandidateFigures)]
-struct CandidateAnswer {
+pub struct CandidateAnswer {
     /// Number of messages handled.
-    messages_handled: u64,
+    pub messages_handled: u64,
     /// Number of failed calls.
-    messages_failed: u64,
+    pub messages_failed: u64,
     /// Number of mirrored messages that it handled differently from the current version.
-    differing: u64,
+    pub differing: u64,
     /// The p99 call latency in milliseconds.
-    p99_ms: f64,
+    pub p99_ms: f64,
 }
 
 impl Details {
     /// The agent's present details, for an administrator of its organization or for another reader.
-    pub(super) fn of(host: &Host, agent: &Agent, is_administrator: bool) -> Self {
+    pub(super) fn of(host: &Host, agent: &Agent, is_administrator: bool) -> Result<Self, ApiError> {
         let record = agent.record();
         let version = |version: &VersionRecord| Version {
             version: version.version,
@@ -227,12 +234,12 @@ impl Details {
             differing: figures.differing,
             p99_ms: millis(figures.p99),
         });
-        Self {
+        Ok(Self {
             agent: AgentAnswer::with(host, agent, &record),
-            manifest: shown(&agent.manifest(), is_administrator),
+            manifest: render(shown(&agent.manifest(), is_administrator))?,
             versions: record.versions.iter().map(version).collect(),
             candidate,
-        }
+        })
     }
 }
 
@@ -259,31 +266,31 @@ pub(super) fn shortened(content: &Content) -> Content {
 }
 
 /// A message as seen by its sender or recipient.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentMessage)]
-pub(super) struct MessageAnswer {
+pub struct MessageAnswer {
     /// The unique ID.
     #[schema(value_type = String, format = "uuid")]
-    message_id: MessageId,
+    pub message_id: MessageId,
     /// The conversation.
     #[schema(value_type = String)]
-    conversation_id: ConversationId,
+    pub conversation_id: ConversationId,
     /// The message's intent.
-    performative: Performative,
+    pub performative: Performative,
     /// The sender: an agent's name, `client:NAME`, `tool:NAME` or `router`.
-    sender: String,
+    pub sender: String,
     /// The recipient.
-    receiver: String,
+    pub receiver: String,
     /// The value that a reply must set as `in_reply_to`.
-    reply_with: Option<String>,
+    pub reply_with: Option<String>,
     /// The message that this one replies to.
-    in_reply_to: Option<String>,
+    pub in_reply_to: Option<String>,
     /// When the router accepted the message.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// Any JSON value.
     #[schema(value_type = serde_json::Value)]
-    content: Content,
+    pub content: Content,
 }
 
 impl MessageAnswer {
@@ -305,7 +312,7 @@ impl MessageAnswer {
 
 impl MessageAnswer {
     /// Whether it says that the agent has not done the request.
-    pub(super) const fn is_no(&self) -> bool {
+    pub const fn is_no(&self) -> bool {
         matches!(
             self.performative,
             Performative::Failure | Performative::Refuse | Performative::NotUnderstood
@@ -319,48 +326,48 @@ impl MessageAnswer {
 }
 
 /// One delivery of a message and its outcome.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentMessageHop)]
-pub(super) struct HopAnswer {
+pub struct HopAnswer {
     /// The message.
     #[schema(value_type = String, format = "uuid")]
-    message_id: MessageId,
+    pub message_id: MessageId,
     /// The conversation.
     #[schema(value_type = String)]
-    conversation_id: ConversationId,
+    pub conversation_id: ConversationId,
     /// The message's intent.
-    performative: Performative,
+    pub performative: Performative,
     /// The sender: an agent's name, `client:NAME`, `tool:NAME` or `router`.
-    sender: String,
+    pub sender: String,
     /// The recipient.
-    receiver: String,
+    pub receiver: String,
     /// The message's priority.
-    priority: MessagePriority,
+    pub priority: MessagePriority,
     /// The delivery guarantee.
-    delivery: Delivery,
+    pub delivery: Delivery,
     /// The message that this one replies to.
-    in_reply_to: Option<String>,
+    pub in_reply_to: Option<String>,
     /// The message that its sender was handling; null if a client sent it.
     #[schema(value_type = Option<String>, format = "uuid")]
-    cause: Option<MessageId>,
+    pub cause: Option<MessageId>,
     /// The time of the outcome.
     #[schema(value_type = String, format = "date-time")]
-    at: Timestamp,
+    pub at: Timestamp,
     /// Time in the mailbox, in milliseconds.
-    queued_ms: f64,
+    pub queued_ms: f64,
     /// Call duration in milliseconds.
-    handled_ms: f64,
+    pub handled_ms: f64,
     /// Gas used by the call.
-    gas_used: u64,
+    pub gas_used: u64,
     /// `handled`, `failed`, `dead`, or `answered` if a client received it.
-    outcome: &'static str,
+    pub outcome: String,
     /// Why it was not handled; null if it was. In a cascade, also the reason that a `failure` reports.
-    reason: Option<FailureReason>,
+    pub reason: Option<FailureReason>,
     /// A human-readable reason.
-    problem: Option<String>,
+    pub problem: Option<String>,
     /// The content. Long content is truncated and returned as a string.
     #[schema(value_type = serde_json::Value)]
-    content: Content,
+    pub content: Content,
 }
 
 impl HopAnswer {
@@ -388,7 +395,7 @@ impl HopAnswer {
             queued_ms: millis(hop.queued),
             handled_ms: millis(hop.handled),
             gas_used: hop.gas_used,
-            outcome,
+            outcome: outcome.to_owned(),
             reason: failure.map(|(reason, _)| reason),
             problem: failure.map(|(_, problem)| problem.to_owned()),
             content: message.content.clone(),

@@ -11,7 +11,7 @@ use axum::extract::State;
 use bowline_http::{AnswerRoom, ApiError, List, Member, Params, PathParams};
 use bowline_store::Permission;
 use bowline_types::{Code, Timestamp};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::answers::HopAnswer;
@@ -28,29 +28,29 @@ use crate::traces::{Hop, HopSelection};
 const CONVERSATION_BYTES: usize = 16 << 10;
 
 /// A conversation.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentConversation)]
-pub(super) struct ConversationAnswer {
+pub struct ConversationAnswer {
     /// The conversation ID.
     #[schema(value_type = String)]
-    conversation_id: ConversationId,
+    pub conversation_id: ConversationId,
     /// The protocol specified by the first message.
-    protocol: Option<String>,
+    pub protocol: Option<String>,
     /// The participants: agent names, `client:NAME`, `tool:NAME` or `router`.
-    participants: Vec<String>,
+    pub participants: Vec<String>,
     /// Number of messages so far.
-    messages: u64,
+    pub messages: u64,
     /// The time of the first message.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// The time of the latest message.
     #[schema(value_type = String, format = "date-time")]
-    last_message_at: Timestamp,
+    pub last_message_at: Timestamp,
     /// The parent conversation.
     #[schema(value_type = Option<String>)]
-    parent: Option<ConversationId>,
+    pub parent: Option<ConversationId>,
     /// Whether the latest message is awaiting a reply.
-    is_open: bool,
+    pub is_open: bool,
 }
 
 impl ConversationAnswer {
@@ -90,13 +90,14 @@ impl ConversationAnswer {
 }
 
 /// A conversation with its messages.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentConversationDetails)]
-pub(super) struct Details {
+pub struct Details {
+    /// The conversation.
     #[serde(flatten)]
-    conversation: ConversationAnswer,
+    pub conversation: ConversationAnswer,
     /// The message deliveries that the nodes still retain, in chronological order.
-    hops: Vec<HopAnswer>,
+    pub hops: Vec<HopAnswer>,
 }
 
 /// List recent conversations, newest first.

@@ -33,43 +33,43 @@ pub(super) struct LettersQuery {
 }
 
 /// A page of dead letters.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentLetters)]
-pub(super) struct Letters {
+pub struct Letters {
     /// The dead letters, newest first.
-    data: Vec<Letter>,
+    pub data: Vec<Letter>,
     /// `cursor` of the next page; null on the last one.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// A dead-lettered message.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentLetter)]
-struct Letter {
+pub struct Letter {
     /// The message.
     #[schema(value_type = String, format = "uuid")]
-    message_id: MessageId,
+    pub message_id: MessageId,
     /// Its receiver, or `capability:NAME` if none was chosen.
-    agent: String,
+    pub agent: String,
     /// The sender.
-    sender: String,
+    pub sender: String,
     /// The message's intent.
-    performative: Performative,
+    pub performative: Performative,
     /// Its conversation.
     #[schema(value_type = String)]
-    conversation_id: ConversationId,
+    pub conversation_id: ConversationId,
     /// Why the message was dead-lettered.
-    reason: FailureReason,
+    pub reason: FailureReason,
     /// A human-readable reason.
-    problem: String,
+    pub problem: String,
     /// Number of attempts.
-    attempts: u32,
+    pub attempts: u32,
     /// When the message was dead-lettered.
     #[schema(value_type = String, format = "date-time")]
-    died_at: Timestamp,
+    pub died_at: Timestamp,
     /// The content. Long content is truncated and returned as a string.
     #[schema(value_type = serde_json::Value)]
-    content: Content,
+    pub content: Content,
 }
 
 impl Letter {
@@ -186,11 +186,11 @@ pub(super) struct Choice {
 }
 
 /// The number of entries that were changed.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCount)]
-pub(super) struct Count {
+pub struct Count {
     /// The count.
-    pub(super) count: u64,
+    pub count: u64,
 }
 
 /// Retry dead letters with their original content. Each is deleted once its agent accepts it.

@@ -45,18 +45,18 @@ pub(super) struct Lines {
 }
 
 /// A line of an agent's log.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentLogLine)]
-struct Line {
+pub struct Line {
     /// An increasing line number.
-    number: u64,
+    pub number: u64,
     /// When it was written.
     #[schema(value_type = String, format = "date-time")]
-    at: Timestamp,
+    pub at: Timestamp,
     /// The log level.
-    level: LogLevel,
+    pub level: LogLevel,
     /// The log message.
-    text: String,
+    pub text: String,
 }
 
 /// Get an agent's recent log lines, including those the node wrote about it.

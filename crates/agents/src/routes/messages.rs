@@ -47,23 +47,23 @@ impl Open {
 }
 
 /// A message that was accepted.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentMessageSent)]
-pub(super) struct SentAnswer {
+pub struct SentAnswer {
     /// The message ID. Copies sent to multiple agents have IDs derived from it.
     #[schema(value_type = String, format = "uuid")]
-    message_id: MessageId,
+    pub message_id: MessageId,
     /// Its conversation.
     #[schema(value_type = String)]
-    conversation_id: ConversationId,
+    pub conversation_id: ConversationId,
     /// `accepted`, or `duplicate` if a message with this id was accepted before; then it was not delivered again.
     /// `queued` if a cluster member without a majority stored it on its own disk, to send it when the partition heals.
-    status: &'static str,
+    pub status: String,
     /// The names of the recipient agents.
-    delivered_to: Vec<String>,
+    pub delivered_to: Vec<String>,
     /// When it was accepted.
     #[schema(value_type = String, format = "date-time")]
-    delivered_at: Timestamp,
+    pub delivered_at: Timestamp,
 }
 
 /// Send a message to an agent, or to agents with a capability. Any reply is added to the conversation.
@@ -108,7 +108,8 @@ pub(super) async fn send(
         conversation_id,
         status: sent
             .as_ref()
-            .map_or("queued", |sent| if sent.is_duplicate { "duplicate" } else { "accepted" }),
+            .map_or("queued", |sent| if sent.is_duplicate { "duplicate" } else { "accepted" })
+            .to_owned(),
         delivered_to: sent.iter().flat_map(|sent| &sent.receivers).map(name).collect(),
         delivered_at: open.host.clock().now(),
     };

@@ -6,28 +6,28 @@
 //! This module refuses to decide about an agent.
 
 mod agents;
-mod answers;
+pub(crate) mod answers;
 mod consistency;
-mod conversations;
+pub(crate) mod conversations;
 mod deploy;
 mod deployments;
 mod errors;
 mod forwarding;
 mod invoke;
 mod jobs;
-mod letters;
+pub(crate) mod letters;
 mod lifecycle;
-mod logs;
+pub(crate) mod logs;
 mod mcp;
-mod messages;
-mod node;
+pub(crate) mod messages;
+pub(crate) mod node;
 mod node_request;
-mod operators;
-mod socket;
+pub(crate) mod operators;
+pub(crate) mod socket;
 mod switches;
 mod tasks;
-mod traces;
-mod troubled;
+pub(crate) mod traces;
+pub(crate) mod troubled;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use axum::extract::State;
 use bowline_http::{ApiError, Principal};
 use bowline_types::Timestamp;
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::consistency::SilentNodes;
@@ -21,88 +21,90 @@ use crate::host::BreakerStatus;
 use crate::store::BreakerSwitch;
 
 /// Agent metrics for this node. Counters reset when the process starts.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentNode)]
-pub(super) struct NodeAnswer {
+pub struct NodeAnswer {
     /// The node's name, `agents.node`.
-    node: String,
+    pub node: String,
     /// The agents.
-    agents: Agents,
+    pub agents: Agents,
     /// Maximum number of agents.
-    agents_max: u32,
+    pub agents_max: u32,
     /// Queued messages.
-    mailboxes: Mailboxes,
+    pub mailboxes: Mailboxes,
     /// Memory usage of this process.
-    memory: Memory,
+    pub memory: Memory,
     /// This process's share of total CPU time.
-    cpu_percent: f64,
+    pub cpu_percent: f64,
     /// The circuit breaker.
-    breaker: Breaker,
+    pub breaker: Breaker,
     /// Whether an emergency stop is in force.
-    is_stopped: bool,
+    pub is_stopped: bool,
     /// Whether the node is draining: it rejects client messages until its mailboxes are empty.
-    is_draining: bool,
+    pub is_draining: bool,
     /// Number of dead letters.
-    letters: u64,
+    pub letters: u64,
     /// Number of tracked conversations.
-    conversations: u64,
+    pub conversations: u64,
     /// Message latencies.
-    latencies: Latencies,
+    pub latencies: Latencies,
     /// The agents' store.
-    store: Disk,
+    pub store: Disk,
     /// Up to 100 agents that need operator attention, most severe first.
-    troubled: Vec<Troubled>,
+    pub troubled: Vec<Troubled>,
     /// Work that has been due for over a minute without advancing; 20 entries at most.
-    overdue: Vec<String>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub overdue: Vec<String>,
 }
 
 /// Agent counts for a node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCounts)]
-struct Agents {
+pub struct Agents {
     /// Total number of agents.
-    total: u64,
+    pub total: u64,
     /// Number of agents in each state.
-    by_state: BTreeMap<String, u64>,
+    pub by_state: BTreeMap<String, u64>,
 }
 
 /// The mailboxes of a node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentMailboxes)]
-struct Mailboxes {
+pub struct Mailboxes {
     /// Number of queued messages.
-    messages: u64,
+    pub messages: u64,
     /// Total size in bytes.
-    bytes: u64,
+    pub bytes: u64,
     /// Capacity in bytes.
-    bytes_max: u64,
+    pub bytes_max: u64,
 }
 
 /// A node's memory usage.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentNodeMemory)]
-struct Memory {
+pub struct Memory {
     /// Resident memory of this process.
-    used_bytes: u64,
+    pub used_bytes: u64,
     /// The memory limit.
-    limit_bytes: u64,
+    pub limit_bytes: u64,
     /// Memory used by agent instances.
-    agents_bytes: u64,
+    pub agents_bytes: u64,
     /// Compiled modules in memory.
-    modules_bytes: u64,
+    pub modules_bytes: u64,
 }
 
 /// The circuit breaker of a node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentBreaker)]
-pub(super) struct Breaker {
+pub struct Breaker {
     /// `closed`: messages are handled; `open`: they stay queued; `ramp`: an increasing share is handled.
-    state: &'static str,
+    pub state: String,
     /// Percentage of time during which messages are handled.
-    admitted_percent: u8,
+    pub admitted_percent: u8,
     /// When the breaker opened or started ramping; null if it is closed.
     #[schema(value_type = Option<String>, format = "date-time")]
-    since: Option<Timestamp>,
+    pub since: Option<Timestamp>,
 }
 
 impl From<BreakerStatus> for Breaker {
@@ -112,32 +114,32 @@ impl From<BreakerStatus> for Breaker {
             BreakerSwitch::Open { since } => ("open", Some(since)),
             BreakerSwitch::Ramp { since, .. } => ("ramp", Some(since)),
         };
-        Self { state, admitted_percent, since }
+        Self { state: state.to_owned(), admitted_percent, since }
     }
 }
 
 /// Message latencies on a node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentNodeLatencies)]
-struct Latencies {
+pub struct Latencies {
     /// Time from a client's request until the message is queued.
-    routing: Spread,
+    pub routing: Spread,
     /// Agent call duration.
-    handling: Spread,
+    pub handling: Spread,
     /// Time until a new instance is ready for its first message.
-    start: Spread,
+    pub start: Spread,
 }
 
 /// A latency distribution.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentTimes)]
-struct Spread {
+pub struct Spread {
     /// The median in microseconds.
-    p50_us: u64,
+    pub p50_us: u64,
     /// The 99th percentile in microseconds.
-    p99_us: u64,
+    pub p99_us: u64,
     /// Number of samples.
-    count: u64,
+    pub count: u64,
 }
 
 impl From<&Histogram<u64>> for Spread {
@@ -148,17 +150,21 @@ impl From<&Histogram<u64>> for Spread {
 }
 
 /// The agents' on-disk store.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentDisk)]
-struct Disk {
+pub struct Disk {
     /// File size in bytes.
-    file_bytes: u64,
+    pub file_bytes: u64,
     /// Why writes are failing; null if the store is writable.
-    stuck: Option<String>,
+    pub stuck: Option<String>,
     /// Reads of damaged records since the process started, including those at startup.
-    damaged: u64,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub damaged: u64,
     /// Dead letters evicted at `agents.letters_max` since the process started.
-    letters_evicted: u64,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub letters_evicted: u64,
 }
 
 /// Get this node's metrics and the agents that need operator attention.
@@ -174,14 +180,14 @@ pub(super) async fn show(
 }
 
 /// All nodes that host agents.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentNodes)]
-pub(super) struct NodeList {
+pub struct NodeList {
     /// The nodes that responded, by name.
     #[schema(value_type = Vec<NodeAnswer>)]
-    data: Vec<Rendered>,
+    pub data: Vec<Rendered>,
     /// The cluster members that did not respond.
-    silent: Vec<String>,
+    pub silent: Vec<String>,
 }
 
 /// Get the metrics of every node in the cluster, or of this node if it is unclustered.

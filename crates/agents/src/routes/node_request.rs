@@ -190,7 +190,7 @@ impl Open {
         let (host, subject) = (self.host.clone(), Arc::clone(&agent));
         let changed = match request {
             OwnerRequest::Show { is_administrator } => {
-                return render(Details::of(&host, &agent, is_administrator));
+                return render(Details::of(&host, &agent, is_administrator)?);
             }
             OwnerRequest::Deployment(id) => return render(self.deployment(None, &id.to_string())?.1),
             OwnerRequest::Logs(request) => return render(self.log_lines(&agent, request).await),

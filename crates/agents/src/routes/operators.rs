@@ -142,16 +142,16 @@ pub(super) struct DrainRequest {
 }
 
 /// The result of a drain.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentDrained)]
-pub(super) struct Drained {
+pub struct Drained {
     /// Number of messages still queued for active agents.
-    remaining: u64,
+    pub remaining: u64,
     /// Number of messages queued for suspended, stopped and failed agents. They need operator action, so a drain does not wait for
     /// them.
-    held: u64,
+    pub held: u64,
     /// Elapsed time in milliseconds.
-    took_ms: u64,
+    pub took_ms: u64,
 }
 
 /// Reject client messages until the mailboxes are empty or the timeout expires. No message is dropped.
@@ -198,15 +198,15 @@ pub(super) struct CollectRequest {
 }
 
 /// Memory that was freed.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCollected)]
-pub(super) struct Collected {
+pub struct Collected {
     /// Memory used by agents and modules before collection.
-    bytes_before: u64,
+    pub bytes_before: u64,
     /// Memory used after collection.
-    bytes_after: u64,
+    pub bytes_after: u64,
     /// Number of agents unloaded.
-    unloaded: u64,
+    pub unloaded: u64,
 }
 
 /// Free memory by unloading reloadable compiled modules and agent instances whose state is stored on disk.

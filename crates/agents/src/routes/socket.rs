@@ -122,10 +122,29 @@ struct Follower {
     _counted: OpenSocket,
 }
 
+/// The type of a WebSocket event.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type")]
+pub enum SocketEvent {
+    /// A message reached its receiver. The event also has the members of a [`HopAnswer`].
+    #[serde(rename = "message.sent")]
+    MessageSent,
+    /// The client was too slow.
+    #[serde(rename = "missed")]
+    Missed {
+        /// The number of events that were skipped.
+        count: u64,
+    },
+    /// Any other event, such as a change of an agent.
+    #[serde(other)]
+    Other,
+}
+
 /// A message at its receiver, as an event.
 #[derive(Serialize)]
 struct SentEvent {
-    r#type: &'static str,
+    #[serde(flatten)]
+    kind: SocketEvent,
     #[serde(flatten)]
     hop: HopAnswer,
 }
@@ -245,8 +264,9 @@ impl Follower {
             id.is_some_and(|id| subscription.agents.contains(&id))
                 || subscription.agents.contains(&registry.party_name(party))
         });
-        (subscription.agents.is_empty() || is_named)
-            .then(|| event(&SentEvent { r#type: "message.sent", hop: HopAnswer::of(&self.open.host, hop) }))?
+        (subscription.agents.is_empty() || is_named).then(|| {
+            event(&SentEvent { kind: SocketEvent::MessageSent, hop: HopAnswer::of(&self.open.host, hop) })
+        })?
     }
 
     fn changed(&self, notice: &NoticeRecord) -> Option<Message> {
@@ -275,7 +295,7 @@ fn event(value: &impl Serialize) -> Option<Message> {
 /// The event for a client that was too slow.
 fn missed(error: &RecvError) -> Option<Message> {
     match error {
-        RecvError::Lagged(count) => event(&json!({ "type": "missed", "count": count })),
+        RecvError::Lagged(count) => event(&SocketEvent::Missed { count: *count }),
         RecvError::Closed => None,
     }
 }
@@ -283,6 +303,14 @@ fn missed(error: &RecvError) -> Option<Message> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_read_the_type_of_any_event() {
+        let read = |text: &str| serde_json::from_str::<SocketEvent>(text).unwrap();
+        assert_eq!(read(r#"{"type":"message.sent","sender":"a"}"#), SocketEvent::MessageSent);
+        assert_eq!(read(r#"{"type":"agent.failed","details":{}}"#), SocketEvent::Other);
+        assert_eq!(json!(SocketEvent::Missed { count: 2 }), json!({ "type": "missed", "count": 2 }));
+    }
 
     #[test]
     fn wishes_are_read_and_others_are_refused() {

@@ -63,17 +63,17 @@ pub(super) struct CascadesQuery {
 }
 
 /// A failure and the failures that it caused.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AgentCascade)]
-pub(super) struct CascadeAnswer {
+pub struct CascadeAnswer {
     /// The first failure.
-    root: HopAnswer,
+    pub root: HopAnswer,
     /// The first 100 subsequent failures, in chronological order.
-    failures: Vec<HopAnswer>,
+    pub failures: Vec<HopAnswer>,
     /// Total number of subsequent failures.
-    count: u64,
+    pub count: u64,
     /// The first 100 agents that failed, in order of failure.
-    agents: Vec<String>,
+    pub agents: Vec<String>,
 }
 
 impl CascadeAnswer {

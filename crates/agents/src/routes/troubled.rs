@@ -2,7 +2,7 @@
 //!
 //! Each agent is listed with its worst trouble only, judged from its figures. This file refuses to change an agent.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::host::{AgentFigures, Host};
@@ -27,24 +27,24 @@ mod threshold {
 }
 
 /// An agent that needs operator attention.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TroubledAgent)]
-pub(super) struct Troubled {
+pub struct Troubled {
     /// The agent's ID.
-    agent_id: String,
+    pub agent_id: String,
     /// Its name.
-    agent: String,
+    pub agent: String,
     /// The type of problem.
-    trouble: Trouble,
+    pub trouble: Trouble,
     /// A human-readable description of the problem.
-    told: String,
+    pub told: String,
 }
 
 /// A type of agent problem.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AgentTrouble)]
-enum Trouble {
+pub enum Trouble {
     /// It failed too often, and is in quarantine.
     Failed,
     /// Its calls trap.

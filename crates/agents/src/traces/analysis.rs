@@ -26,17 +26,17 @@ const MINUTE_MICROS: i64 = 60_000_000;
 /// The number of messages that match a pattern.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema, Deserialize)]
 #[schema(as = AgentMessageAnalysis)]
-pub(crate) struct Analysis {
+pub struct Analysis {
     /// Total number of matches.
-    total: u64,
+    pub total: u64,
     /// Matches by recipient name, for the top 100 recipients.
-    by_agent: BTreeMap<String, u64>,
+    pub by_agent: BTreeMap<String, u64>,
     /// Matches by performative.
-    by_performative: BTreeMap<String, u64>,
+    pub by_performative: BTreeMap<String, u64>,
     /// Failed messages by reason.
-    by_reason: BTreeMap<String, u64>,
+    pub by_reason: BTreeMap<String, u64>,
     /// Matches per minute, keyed by the start of the minute; the last 1,440 entries.
-    by_minute: BTreeMap<String, u64>,
+    pub by_minute: BTreeMap<String, u64>,
 }
 
 impl Analysis {

@@ -4,7 +4,7 @@
 //! snapshot of these. Traces end with the process; conversations that must be proven are on the
 //! line. This module refuses to decide a delivery.
 
-mod analysis;
+pub(crate) mod analysis;
 mod cascades;
 mod hop;
 mod merging;

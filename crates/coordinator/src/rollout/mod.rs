@@ -3,7 +3,7 @@
 //! The leader advances the plan in the registry, and each node performs its own step. A restart is a graceful shutdown, which
 //! moves the node's agents with their state.
 
-mod plan;
+pub(crate) mod plan;
 
 use std::time::Duration;
 

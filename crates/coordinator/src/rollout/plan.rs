@@ -10,77 +10,98 @@ use utoipa::ToSchema;
 /// The estimate for one restart until one has been measured.
 const STEP_SECS: u64 = 10;
 
+/// What a plan does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = ClusterPlanKind)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// Installs a release.
     Upgrade,
+    /// Restores the previous version.
     Rollback,
+    /// Restarts the nodes on the same version.
     Restart,
 }
 
+/// The phase of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = ClusterPlanPhase)]
-pub(crate) enum Phase {
+pub enum Phase {
+    /// The nodes are downloading the release.
     Preparing,
+    /// The first node is being upgraded and observed.
     Canary,
+    /// The nodes are restarting one at a time.
     Rolling,
+    /// All steps are done.
     Completed,
+    /// The plan ended early.
     Failed,
 }
 
+/// The state of one node's step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = ClusterStepState)]
-pub(crate) enum StepState {
+pub enum StepState {
+    /// The node is downloading the release.
     Downloading,
+    /// The node is waiting to restart.
     Pending,
+    /// The node is restarting.
     Restarting,
+    /// The node has restarted.
     Done,
 }
 
 /// The rollout step for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterPlanStep)]
-pub(crate) struct Step {
-    pub(crate) node: String,
+pub struct Step {
+    /// The member's name.
+    pub node: String,
     /// Its version before the step.
-    pub(crate) from: String,
+    pub from: String,
     /// Its version afterwards.
-    pub(crate) to: String,
-    pub(crate) state: StepState,
+    pub to: String,
+    /// The current state.
+    pub state: StepState,
     /// Identifies the process that must restart, and afterwards its successor.
-    pub(crate) process: String,
+    pub process: String,
     /// When the state last changed.
     #[schema(value_type = String, format = "date-time")]
-    pub(crate) since: Timestamp,
+    pub since: Timestamp,
 }
 
 /// An upgrade, a rollback or a rolling restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterPlan)]
-pub(crate) struct Plan {
-    pub(crate) id: String,
-    pub(crate) kind: Kind,
-    pub(crate) phase: Phase,
+pub struct Plan {
+    /// The unique ID.
+    pub id: String,
+    /// What the plan does.
+    pub kind: Kind,
+    /// The current phase.
+    pub phase: Phase,
     /// The version of an upgrade, or the reason for a restart.
-    pub(crate) subject: String,
-    pub(crate) steps: Vec<Step>,
+    pub subject: String,
+    /// One step for each node.
+    pub steps: Vec<Step>,
     /// The node that was upgraded first.
-    pub(crate) canary: Option<String>,
+    pub canary: Option<String>,
     /// How long the canary must stay healthy.
-    pub(crate) canary_secs: u64,
+    pub canary_secs: u64,
     /// The time limit of each download and restart.
-    pub(crate) step_secs_max: u64,
+    pub step_secs_max: u64,
     /// How long the last restart took.
-    pub(crate) step_secs: u64,
+    pub step_secs: u64,
     /// Unhealthy nodes that block the next step.
-    pub(crate) waiting_for: Vec<String>,
+    pub waiting_for: Vec<String>,
     /// Why it failed or was rolled back.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// The steps of the previous upgrade, while it can still be rolled back.
-    pub(crate) previous_upgrade: Vec<Step>,
+    pub previous_upgrade: Vec<Step>,
 }
 
 /// A member as the leader sees it.
@@ -122,7 +143,8 @@ impl Plan {
         }
     }
 
-    pub(crate) fn is_active(&self) -> bool {
+    /// Whether the plan has not ended yet.
+    pub fn is_active(&self) -> bool {
         !matches!(self.phase, Phase::Completed | Phase::Failed)
     }
 

@@ -56,12 +56,14 @@ struct CertificateRequest {
     certificate: String,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+/// The members' certificate signing requests.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterSigningRequests)]
-struct SigningRequests {
+pub struct SigningRequests {
     /// A PEM signing request for each member, by name.
-    requests: BTreeMap<String, String>,
-    silent: Vec<SilentNode>,
+    pub requests: BTreeMap<String, String>,
+    /// The members that did not complete the request.
+    pub silent: Vec<SilentNode>,
 }
 
 /// Start a rolling upgrade. The status reports its progress.

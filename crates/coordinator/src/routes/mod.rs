@@ -3,9 +3,9 @@
 //! All need an administrator of every tenant, and any member serves them. Each successful change is written to the audit
 //! log of the node that received the request.
 
-mod maintenance;
+pub(crate) mod maintenance;
 mod membership;
-mod observation;
+pub(crate) mod observation;
 
 use std::sync::Arc;
 

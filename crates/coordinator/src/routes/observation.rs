@@ -57,24 +57,32 @@ struct VerifyRequest {
     node: Option<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+/// A page of cluster events.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterEventList)]
-struct EventList {
-    data: Vec<Event>,
-    next: String,
+pub struct EventList {
+    /// The events, oldest first.
+    pub data: Vec<Event>,
+    /// The `cursor` for later events.
+    pub next: String,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+/// Round trips from one node.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterPingList)]
-struct PingList {
-    data: Vec<Ping>,
+pub struct PingList {
+    /// One entry for each requested member.
+    pub data: Vec<Ping>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+/// The members' diagnostic reports.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterDiagnosticsList)]
-struct DiagnosticsList {
-    data: Vec<Diagnostics>,
-    silent: Vec<SilentNode>,
+pub struct DiagnosticsList {
+    /// One report for each member that responded.
+    pub data: Vec<Diagnostics>,
+    /// The members that did not complete the request.
+    pub silent: Vec<SilentNode>,
 }
 
 /// The members, partitions and current rollout, as this node sees them.

@@ -1,0 +1,13 @@
+//! The response bodies of the cluster routes, for clients to deserialize.
+//!
+//! A member that an earlier release does not send needs a serde default.
+
+pub use bowline_cluster::{EventLevel, Health, Standing};
+
+pub use crate::model::{
+    Diagnostics, Event, MemberStatus, Move, Operation, Outcome as OperationResult, Partition, Ping,
+    Rejection, Replica, SilentNode, Status,
+};
+pub use crate::rollout::plan::{Kind, Phase, Plan, Step, StepState};
+pub use crate::routes::maintenance::SigningRequests;
+pub use crate::routes::observation::{DiagnosticsList, EventList, PingList};
