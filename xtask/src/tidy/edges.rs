@@ -238,6 +238,8 @@ const LAYERS: &[Row] = &[
             INDEXER,
             TRIGGERS,
             CASPER,
+            CENSUS,
+            CONSUMERS,
             INBOUND,
             GATEWAY,
             NODE,
