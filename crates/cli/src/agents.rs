@@ -8,6 +8,8 @@ mod api;
 pub(crate) mod caxton;
 mod contents;
 mod deploy;
+#[cfg(test)]
+mod fixtures;
 mod letters;
 pub(crate) mod messages;
 mod node;

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use bowline_agents::responses::{AgentAnswer, Count, MessageAnswer};
 use bowline_agents::{ConversationId, MessageId, Performative};
 use bowline_client::{Call, answers};
 use clap::Args;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 use super::api::{Api, post};
 use super::contents;
 use super::messages::{Body, content};
-use super::units::{count, parse_duration, text};
+use super::units::parse_duration;
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -138,8 +139,8 @@ pub(super) async fn switch(api: &Api<'_>, chosen: Chosen, verb: &str) -> Outcome
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
-    let agents = output::counted(count(&answer["count"]), "agent", "agents");
+    let answer: Count = answers::parse(&answer)?;
+    let agents = output::counted(answer.count, "agent", "agents");
     output::line(&format!("{agents} {}", if verb == "suspend" { "suspended" } else { "resumed" }))?;
     Ok(Exit::Done)
 }
@@ -153,12 +154,8 @@ pub(super) async fn change(api: &Api<'_>, agent: &str, verb: &str, body: Value) 
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
-    let name = match &answer["name"] {
-        Value::Null => agent.to_owned(),
-        name => text(name),
-    };
-    output::line(&format!("{name}: {}, version {}", text(&answer["state"]), text(&answer["version"])))?;
+    let AgentAnswer { name, state, version, .. } = answers::parse(&answer)?;
+    output::line(&format!("{name}: {}, version {version}", state.as_str()))?;
     Ok(Exit::Done)
 }
 
@@ -222,9 +219,8 @@ pub(super) async fn invoke(api: &Api<'_>, options: InvokeOptions) -> Outcome {
         call = call.header("idempotency-key", key);
     }
     let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
-    let (message, content) = (contents::parse(&answer)?, contents::of(&answer)?);
-    let said = text(&message["performative"]);
-    let is_no = matches!(said.as_str(), "failure" | "refuse" | "not-understood");
+    let (message, content) = (contents::read::<MessageAnswer>(&answer)?, contents::of(&answer)?);
+    let (said, is_no) = (message.performative, message.is_no());
     if api.context.is_json() {
         output::line(&answer)?;
         return Ok(if is_no { Exit::No } else { Exit::Done });

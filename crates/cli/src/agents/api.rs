@@ -6,18 +6,21 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
+use bowline_agents::responses::AgentAnswer;
 use bowline_client::{ApiError, Call, Client, Socket};
+use bowline_coordinator::responses::Status;
 use bowline_types::{Code, TenantId};
 use clap::Args;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::contents;
-use super::units::text;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::local::Remembered;
 use crate::terminal::output;
+use crate::terminal::response::{self, Envelope, Verbatim};
 
 /// The beginning of every path.
 const BASE: [&str; 2] = ["api", "v1"];
@@ -98,9 +101,9 @@ impl<'c> Api<'c> {
         }
         let tenant = match self.cluster().await {
             Ok(Some(status)) => Some(
-                text(&status["default_organization"])
-                    .parse()
-                    .map_err(|_| Failure::no("this node has not joined a cluster yet"))?,
+                status
+                    .default_organization
+                    .ok_or_else(|| Failure::no("this node has not joined a cluster yet"))?,
             ),
             Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
             _ => None,
@@ -109,10 +112,10 @@ impl<'c> Api<'c> {
     }
 
     /// The cluster's status; `None` if the node is unclustered, or of a version without clusters.
-    pub(super) async fn cluster(&self) -> Result<Option<Value>, Failure> {
-        match self.client.json::<Value>(&get(&["cluster"])).await {
+    pub(super) async fn cluster(&self) -> Result<Option<Verbatim<Status>>, Failure> {
+        match self.client.text(&get(&["cluster"])).await {
             Err(ApiError::Refused { status: 404, .. }) => Ok(None),
-            response => Ok(response?.get_mut("data").map(Value::take).filter(Value::is_object)),
+            answer => Ok(response::data(&answer?)?),
         }
     }
 
@@ -128,26 +131,22 @@ impl<'c> Api<'c> {
     }
 
     /// The answer of a call; `null` if it has none.
-    pub(super) async fn ask(&self, call: Call) -> Result<Value, Failure> {
-        match self.text(call).await? {
-            Some(text) if !text.trim().is_empty() => contents::parse(&text),
-            _ => Ok(Value::Null),
-        }
+    pub(super) async fn ask<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+        let text = self.text(call).await?.filter(|text| !text.trim().is_empty());
+        contents::read(text.as_deref().unwrap_or("null"))
     }
 
-    /// Every entry of a list, page after page.
-    pub(super) async fn all(&self, call: &Call) -> Result<Vec<Value>, Failure> {
-        let (mut entries, mut cursor) = (Vec::new(), None::<String>);
+    /// Every agent of a list, page after page.
+    pub(super) async fn all(&self, call: &Call) -> Result<Vec<Verbatim<AgentAnswer>>, Failure> {
+        let (mut entries, mut cursor) = (Vec::new(), None::<u64>);
         loop {
             let page = call.clone().query("limit", Some(PAGE)).query("cursor", cursor);
-            let mut page = self.ask(page).await?;
-            if let Some(Value::Array(found)) = page.get_mut("data").map(Value::take) {
-                entries.extend(found);
+            let page: Envelope<Vec<Verbatim<AgentAnswer>>> = self.ask(page).await?;
+            entries.extend(page.data);
+            cursor = page.next;
+            if cursor.is_none() {
+                return Ok(entries);
             }
-            cursor = match &page["next"] {
-                Value::Null => return Ok(entries),
-                next => Some(text(next)),
-            };
         }
     }
 }

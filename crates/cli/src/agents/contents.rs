@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use bowline_client::answers;
 use bowline_types::json_value;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::terminal::exit::Failure;
+use crate::terminal::response;
 
 /// Levels of an answer in which contents are.
 const LEVELS_MAX: u32 = 6;
@@ -18,6 +20,11 @@ const LEVELS_MAX: u32 = 6;
 /// Parses an answer. A content that no value can hold is its JSON text, as a string.
 pub(super) fn parse(answer: &str) -> Result<Value, Failure> {
     Ok(value(&answers::parse::<Box<RawValue>>(answer)?, LEVELS_MAX))
+}
+
+/// Like [`parse`], into a response type.
+pub(super) fn read<T: DeserializeOwned>(answer: &str) -> Result<T, Failure> {
+    Ok(response::read(&parse(answer)?)?)
 }
 
 fn value(raw: &RawValue, levels: u32) -> Value {

@@ -10,20 +10,22 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bowline_agents::responses::{Deployment, DeploymentState};
 use bowline_agents::{AgentName, MODULE_BYTES_MAX, Manifest, deployment_hash};
 use bowline_client::answers;
 use bowline_ves::SecretKey;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::manifest::{ManifestArgs, unreadable};
-use super::api::{Api, PAGE, entries, get, post};
+use super::api::{Api, PAGE, get, post};
 use super::strategy::StrategyArgs;
 use super::units::text;
 use crate::terminal::columns::short_time;
 use crate::terminal::context::until_interrupted;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, Verbatim};
 
 /// The first bytes of a WASM module.
 const MAGIC: &[u8] = b"\0asm";
@@ -138,22 +140,22 @@ pub(super) async fn run(api: &Api<'_>, options: Options) -> Outcome {
     let answer = api.text(call).await;
     if answer.as_ref().is_err_and(|failure| failure.exit == Exit::Unreachable) {
         // A node that rejects the key closes the connection during the upload. A small request gets the reason.
-        api.ask(get(&["agents"]).query("limit", Some(1))).await?;
+        api.text(get(&["agents"]).query("limit", Some(1))).await?;
     }
     let Some(answer) = answer? else { return Ok(Exit::Done) };
-    let deployment: Value = answers::parse(&answer)?;
+    let deployment: Verbatim<Deployment> = answers::parse(&answer)?;
     let deployment = match options.detach {
         true => deployment,
         false => until_interrupted(Box::pin(wait(api, deployment, !options.strategy.takes_long()))).await?,
     };
     if api.context.is_json() {
-        output::line(&deployment.to_string())?;
+        output::line(&deployment.document.to_string())?;
     } else {
         output::fields(fields(&deployment))?;
     }
-    match deployment["state"].as_str() {
-        Some("failed" | "rolled_back") => {
-            Err(Failure::no(format!("{name}: {}", output::shown(&text(&deployment["problem"]), 400)))
+    match deployment.state {
+        DeploymentState::Failed | DeploymentState::RolledBack => {
+            Err(Failure::no(format!("{name}: {}", output::shown(&text(&deployment.problem), 400)))
                 .next("any previous version still runs; resolve the problem above, then deploy again"))
         }
         _ => Ok(Exit::Done),
@@ -161,11 +163,20 @@ pub(super) async fn run(api: &Api<'_>, options: Options) -> Outcome {
 }
 
 /// The deployment once its module is compiled, or with `until_end` once it has ended.
-async fn wait(api: &Api<'_>, mut deployment: Value, until_end: bool) -> Result<Value, Failure> {
-    let id = text(&deployment["deployment_id"]);
+async fn wait(
+    api: &Api<'_>,
+    mut deployment: Verbatim<Deployment>,
+    until_end: bool,
+) -> Result<Verbatim<Deployment>, Failure> {
+    let id = text(&deployment.deployment_id);
     let (started, mut next_report) = (Instant::now(), Duration::ZERO);
-    while deployment["state"] == "validating" || (until_end && deployment["state"] == "running") {
-        if deployment["state"] == "validating" && started.elapsed() >= next_report && !api.context.quiet() {
+    while deployment.state == DeploymentState::Validating
+        || (until_end && deployment.state == DeploymentState::Running)
+    {
+        if deployment.state == DeploymentState::Validating
+            && started.elapsed() >= next_report
+            && !api.context.quiet()
+        {
             output::talk(&format!(
                 "compiling in the background (deployment {id}, {} s)",
                 next_report.as_secs()
@@ -178,26 +189,26 @@ async fn wait(api: &Api<'_>, mut deployment: Value, until_end: bool) -> Result<V
     Ok(deployment)
 }
 
-fn fields(deployment: &Value) -> Vec<(&'static str, String)> {
+fn fields(deployment: &Deployment) -> Vec<(&'static str, String)> {
     let mut fields = vec![
-        ("agent", text(&deployment["agent"])),
-        ("version", text(&deployment["version"])),
-        ("deployment", text(&deployment["deployment_id"])),
-        ("strategy", text(&deployment["strategy"])),
+        ("agent", text(&deployment.agent)),
+        ("version", text(&deployment.version)),
+        ("deployment", text(&deployment.deployment_id)),
+        ("strategy", text(&deployment.strategy)),
         ("state", state(deployment)),
     ];
-    if !deployment["problem"].is_null() {
-        fields.push(("problem", text(&deployment["problem"])));
+    if deployment.problem.is_some() {
+        fields.push(("problem", text(&deployment.problem)));
     }
     fields
 }
 
 /// The state, with the share of conversations while that grows.
-fn state(deployment: &Value) -> String {
-    let state = text(&deployment["state"]);
-    match deployment["percent"].as_u64().filter(|_| state == "running") {
-        Some(percent) => format!("{state}, {percent} % of the conversations"),
-        None => state,
+fn state(deployment: &Deployment) -> String {
+    let state = text(&deployment.state);
+    match deployment.state {
+        DeploymentState::Running => format!("{state}, {} % of the conversations", deployment.percent),
+        _ => state,
     }
 }
 
@@ -212,18 +223,21 @@ pub(super) async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
     if options.id.is_some() {
-        output::fields(fields(&answer))?;
+        output::fields(fields(&answers::parse::<Deployment>(&answer)?))?;
         return Ok(Exit::Done);
     }
-    let row = |deployment: &Value| {
-        let began = short_time(&text(&deployment["began_at"]));
-        let [id, agent, version, strategy] =
-            ["deployment_id", "agent", "version", "strategy"].map(|member| text(&deployment[member]));
+    let row = |deployment: &Deployment| {
+        let began = short_time(&text(&deployment.began_at));
+        let [id, agent, version, strategy] = [
+            text(&deployment.deployment_id),
+            text(&deployment.agent),
+            text(&deployment.version),
+            text(&deployment.strategy),
+        ];
         [id, agent, version, strategy, state(deployment), began]
     };
-    let deployments = entries(&answer["data"]);
+    let deployments: Vec<Deployment> = response::data(&answer)?;
     output::table(["id", "agent", "version", "strategy", "state", "began"], deployments.iter().map(row))?;
     Ok(Exit::Done)
 }

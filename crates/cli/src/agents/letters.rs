@@ -4,12 +4,13 @@
 //! letter is chosen.
 
 use bowline_agents::MessageId;
+use bowline_agents::responses::{Count, Letter, Letters};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::api::{Api, entries, get, post};
+use super::api::{Api, get, post};
 use super::contents;
-use super::units::{count, text};
+use super::units::text;
 use crate::terminal::columns::short_time;
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::exit::{Exit, Outcome};
@@ -101,20 +102,25 @@ async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let page = contents::parse(&answer)?;
-    let letters = entries(&page["data"]);
+    let page: Letters = contents::read(&answer)?;
+    let letters = &page.data;
     if letters.is_empty() {
         output::talk("no dead letters found");
         return Ok(Exit::Done);
     }
-    let row = |letter: &Value| {
-        let died = short_time(&text(&letter["died_at"]));
-        let [id, agent, reason, attempts, problem] =
-            ["message_id", "agent", "reason", "attempts", "problem"].map(|member| text(&letter[member]));
+    let row = |letter: &Letter| {
+        let died = short_time(&text(&letter.died_at));
+        let [id, agent, reason, attempts, problem] = [
+            text(&letter.message_id),
+            text(&letter.agent),
+            text(&letter.reason),
+            text(&letter.attempts),
+            text(&letter.problem),
+        ];
         [id, agent, reason, attempts, died, problem]
     };
     output::table(["message", "agent", "reason", "tries", "died at", "problem"], letters.iter().map(row))?;
-    output::next_page(page["next"].as_str());
+    output::next_page(page.next.as_ref());
     Ok(Exit::Done)
 }
 
@@ -126,8 +132,8 @@ async fn change(api: &Api<'_>, chosen: &Chosen, verb: &str, done: &str) -> Outco
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer = contents::parse(&answer)?;
-    let letters = output::counted(count(&answer["count"]), "dead letter", "dead letters");
+    let answer: Count = contents::read(&answer)?;
+    let letters = output::counted(answer.count, "dead letter", "dead letters");
     output::line(&format!("{letters} {done}"))?;
     Ok(Exit::Done)
 }

@@ -6,6 +6,9 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use bowline_agents::responses::{
+    AgentAnswer, Analysis, ConversationDetails, HopAnswer, SentAnswer, SocketEvent,
+};
 use bowline_agents::{Capability, ConversationId, MessageId, Performative};
 use bowline_client::{Call, answers};
 use clap::{Args, Subcommand};
@@ -15,13 +18,16 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::acts::performative;
-use super::api::{Api, OrganizationArgs, PAGE, entries, get};
+use super::api::{Api, OrganizationArgs, PAGE, get};
 use super::contents;
-use super::units::{count, millis, parse_duration, text};
+use super::units::{millis, parse_duration, text};
 use crate::terminal::columns::short_time;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, Envelope, Verbatim};
+
+pub(super) type HopList = Envelope<Vec<HopAnswer>>;
 
 /// `bowline message`.
 #[derive(Debug, Args)]
@@ -97,11 +103,16 @@ pub(super) struct TraceOptions {
 }
 
 impl TraceOptions {
-    /// The call for the steps, and the member of its answer that has them.
-    pub(super) fn call(&self) -> Result<(Call, &'static str), Failure> {
+    /// Whether the response is a conversation, and not a list of hops.
+    pub(super) fn is_conversation(&self) -> bool {
+        self.message.is_none()
+    }
+
+    /// The call for the steps.
+    pub(super) fn call(&self) -> Result<Call, Failure> {
         match (&self.message, &self.conversation) {
-            (Some(message), _) => Ok((get(&["messages", &message.to_string()]), "data")),
-            (None, Some(conversation)) => Ok((get(&["conversations", conversation.as_str()]), "hops")),
+            (Some(message), _) => Ok(get(&["messages", &message.to_string()])),
+            (None, Some(conversation)) => Ok(get(&["conversations", conversation.as_str()])),
             (None, None) => Err(Failure::usage("specify a message or a conversation")),
         }
     }
@@ -186,37 +197,39 @@ pub(super) async fn send(api: &Api<'_>, typed: &str, options: SendOptions) -> Ou
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let sent: Value = answers::parse(&answer)?;
+    let sent: SentAnswer = answers::parse(&answer)?;
     output::fields([
-        ("message", text(&sent["message_id"])),
-        ("conversation", text(&sent["conversation_id"])),
-        ("status", text(&sent["status"])),
-        ("delivered to", text(&sent["delivered_to"])),
+        ("message", text(&sent.message_id)),
+        ("conversation", text(&sent.conversation_id)),
+        ("status", text(&sent.status)),
+        ("delivered to", text(&sent.delivered_to)),
     ])?;
     Ok(Exit::Done)
 }
 
 async fn trace(api: &Api<'_>, options: &TraceOptions) -> Outcome {
-    let (call, member) = options.call()?;
+    let call = options.call()?;
     let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
     if api.context.is_json() {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer = contents::parse(&answer)?;
-    print_hops(entries(&answer[member]))
+    match options.is_conversation() {
+        true => print_hops(&contents::read::<ConversationDetails>(&answer)?.hops),
+        false => print_hops(&contents::read::<HopList>(&answer)?.data),
+    }
 }
 
 /// Prints the trace of a message; false if the node knows no such message.
 pub(super) async fn explain(api: &Api<'_>, id: &str) -> Result<bool, Failure> {
     // A node without agents has no messages either.
-    let answer = api.ask(get(&["messages", id])).await.unwrap_or_default();
-    let hops = entries(&answer["data"]);
+    let Ok(answer) = api.ask::<Verbatim<HopList>>(get(&["messages", id])).await else { return Ok(false) };
+    let hops = &answer.data;
     if hops.is_empty() {
         return Ok(false);
     }
     if api.context.is_json() {
-        output::line(&answer.to_string())?;
+        output::line(&answer.document.to_string())?;
     } else {
         print_hops(hops)?;
     }
@@ -229,12 +242,12 @@ async fn list(api: &Api<'_>, options: FilterOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer = contents::parse(&answer)?;
-    print_hops(entries(&answer["data"]))
+    let answer: HopList = contents::read(&answer)?;
+    print_hops(&answer.data)
 }
 
 /// Prints hops as a table, each with its outcome.
-fn print_hops(hops: &[Value]) -> Outcome {
+fn print_hops(hops: &[HopAnswer]) -> Outcome {
     if hops.is_empty() {
         output::talk("the message is unknown to the node, or no longer retained");
         return Ok(Exit::No);
@@ -244,18 +257,18 @@ fn print_hops(hops: &[Value]) -> Outcome {
 }
 
 /// Time, sender, receiver, purpose, waiting time, handling time and outcome of a message.
-pub(super) fn hop_row(hop: &Value) -> [String; 7] {
-    let outcome = match &hop["problem"] {
-        Value::Null => text(&hop["outcome"]),
-        problem => format!("{}: {}", text(&hop["outcome"]), text(problem)),
+pub(super) fn hop_row(hop: &HopAnswer) -> [String; 7] {
+    let outcome = match &hop.problem {
+        None => hop.outcome.clone(),
+        Some(problem) => format!("{}: {problem}", hop.outcome),
     };
     [
-        short_time(&text(&hop["at"])),
-        text(&hop["sender"]),
-        text(&hop["receiver"]),
-        text(&hop["performative"]),
-        millis(&hop["queued_ms"]),
-        millis(&hop["handled_ms"]),
+        short_time(&text(&hop.at)),
+        text(&hop.sender),
+        text(&hop.receiver),
+        text(&hop.performative),
+        millis(hop.queued_ms),
+        millis(hop.handled_ms),
         outcome,
     ]
 }
@@ -273,29 +286,35 @@ impl FilterOptions {
 pub(super) async fn stream(api: &Api<'_>, options: FilterOptions) -> Outcome {
     api.context.refuse_curl()?;
     let sender = match options.sender {
-        Some(id) if id.parse::<Uuid>().is_ok() => Some(text(&api.ask(get(&["agents", &id])).await?["name"])),
+        Some(id) if id.parse::<Uuid>().is_ok() => {
+            Some(api.ask::<AgentAnswer>(get(&["agents", &id])).await?.name.to_string())
+        }
         name => name,
     };
-    let wanted =
-        [("sender", sender.map(Value::from)), ("conversation_id", options.conversation.map(|id| json!(id)))];
-    let agents: Vec<&Value> = wanted[0].1.iter().collect();
+    let agents = sender.as_slice();
     let mut socket = api.follow().await?;
     socket.send(json!({ "subscribe": { "agents": agents } }).to_string()).await?;
     while let Some(event) = socket.next().await? {
         let mut event = contents::parse(&event)?;
-        let kind = event.as_object_mut().and_then(|event| event.remove("type")).unwrap_or_default();
-        if kind == "missed" {
-            let missed = text(&event["count"]);
-            output::talk(&format!("messages are arriving too fast to display: {missed} skipped"));
+        let kind: SocketEvent = response::read(&event)?;
+        if let SocketEvent::Missed { count } = kind {
+            output::talk(&format!("messages are arriving too fast to display: {count} skipped"));
         }
-        let is_wanted =
-            wanted.iter().all(|(member, value)| value.as_ref().is_none_or(|value| event[member] == *value));
-        if kind != "message.sent" || !is_wanted {
+        if kind != SocketEvent::MessageSent {
             continue;
+        }
+        let hop: HopAnswer = response::read(&event)?;
+        if sender.as_ref().is_some_and(|sender| *sender != hop.sender)
+            || options.conversation.as_ref().is_some_and(|id| *id != hop.conversation_id)
+        {
+            continue;
+        }
+        if let Some(members) = event.as_object_mut() {
+            members.remove("type");
         }
         let line = match api.context.is_json() {
             true => event.to_string(),
-            false => output::shown(&hop_row(&event).join("  "), usize::MAX),
+            false => output::shown(&hop_row(&hop).join("  "), usize::MAX),
         };
         output::line(&line)?;
         output::flush()?;
@@ -312,30 +331,25 @@ pub(super) async fn analyze(api: &Api<'_>, options: AnalyzeOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let found: Value = answers::parse(&answer)?;
-    output::line(&format!("{} messages match", text(&found["total"])))?;
-    for (member, title) in [
-        ("by_agent", "agent"),
-        ("by_performative", "purpose"),
-        ("by_reason", "reason"),
-        ("by_minute", "minute"),
+    let found: Analysis = answers::parse(&answer)?;
+    output::line(&format!("{} messages match", text(&found.total)))?;
+    for (counts, title) in [
+        (found.by_agent, "agent"),
+        (found.by_performative, "purpose"),
+        (found.by_reason, "reason"),
+        (found.by_minute, "minute"),
     ] {
-        let mut rows = counts(&found[member]);
-        if member != "by_minute" {
+        let mut rows = Vec::from_iter(counts);
+        if title != "minute" {
             rows.sort_by_key(|(_, count)| Reverse(*count));
         }
         if !rows.is_empty() {
             output::line("")?;
-            let rows = rows.into_iter().map(|(name, count)| [name.clone(), count.to_string()]);
+            let rows = rows.into_iter().map(|(name, count)| [name, count.to_string()]);
             output::table([title, "messages"], rows)?;
         }
     }
     Ok(Exit::Done)
-}
-
-/// Names with their counts, by name.
-fn counts(found: &Value) -> Vec<(&String, u64)> {
-    found.as_object().into_iter().flatten().map(|(name, number)| (name, count(number))).collect()
 }
 
 #[cfg(test)]

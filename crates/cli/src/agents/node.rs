@@ -6,13 +6,14 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use bowline_agents::responses::{self, Collected, Count, Drained, NodeAnswer};
 use bowline_client::answers;
 use clap::{Args, ValueEnum};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::api::{Api, get, post};
-use super::units::{ABSENT, count, latency, parse_duration, size, text};
+use super::units::{ABSENT, latency, parse_duration, size, text};
 use crate::terminal::confirm::agreed;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -71,36 +72,27 @@ pub(super) async fn show(api: &Api<'_>) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let node: Value = answers::parse(&answer)?;
+    let node: NodeAnswer = answers::parse(&answer)?;
     output::fields(fields(&node))?;
     Ok(Exit::Done)
 }
 
-fn fields(node: &Value) -> Vec<(&'static str, String)> {
-    let (agents, mailboxes, memory) = (&node["agents"], &node["mailboxes"], &node["memory"]);
-    let by_state = agents["by_state"].as_object().into_iter().flatten();
-    let by_state = states(by_state.map(|(state, agents)| (state.clone(), count(agents))).collect());
-    let times = ["routing", "handling", "start"].map(|name| {
-        let times = &node["latencies"][name];
-        let time =
-            |member: &str| times[member].as_f64().map_or_else(|| ABSENT.to_owned(), |us| latency(us / 1e3));
-        format!("{} median, {} p99", time("p50_us"), time("p99_us"))
+fn fields(node: &NodeAnswer) -> Vec<(&'static str, String)> {
+    let (agents, mailboxes, memory) = (&node.agents, &node.mailboxes, &node.memory);
+    let by_state = states(agents.by_state.clone().into_iter().collect());
+    let times = [&node.latencies.routing, &node.latencies.handling, &node.latencies.start];
+    let [routing, handling, start] = times.map(|times| {
+        let [p50, p99] = [times.p50_us, times.p99_us].map(|us| latency(us as f64 / 1e3));
+        format!("{p50} median, {p99} p99")
     });
-    let [routing, handling, start] = times;
     let mut fields = vec![
-        ("node", text(&node["node"])),
-        ("agents", format!("{} of {}", count(&agents["total"]), count(&node["agents_max"]))),
+        ("node", text(&node.node)),
+        ("agents", format!("{} of {}", agents.total, node.agents_max)),
         ("states", if by_state.is_empty() { ABSENT.to_owned() } else { by_state }),
-        (
-            "waiting",
-            format!("{} messages, {}", count(&mailboxes["messages"]), size(count(&mailboxes["bytes"]))),
-        ),
-        ("dead letters", text(&node["letters"])),
-        (
-            "memory",
-            format!("{} of {}", size(count(&memory["used_bytes"])), size(count(&memory["limit_bytes"]))),
-        ),
-        ("breaker", text(&node["breaker"]["state"])),
+        ("waiting", format!("{} messages, {}", mailboxes.messages, size(mailboxes.bytes))),
+        ("dead letters", text(&node.letters)),
+        ("memory", format!("{} of {}", size(memory.used_bytes), size(memory.limit_bytes))),
+        ("breaker", text(&node.breaker.state)),
         ("routing", routing),
         ("handling", handling),
         ("start", start),
@@ -119,15 +111,14 @@ pub(super) fn states(mut agents: Vec<(String, u64)>) -> String {
 }
 
 /// The reason why a node's messages wait; `None` if they are handled.
-pub(super) fn trouble(node: &Value) -> Option<String> {
-    if let Some(stuck) = node["store"]["stuck"].as_str() {
+pub(super) fn trouble(node: &NodeAnswer) -> Option<String> {
+    if let Some(stuck) = &node.store.stuck {
         return Some(format!("writes are failing: {stuck}"));
     }
-    let is = |member: &str| node[member] == true;
-    match (is("is_stopped"), is("is_draining"), node["breaker"]["state"].as_str()) {
+    match (node.is_stopped, node.is_draining, node.breaker.state.as_str()) {
         (true, ..) => Some("emergency stop: all agents are stopped".to_owned()),
         (_, true, _) => Some("mailboxes are draining".to_owned()),
-        (_, _, Some("open")) => Some("the circuit breaker is open".to_owned()),
+        (_, _, "open") => Some("the circuit breaker is open".to_owned()),
         _ => None,
     }
 }
@@ -154,8 +145,8 @@ pub(super) async fn set_breaker(api: &Api<'_>, state: Breaker, ramp: Option<Dura
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let breaker: Value = answers::parse(&answer)?;
-    let (state, percent) = (text(&breaker["state"]), text(&breaker["admitted_percent"]));
+    let breaker: responses::Breaker = answers::parse(&answer)?;
+    let (state, percent) = (text(&breaker.state), text(&breaker.admitted_percent));
     let state = if state == "ramp" { "closing" } else { state.as_str() };
     output::line(&format!("the circuit breaker is {state}: {percent} % of the messages are handled"))?;
     Ok(Exit::Done)
@@ -167,10 +158,10 @@ pub(super) async fn drain(api: &Api<'_>, options: DrainOptions) -> Outcome {
     let remaining = loop {
         let left = options.timeout.saturating_sub(began.elapsed());
         let body = json!({ "timeout_secs": left.as_secs().clamp(1, DRAIN_STEP_SECS) });
-        let drained = api.ask(post(&["agent-node", "drain"], &body)?).await?;
-        let remaining = count(&drained["remaining"]);
+        let drained: Drained = api.ask(post(&["agent-node", "drain"], &body)?).await?;
+        let remaining = drained.remaining;
         if remaining == 0 || began.elapsed() >= options.timeout {
-            break remaining + count(&drained["held"]);
+            break remaining + drained.held;
         }
     };
     if api.context.is_json() {
@@ -200,9 +191,9 @@ pub(super) async fn collect(api: &Api<'_>, options: CollectOptions) -> Outcome {
 }
 
 /// The result of a collection.
-fn freed(collected: &Value) -> String {
-    let [before, after] = ["bytes_before", "bytes_after"].map(|member| count(&collected[member]));
-    let agents = output::counted(count(&collected["unloaded"]), "agent", "agents");
+fn freed(collected: &Collected) -> String {
+    let [before, after] = [collected.bytes_before, collected.bytes_after];
+    let agents = output::counted(collected.unloaded, "agent", "agents");
     format!("freed {} of {}; {agents} unloaded", size(before.saturating_sub(after)), size(before))
 }
 
@@ -231,8 +222,8 @@ pub(super) async fn switch_all(api: &Api<'_>, start: bool) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
-    let agents = output::counted(count(&answer["count"]), "agent", "agents");
+    let answer: Count = answers::parse(&answer)?;
+    let agents = output::counted(answer.count, "agent", "agents");
     match start {
         true => output::line(&format!("{agents} started again"))?,
         false => output::line(&format!("{agents} stopped; their messages stay queued"))?,
@@ -243,19 +234,11 @@ pub(super) async fn switch_all(api: &Api<'_>, start: bool) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::agents::fixtures;
 
     #[test]
     fn a_node_tells_what_is_in_the_way() {
-        let node = |extra: Value| {
-            let mut node = json!({
-                "node": "node-1", "agents": { "total": 3, "by_state": { "running": 2, "failed": 1, "stopped": 0 } },
-                "agents_max": 10, "memory": { "used_bytes": 1_048_576, "limit_bytes": 4_194_304 },
-                "latencies": { "routing": { "p50_us": 12, "p99_us": 1_500, "count": 9 } },
-                "breaker": { "state": "closed" }, "is_stopped": false, "is_draining": false, "store": { "stuck": null },
-            });
-            node.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
-            node
-        };
+        let node = fixtures::node;
         let well = fields(&node(json!({})));
         let shown =
             |name: &str| well.iter().find(|(field, _)| *field == name).map(|(_, value)| value.as_str());
@@ -265,13 +248,15 @@ mod tests {
         assert_eq!(shown("trouble"), None);
         assert!(trouble(&node(json!({ "is_stopped": true }))).unwrap().contains("emergency"));
         assert!(
-            trouble(&node(json!({ "store": { "stuck": "the disk is full" } }))).unwrap().contains("full")
+            trouble(&node(json!({ "store": { "file_bytes": 0, "stuck": "the disk is full" } })))
+                .unwrap()
+                .contains("full")
         );
     }
 
     #[test]
     fn a_collection_tells_what_it_freed() {
-        let freed = freed(&json!({ "bytes_before": 3_145_728, "bytes_after": 1_048_576, "unloaded": 1 }));
+        let freed = freed(&Collected { bytes_before: 3_145_728, bytes_after: 1_048_576, unloaded: 1 });
         assert_eq!(freed, "freed 2MB of 3MB; 1 agent unloaded");
     }
 }

@@ -5,20 +5,24 @@
 use std::time::Duration;
 
 use bowline_agents::Capability;
+use bowline_agents::responses::{AgentAnswer, AgentDetails, CallStats, LogLine, Profile, Version};
 use bowline_client::{Call, answers};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::acts::One;
-use super::api::{Api, PAGE, entries, get};
-use super::units::{ABSENT, count, millis, parse_duration, size, span, text};
+use super::api::{Api, PAGE, get};
+use super::units::{ABSENT, millis, parse_duration, size, span, text};
 use crate::terminal::columns::short_time;
 use crate::terminal::context::until_interrupted;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{Envelope, Verbatim};
 
 /// Seconds that the node waits for new lines of a log before it answers without any.
 const FOLLOW_SECS: u64 = 10;
+
+type LogPage = Envelope<Vec<Verbatim<LogLine>>>;
 
 /// `bowline agent list`.
 #[derive(Debug, Args)]
@@ -83,16 +87,16 @@ pub(super) async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
         output::talk("no agents found; deploy one with `bowline agent deploy`");
         return Ok(Exit::Done);
     }
-    let row = |agent: &Value| {
-        let waiting = text(&agent["mailbox"]["messages"]);
-        let [handled, failed] = ["messages_handled", "messages_failed"].map(|member| text(&agent[member]));
-        let p99 = millis(&agent["latency_ms"]["p99"]);
-        [text(&agent["name"]), text(&agent["state"]), uptime(agent), handled, failed, waiting, p99]
+    let row = |agent: &Verbatim<AgentAnswer>| {
+        let waiting = text(&agent.mailbox.messages);
+        let [handled, failed] = [text(&agent.messages_handled), text(&agent.messages_failed)];
+        let p99 = millis(agent.latency_ms.p99);
+        [text(&agent.name), text(&agent.state), uptime(agent), handled, failed, waiting, p99]
     };
     if has_several_nodes(api, &agents).await {
-        let with_node = |agent: &Value| {
+        let with_node = |agent: &Verbatim<AgentAnswer>| {
             let [name, state, up, handled, failed, waiting, p99] = row(agent);
-            [name, state, up, handled, failed, waiting, p99, text(&agent["node"])]
+            [name, state, up, handled, failed, waiting, p99, text(&agent.node)]
         };
         output::table(
             ["name", "state", "up", "handled", "failed", "waiting", "p99", "node"],
@@ -105,14 +109,13 @@ pub(super) async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
 }
 
 /// Whether a list needs a column for the node. Only administrators may ask for the cluster's status.
-pub(super) async fn has_several_nodes(api: &Api<'_>, agents: &[Value]) -> bool {
-    agents.windows(2).any(|pair| pair[0]["node"] != pair[1]["node"])
-        || matches!(api.cluster().await, Ok(Some(_)))
+pub(super) async fn has_several_nodes(api: &Api<'_>, agents: &[Verbatim<AgentAnswer>]) -> bool {
+    agents.windows(2).any(|pair| pair[0].node != pair[1].node) || matches!(api.cluster().await, Ok(Some(_)))
 }
 
 /// The time since an agent started.
-pub(super) fn uptime(agent: &Value) -> String {
-    agent["uptime_secs"].as_u64().map_or_else(|| ABSENT.to_owned(), span)
+pub(super) fn uptime(agent: &AgentAnswer) -> String {
+    agent.uptime_secs.map_or_else(|| ABSENT.to_owned(), span)
 }
 
 pub(super) async fn show(api: &Api<'_>, One { agent }: One) -> Outcome {
@@ -121,61 +124,47 @@ pub(super) async fn show(api: &Api<'_>, One { agent }: One) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let agent: Value = answers::parse(&answer)?;
+    let AgentDetails { agent, versions, .. } = answers::parse(&answer)?;
     output::fields(fields(&agent))?;
-    let versions = entries(&agent["versions"]);
     if !versions.is_empty() {
         output::line("")?;
-        let row = |version: &Value| {
-            let mark = if version["is_current"] == true { "runs" } else { "" };
-            let by = text(&version["deployed_by"]);
-            let bytes = size(count(&version["code_bytes"]));
-            [
-                text(&version["version"]),
-                mark.to_owned(),
-                bytes,
-                short_time(&text(&version["deployed_at"])),
-                by,
-            ]
+        let row = |version: &Version| {
+            let mark = if version.is_current { "runs" } else { "" };
+            let by = text(&version.deployed_by);
+            let bytes = size(version.code_bytes);
+            [text(&version.version), mark.to_owned(), bytes, short_time(&text(&version.deployed_at)), by]
         };
         output::table(["version", "", "code", "deployed at", "by"], versions.iter().map(row))?;
     }
     Ok(Exit::Done)
 }
 
-fn fields(agent: &Value) -> Vec<(&'static str, String)> {
-    let (mailbox, latency) = (&agent["mailbox"], &agent["latency_ms"]);
+fn fields(agent: &AgentAnswer) -> Vec<(&'static str, String)> {
+    let (mailbox, latency) = (&agent.mailbox, &agent.latency_ms);
     let mut fields = vec![
-        ("agent", text(&agent["name"])),
-        ("id", text(&agent["agent_id"])),
-        ("state", text(&agent["state"])),
+        ("agent", text(&agent.name)),
+        ("id", text(&agent.agent_id)),
+        ("state", text(&agent.state)),
         ("up", uptime(agent)),
-        ("priority", text(&agent["priority"])),
-        ("capabilities", text(&agent["capabilities"])),
-        ("waiting", format!("{} of {}", text(&mailbox["messages"]), text(&mailbox["messages_max"]))),
-        (
-            "messages",
-            format!(
-                "{} handled, {} failed",
-                count(&agent["messages_handled"]),
-                count(&agent["messages_failed"])
-            ),
-        ),
+        ("priority", text(&agent.priority)),
+        ("capabilities", text(&agent.capabilities)),
+        ("waiting", format!("{} of {}", text(&mailbox.messages), text(&mailbox.messages_max))),
+        ("messages", format!("{} handled, {} failed", agent.messages_handled, agent.messages_failed)),
         (
             "latency",
             format!(
                 "{} on average, {} median, {} p99",
-                millis(&latency["average"]),
-                millis(&latency["p50"]),
-                millis(&latency["p99"])
+                millis(latency.average),
+                millis(latency.p50),
+                millis(latency.p99)
             ),
         ),
-        ("crashes", format!("{}, {} restarts", count(&agent["crashes"]), count(&agent["restarts"]))),
-        ("memory", size(count(&agent["memory_bytes"]))),
-        ("storage", size(count(&agent["storage_bytes"]))),
+        ("crashes", format!("{}, {} restarts", agent.crashes, agent.restarts)),
+        ("memory", size(agent.memory_bytes)),
+        ("storage", size(agent.storage_bytes)),
     ];
-    if !agent["reason"].is_null() {
-        fields.insert(3, ("reason", text(&agent["reason"])));
+    if agent.reason.is_some() {
+        fields.insert(3, ("reason", text(&agent.reason)));
     }
     fields
 }
@@ -200,11 +189,10 @@ async fn read_log(api: &Api<'_>, agent: &str, follow: bool, lines: usize) -> Out
     // The node answers one page at a time: the last lines, or those after a number.
     let (mut past, mut cursor) = (Vec::new(), (lines > PAGE).then_some(0));
     loop {
-        let page = api.ask(log_call(agent, cursor, lines, None)).await?;
-        let found = entries(&page["data"]);
-        past.extend(found.iter().cloned());
-        let is_last = cursor.is_none() || found.len() < PAGE;
-        cursor = page["next"].as_u64();
+        let page: LogPage = api.ask(log_call(agent, cursor, lines, None)).await?;
+        let is_last = cursor.is_none() || page.data.len() < PAGE;
+        past.extend(page.data);
+        cursor = page.next;
         if is_last {
             break;
         }
@@ -217,25 +205,28 @@ async fn read_log(api: &Api<'_>, agent: &str, follow: bool, lines: usize) -> Out
     }
     loop {
         output::flush()?;
-        let page = api.ask(log_call(agent, cursor, PAGE, Some(FOLLOW_SECS))).await?;
-        for line in entries(&page["data"]) {
+        let page: LogPage = api.ask(log_call(agent, cursor, PAGE, Some(FOLLOW_SECS))).await?;
+        for line in &page.data {
             print_line(api, line)?;
         }
-        cursor = page["next"].as_u64();
+        cursor = page.next;
     }
 }
 
-fn print_line(api: &Api<'_>, line: &Value) -> Result<(), Failure> {
+fn print_line(api: &Api<'_>, line: &Verbatim<LogLine>) -> Result<(), Failure> {
     if api.context.is_json() {
-        return output::line(&line.to_string());
+        return output::line(&line.document.to_string());
     }
-    let [at, level] = [&line["at"], &line["level"]].map(text);
-    let said = output::shown(&text(&line["text"]), usize::MAX);
+    let [at, level] = [text(&line.at), text(&line.level)];
+    let said = output::shown(&line.text, usize::MAX);
     output::line(&format!("{} {:<5} {said}", short_time(&at), level.to_uppercase()))
 }
 
 /// Agents that take longer than a threshold, the slowest first.
-pub(super) async fn slow_agents(api: &Api<'_>, threshold: Duration) -> Result<Vec<Value>, Failure> {
+pub(super) async fn slow_agents(
+    api: &Api<'_>,
+    threshold: Duration,
+) -> Result<Vec<Verbatim<AgentAnswer>>, Failure> {
     let mut agents = api.all(&get(&["agents"])).await?;
     let threshold_ms = threshold.as_secs_f64() * 1_000.0;
     agents.retain(|agent| slowest(agent) > threshold_ms);
@@ -244,9 +235,8 @@ pub(super) async fn slow_agents(api: &Api<'_>, threshold: Duration) -> Result<Ve
 }
 
 /// The larger of an agent's average and of its slowest hundredth, in milliseconds.
-fn slowest(agent: &Value) -> f64 {
-    let figure = |member: &str| agent["latency_ms"][member].as_f64().unwrap_or(0.0);
-    figure("average").max(figure("p99"))
+fn slowest(agent: &AgentAnswer) -> f64 {
+    agent.latency_ms.average.max(agent.latency_ms.p99)
 }
 
 pub(super) async fn slow(api: &Api<'_>, options: SlowOptions) -> Outcome {
@@ -265,9 +255,9 @@ pub(super) async fn slow(api: &Api<'_>, options: SlowOptions) -> Outcome {
 }
 
 /// Name, average and slowest hundredth.
-pub(super) fn slow_row(agent: &Value) -> [String; 3] {
-    let latency = &agent["latency_ms"];
-    [text(&agent["name"]), millis(&latency["average"]), millis(&latency["p99"])]
+pub(super) fn slow_row(agent: &Verbatim<AgentAnswer>) -> [String; 3] {
+    let latency = &agent.latency_ms;
+    [text(&agent.name), millis(latency.average), millis(latency.p99)]
 }
 
 pub(super) async fn profile(api: &Api<'_>, options: ProfileOptions) -> Outcome {
@@ -279,30 +269,30 @@ pub(super) async fn profile(api: &Api<'_>, options: ProfileOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let profile: Value = answers::parse(&answer)?;
-    let memory = ["memory_bytes", "memory_peak_bytes"].map(|member| size(count(&profile[member])));
+    let profile: Profile = answers::parse(&answer)?;
+    let memory = [profile.memory_bytes, profile.memory_peak_bytes].map(size);
     output::fields([
-        ("agent", text(&profile["agent"])),
-        ("calls", format!("{}, {} failed", count(&profile["calls"]), count(&profile["failed"]))),
+        ("agent", text(&profile.agent)),
+        ("calls", format!("{}, {} failed", profile.all.calls, profile.all.failed)),
         (
             "time",
-            format!("{}, {} queued on average", millis(&profile["total_ms"]), millis(&profile["queued_ms"])),
+            format!("{}, {} queued on average", millis(profile.all.total_ms), millis(profile.all.queued_ms)),
         ),
         ("memory", format!("{}, {} peak", memory[0], memory[1])),
     ])?;
-    let kinds: Vec<_> = profile["by_performative"].as_object().into_iter().flatten().collect();
+    let kinds = &profile.by_performative;
     if !kinds.is_empty() {
         output::line("")?;
         let title = ["purpose", "calls", "failed", "average", "p99", "gas", "host calls"];
-        output::table(title, kinds.into_iter().map(|(purpose, work)| work_row(purpose, work)))?;
+        output::table(title, kinds.iter().map(|(purpose, work)| work_row(purpose, work)))?;
     }
     Ok(Exit::Done)
 }
 
 /// The calls for messages of one purpose.
-fn work_row(purpose: &str, work: &Value) -> [String; 7] {
+fn work_row(purpose: &str, work: &CallStats) -> [String; 7] {
     let [calls, failed, gas, host_calls] =
-        ["calls", "failed", "gas_used", "host_calls"].map(|member| text(&work[member]));
-    let [average, p99] = ["average_ms", "p99_ms"].map(|member| millis(&work[member]));
+        [text(&work.calls), text(&work.failed), text(&work.gas_used), text(&work.host_calls)];
+    let [average, p99] = [work.average_ms, work.p99_ms].map(millis);
     [purpose.to_owned(), calls, failed, average, p99, gas, host_calls]
 }

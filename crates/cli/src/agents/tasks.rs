@@ -5,16 +5,18 @@
 use std::time::Duration;
 
 use bowline_agents::Capability;
+use bowline_agents::responses::{Proposal, Task};
 use bowline_client::Call;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::api::{Api, PAGE, entries, get};
+use super::api::{Api, PAGE, get};
 use super::contents;
 use super::messages::{Body, content};
 use super::units::{parse_duration, text};
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{Envelope, Verbatim};
 
 /// `bowline agent tasks`.
 #[derive(Debug, Subcommand)]
@@ -73,24 +75,26 @@ pub(super) async fn run(api: &Api<'_>, command: Command) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer = contents::parse(&answer)?;
     if is_list {
-        let row =
-            |task: &Value| ["task_id", "capability", "state", "winner"].map(|member| text(&task[member]));
-        let tasks = entries(&answer["data"]);
+        let row = |task: &Task| {
+            [text(&task.task_id), text(&task.capability), text(&task.state), text(&task.winner)]
+        };
+        let tasks = contents::read::<Envelope<Vec<Task>>>(&answer)?.data;
         output::table(["task", "capability", "state", "winner"], tasks.iter().map(row))?;
         return Ok(Exit::Done);
     }
-    let shown =
-        |member: &str| (member != "proposals" && !answer[member].is_null()).then(|| text(&answer[member]));
-    let members = answer.as_object().into_iter().flatten();
-    let members = members.filter_map(|(name, _)| Some((name.replace('_', " "), shown(name)?)));
+    let task: Verbatim<Task> = contents::read(&answer)?;
+    let members = task.document.as_object().into_iter().flatten();
+    let members = members
+        .filter(|(name, value)| *name != "proposals" && !value.is_null())
+        .map(|(name, value)| (name.replace('_', " "), text(value)));
     let members: Vec<(String, String)> = members.collect();
     output::fields(members.iter().map(|(name, value)| (name.as_str(), value.clone())))?;
-    let proposals = entries(&answer["proposals"]);
+    let proposals = &task.proposals;
     if !proposals.is_empty() {
         output::line("")?;
-        let row = |proposal: &Value| ["agent", "value", "is_accepted"].map(|member| text(&proposal[member]));
+        let row =
+            |proposal: &Proposal| [text(&proposal.agent), text(&proposal.value), text(&proposal.is_accepted)];
         output::table(["proposed by", "figure", "accepted"], proposals.iter().map(row))?;
     }
     Ok(Exit::Done)

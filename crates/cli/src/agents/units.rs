@@ -5,29 +5,25 @@
 use std::time::Duration;
 
 use bowline_runtime::duration_with_unit;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
 /// The text for an absent figure.
 pub(super) const ABSENT: &str = "-";
 
 /// A member of an answer as the text of a cell.
-pub(super) fn text(value: &Value) -> String {
-    match value {
+pub(super) fn text(value: &impl Serialize) -> String {
+    match json!(value) {
         Value::Null => ABSENT.to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => text,
         Value::Array(entries) => entries.iter().map(text).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }
 
-/// A member that counts something; 0 if it is absent.
-pub(super) fn count(value: &Value) -> u64 {
-    value.as_u64().unwrap_or(0)
-}
-
-/// A member in milliseconds.
-pub(super) fn millis(value: &Value) -> String {
-    value.as_f64().map_or_else(|| ABSENT.to_owned(), latency)
+/// Milliseconds that may be absent.
+pub(super) fn millis(ms: impl Into<Option<f64>>) -> String {
+    ms.into().map_or_else(|| ABSENT.to_owned(), latency)
 }
 
 /// Milliseconds in the unit that suits them.
@@ -86,7 +82,7 @@ mod tests {
         assert_eq!(sizes, ["0B", "5MB", "7.2GB", "16GB"]);
         let spans = [59, 60, 8_100, 90_000].map(span);
         assert_eq!(spans, ["59s", "1m", "2h 15m", "1d 1h"]);
-        assert_eq!([text(&Value::Null), millis(&Value::Null)], ["-", "-"]);
+        assert_eq!([text(&Value::Null), millis(None::<f64>)], ["-", "-"]);
     }
 
     #[test]

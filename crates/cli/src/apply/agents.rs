@@ -7,17 +7,19 @@ use std::time::Instant;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bowline_agents::responses::{AgentDetails, Deployment, DeploymentState};
 use bowline_agents::{AgentName, Manifest, Workbench};
-use bowline_client::Call;
+use bowline_client::{Call, answers};
 use bowline_ves::Hash;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::Plan;
-use super::api::{Api, items, next_poll, text};
+use super::api::{Api, next_poll};
 use super::file::{Resource, read_module};
 use crate::terminal::exit::Failure;
+use crate::terminal::response;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,18 +37,20 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
     let hash = Hash::new(Sha256::digest(&code).into());
     let desired = json!({ "module": hash.to_string(), "manifest": manifest.masked() });
     let body = json!({ "name": name, "module": STANDARD.encode(&code), "manifest": manifest, "signature": signature });
-    let mut plan = Plan::new(api.agent(&resource.name).await?, body, &desired, |stored| {
-        let version = items(&stored["versions"]).iter().find(|version| version["is_current"] == true);
-        let mut current =
-            json!({ "module": version.map(|version| &version["code_hash"]), "manifest": stored["manifest"] });
+    let (stored, mut current) = (api.agent(&resource.name).await?, Value::Null);
+    if let Some(stored) = &stored {
+        let agent: AgentDetails = response::read(stored)?;
+        let version = agent.versions.iter().find(|version| version.is_current);
+        let manifest: Value = answers::parse(agent.manifest.get())?;
+        current = json!({ "module": version.map(|version| &version.code_hash), "manifest": manifest });
         // The node chooses these defaults by the kind of module.
         for limit in ["memory_mib", "gas"] {
             if resource.definition["manifest"]["resources"][limit].is_null() {
                 current["manifest"]["resources"][limit] = desired["manifest"]["resources"][limit].clone();
             }
         }
-        current
-    });
+    }
+    let mut plan = Plan::new(stored, body, &desired, |_| current);
     plan.has_secrets = manifest.masked() != manifest;
     let is_new = plan.stored.is_none();
     if is_new || !plan.differences.is_empty() {
@@ -66,16 +70,20 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
 
 pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
     let call = Call::post(&["api", "v1", "agents"], &plan.body)?.header("Prefer", "respond-async");
-    let (mut deployment, started) = (api.send(call).await?, Instant::now());
-    let id = text(&deployment["deployment_id"]);
+    let mut deployment: Deployment = response::read(&api.send(call).await?)?;
+    let (id, started) = (deployment.deployment_id.to_string(), Instant::now());
     loop {
-        match deployment["state"].as_str() {
-            Some("completed") => return Ok(()),
-            Some("validating" | "running") => next_poll(started, &format!("deployment {id}")).await?,
-            _ => {
-                return Err(Failure::no(format!("deployment {id} failed: {}", text(&deployment["problem"]))));
+        match deployment.state {
+            DeploymentState::Completed => return Ok(()),
+            DeploymentState::Validating | DeploymentState::Running => {
+                next_poll(started, &format!("deployment {id}")).await?
+            }
+            DeploymentState::Failed | DeploymentState::RolledBack => {
+                let problem = deployment.problem.as_deref().unwrap_or("null");
+                return Err(Failure::no(format!("deployment {id} failed: {problem}")));
             }
         }
-        deployment = api.send(Call::get(&["api", "v1", "agent-deployments", &id])).await?;
+        let call = Call::get(&["api", "v1", "agent-deployments", &id]);
+        deployment = response::read(&api.send(call).await?)?;
     }
 }

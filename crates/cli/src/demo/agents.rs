@@ -8,21 +8,26 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_client::answers::{Head, Streams};
+use bowline_agents::Performative;
+use bowline_agents::responses::{
+    AgentAnswer, ConversationDetails, Deployment, DeploymentState, HopAnswer, MessageAnswer,
+};
+use bowline_client::answers::{Event, Head, Page, Streams};
 use bowline_client::{Call, Client};
 use bowline_node::Config;
-use bowline_types::TenantId;
+use bowline_types::{TenantId, json_value};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::evidence::{self, Evidence};
 use super::own_node::OwnNode;
-use super::told::text;
 use super::{Options, SERVE_PORT, called, data_folder, unless_stopped};
 use crate::operate::serve::stop_signal;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::or_dash;
 
 /// The examples that are deployed.
 const MANAGER: &[u8] = include_bytes!("../../../agents/modules/manager.wasm");
@@ -46,12 +51,12 @@ struct Organization {
 struct Shown {
     organization: TenantId,
     /// The manager's answer: the winner and its result.
-    awarded: Value,
+    awarded: MessageAnswer,
     /// The steps of both conversations, by time.
-    net: Vec<Value>,
-    crash: Vec<Value>,
+    net: Vec<HopAnswer>,
+    crash: Vec<HopAnswer>,
     /// The agent that crashed, as it is afterwards.
-    crasher: Value,
+    crasher: AgentAnswer,
     /// Events of the two conversations.
     told: [usize; 2],
     evidence: Evidence,
@@ -76,9 +81,12 @@ async fn show(context: &Context, options: &Options, node: &OwnNode) -> Result<()
 
     let task = json!({ "capability": "deliver", "content": { "parcel": 7 }, "within_ms": 300 });
     let awarded = organization.invoke("manager", NET, &task).await?;
-    demand(&awarded, "inform")?;
-    demand(&organization.invoke("crasher", CRASH, &json!({ "how": "panic" })).await?, "failure")?;
-    demand(&organization.invoke("crasher", CRASH, &json!({ "hello": "again" })).await?, "inform")?;
+    demand(&awarded, Performative::Inform)?;
+    demand(&organization.invoke("crasher", CRASH, &json!({ "how": "panic" })).await?, Performative::Failure)?;
+    demand(
+        &organization.invoke("crasher", CRASH, &json!({ "hello": "again" })).await?,
+        Performative::Inform,
+    )?;
     let crasher = organization.ask(Call::get(&["api", "v1", "agents", "crasher"])).await?;
     let [net, crash] = [organization.steps(NET).await?, organization.steps(CRASH).await?];
 
@@ -94,20 +102,20 @@ async fn show(context: &Context, options: &Options, node: &OwnNode) -> Result<()
 }
 
 /// Refuses an answer with an unexpected purpose.
-fn demand(message: &Value, purpose: &str) -> Result<(), Failure> {
-    match message["performative"] == purpose {
+fn demand(message: &MessageAnswer, purpose: Performative) -> Result<(), Failure> {
+    match message.performative == purpose {
         true => Ok(()),
         false => Err(Failure::no(format!(
             "{} returned {}, which is a bug: {}",
-            text(&message["sender"]),
-            text(&message["performative"]),
-            message["content"]
+            or_dash(&message.sender),
+            or_dash(&message.performative),
+            message.content.as_str()
         ))),
     }
 }
 
 impl Organization {
-    async fn ask(&self, call: Call) -> Result<Value, Failure> {
+    async fn ask<T: DeserializeOwned + 'static>(&self, call: Call) -> Result<T, Failure> {
         Ok(self.client.json(&call.header("x-organization-id", self.id)).await?)
     }
 
@@ -115,31 +123,34 @@ impl Organization {
     async fn deploy(&self, name: &str, module: &[u8], mut manifest: Value) -> Result<(), Failure> {
         manifest["audit"] = json!(true);
         let body = json!({ "name": name, "module": STANDARD.encode(module), "manifest": manifest });
-        let mut deployment = self.ask(Call::post(&["api", "v1", "agents"], &body)?).await?;
-        let id = text(&deployment["deployment_id"]);
-        while matches!(deployment["state"].as_str(), Some("validating" | "running")) {
+        let mut deployment: Deployment = self.ask(Call::post(&["api", "v1", "agents"], &body)?).await?;
+        let id = or_dash(&deployment.deployment_id);
+        while matches!(deployment.state, DeploymentState::Validating | DeploymentState::Running) {
             sleep(POLL).await;
             deployment = self.ask(Call::get(&["api", "v1", "agent-deployments", &id])).await?;
         }
-        match deployment["state"] == "completed" {
+        match deployment.state == DeploymentState::Completed {
             true => Ok(()),
-            false => Err(Failure::no(format!("{name} is not deployed: {}", text(&deployment["problem"])))),
+            false => Err(Failure::no(format!("{name} is not deployed: {}", or_dash(&deployment.problem)))),
         }
     }
 
     /// Sends an agent a request, and returns its last answer.
-    async fn invoke(&self, agent: &str, conversation: &str, content: &Value) -> Result<Value, Failure> {
+    async fn invoke(
+        &self,
+        agent: &str,
+        conversation: &str,
+        content: &Value,
+    ) -> Result<MessageAnswer, Failure> {
         let body = json!({ "content": content, "conversation_id": conversation });
         self.ask(Call::post(&["api", "v1", "agents", agent, "invoke"], &body)?).await
     }
 
     /// The hops of a conversation, by time.
-    async fn steps(&self, conversation: &str) -> Result<Vec<Value>, Failure> {
-        let mut found = self.ask(Call::get(&["api", "v1", "conversations", conversation])).await?;
-        match found["hops"].take() {
-            Value::Array(steps) => Ok(steps),
-            other => Err(Failure::no(format!("the node returned no conversation steps: {other}"))),
-        }
+    async fn steps(&self, conversation: &str) -> Result<Vec<HopAnswer>, Failure> {
+        let found: ConversationDetails =
+            self.ask(Call::get(&["api", "v1", "conversations", conversation])).await?;
+        Ok(found.hops)
     }
 
     /// Waits until the last answer is on the line, after all earlier messages. Returns the stream's head, and the
@@ -150,7 +161,8 @@ impl Organization {
             let streams: Streams = self.client.json(&Call::get(&["api", "v1", "ves", "streams"])).await?;
             if let Some(head) = streams.data.into_iter().find(|head| head.tenant_id == self.id) {
                 let crash = self.events(&head, CRASH).await?;
-                if crash.iter().any(|event| event["payload"]["performative"] == "inform") {
+                let mut payloads = crash.iter().filter_map(|event| event.payload.as_ref());
+                if payloads.any(|raw| payload(raw.get())["performative"] == "inform") {
                     let net = self.events(&head, NET).await?;
                     return Ok((head, [net.len(), crash.len()]));
                 }
@@ -160,22 +172,18 @@ impl Organization {
     }
 
     /// The events of a conversation.
-    async fn events(&self, head: &Head, conversation: &str) -> Result<Vec<Value>, Failure> {
+    async fn events(&self, head: &Head, conversation: &str) -> Result<Vec<Event>, Failure> {
         let call = Call::get(&["api", "v1", "ves", "events"]).stream(head.stream());
         let call = call.query("entity_type", Some("conversation")).query("entity_id", Some(conversation));
-        let mut page: Value = self.client.json(&call).await?;
-        match page["events"].take() {
-            Value::Array(events) => Ok(events),
-            other => Err(Failure::no(format!("the node returned no events: {other}"))),
-        }
+        Ok(self.client.json::<Page>(&call).await?.events)
     }
 }
 
 impl Shown {
     /// The bidders and their prices.
     fn offers(&self) -> Vec<(String, String)> {
-        let offers = self.net.iter().filter(|step| step["performative"] == "propose");
-        offers.map(|step| (text(&step["sender"]), text(&step["content"]["cost"]))).collect()
+        let offers = self.net.iter().filter(|step| step.performative == Performative::Propose);
+        offers.map(|step| (or_dash(&step.sender), or_dash(&payload(step.content.as_str())["cost"]))).collect()
     }
 
     fn to_json(&self) -> Value {
@@ -183,9 +191,9 @@ impl Shown {
         json!({
             "organization_id": self.organization,
             "proposals": offers.collect::<Vec<_>>(),
-            "winner": self.awarded["content"]["agent"],
-            "crashes": self.crasher["crashes"],
-            "restarts": self.crasher["restarts"],
+            "winner": payload(self.awarded.content.as_str())["agent"],
+            "crashes": self.crasher.crashes,
+            "restarts": self.crasher.restarts,
             "trace": self.crash,
             "proven_messages": self.told.iter().sum::<usize>(),
             "export": self.evidence.export,
@@ -204,7 +212,8 @@ impl Shown {
         let Self { awarded, crasher, told: [net, crash], evidence, .. } = self;
         let offers: Vec<String> =
             self.offers().into_iter().map(|(agent, cost)| format!("{agent} for {cost}")).collect();
-        let (winner, restarts) = (text(&awarded["content"]["agent"]), text(&crasher["restarts"]));
+        let (winner, restarts) =
+            (or_dash(&payload(awarded.content.as_str())["agent"]), or_dash(&crasher.restarts));
         output::fields([
             ("contract net", format!("{winner} has the parcel; offers: {}", offers.join(", "))),
             ("crash", format!("crasher panicked, was restarted ({restarts}), and answered the next message")),
@@ -235,12 +244,17 @@ impl Shown {
     }
 }
 
+/// The content of a message or the payload of an event, which has no fixed type.
+fn payload(json: &str) -> Value {
+    json_value(json).unwrap_or_default()
+}
+
 /// Sender, receiver, purpose and outcome of a message.
-fn step_row(step: &Value) -> [String; 4] {
+fn step_row(step: &HopAnswer) -> [String; 4] {
     let [from, to, purpose, outcome] =
-        ["sender", "receiver", "performative", "outcome"].map(|member| text(&step[member]));
-    match &step["problem"] {
-        Value::Null => [from, to, purpose, outcome],
-        problem => [from, to, purpose, format!("{outcome}: {}", text(problem))],
+        [or_dash(&step.sender), or_dash(&step.receiver), or_dash(&step.performative), or_dash(&step.outcome)];
+    match &step.problem {
+        None => [from, to, purpose, outcome],
+        Some(problem) => [from, to, purpose, format!("{outcome}: {problem}")],
     }
 }

@@ -8,10 +8,13 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_client::Call;
+use bowline_agents::responses::{AgentAnswer, Deployment, MessageAnswer, SentAnswer};
+use bowline_client::{Call, answers};
 use bowline_coordinator::certificates::Authority;
+use bowline_coordinator::responses::{Health, MemberStatus, Standing, Status};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::TenantId;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -23,6 +26,7 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::create_file;
 use crate::terminal::output;
+use crate::terminal::response::{self, Envelope};
 
 const COUNTER: &[u8] = include_bytes!("../../../agents/modules/counter.wasm");
 const AGENTS: [&str; 3] = ["counter-1", "counter-2", "counter-3"];
@@ -100,8 +104,9 @@ impl Demo<'_> {
             seeds.push(advertise);
         }
         let status = self.until_whole().await?;
-        self.organization = serde_json::from_value(status["default_organization"].clone())
-            .map_err(|error| Failure::no(error.to_string()))?;
+        self.organization = status
+            .default_organization
+            .ok_or_else(|| Failure::no("the cluster has no default organization"))?;
         self.say("cluster", "3 nodes joined over mutual TLS")
     }
 
@@ -111,7 +116,7 @@ impl Demo<'_> {
                 &["api", "v1", "agents"],
                 &json!({ "name": name, "module": STANDARD.encode(COUNTER) }),
             )?;
-            self.until(0, call.query("node", Some(format!("node-{number}"))), |_| true).await?;
+            self.until(0, call.query("node", Some(format!("node-{number}"))), |_: &Deployment| true).await?;
         }
         self.send(0).await?;
         self.say("agents", &format!("one counter on each node; {} messages acknowledged", self.acknowledged))
@@ -121,7 +126,7 @@ impl Demo<'_> {
         self.nodes.remove(0).kill().await?;
         let killed = Instant::now();
         self.send(0).await?;
-        self.until_status(0, |status| status["members"][0]["agents"] == 0).await?;
+        self.until_status(0, |status| status.members.first().is_some_and(|first| first.agents == 0)).await?;
         self.say("kill -9", &format!("node-1 died; the others accepted {MESSAGES_PER_STAGE} messages, and took over its agent after {:.1} s", killed.elapsed().as_secs_f64()))?;
         self.nodes.insert(0, self.settings[0].start().await?);
         self.until_whole().await?;
@@ -130,7 +135,7 @@ impl Demo<'_> {
 
     async fn partition(&mut self) -> Result<(), Failure> {
         self.network.partition(&[3]);
-        self.until_status(2, |status| status["standing"] == "minority").await?;
+        self.until_status(2, |status| status.standing == Standing::Minority).await?;
         self.send(2).await?;
         self.send(1).await?;
         self.say(
@@ -141,7 +146,7 @@ impl Demo<'_> {
             ),
         )?;
         self.network.partition(&[]);
-        self.until_status(2, |status| status["queued_writes"] == 0).await?;
+        self.until_status(2, |status| status.queued_writes == 0).await?;
         self.until_whole().await?;
         self.say("healing", "node-3 reconnected and replayed its queue")
     }
@@ -151,15 +156,16 @@ impl Demo<'_> {
         while counted < self.acknowledged && started.elapsed() < WAIT_MAX {
             counted = 0;
             for agent in AGENTS {
-                self.until(0, Call::get(&["api", "v1", "agents", agent]), |agent| {
-                    agent["mailbox"]["messages"] == 0
+                self.until(0, Call::get(&["api", "v1", "agents", agent]), |agent: &AgentAnswer| {
+                    agent.mailbox.messages == 0
                 })
                 .await?;
                 let query = Call::post(
                     &["api", "v1", "agents", agent, "invoke"],
                     &json!({ "performative": "query-ref" }),
                 )?;
-                counted += self.until(0, query, |_| true).await?["content"]["total"].as_u64().unwrap_or(0);
+                let reply = self.until(0, query, |_: &MessageAnswer| true).await?;
+                counted += answers::parse::<Value>(reply.content.as_str())?["total"].as_u64().unwrap_or(0);
             }
         }
         let Self { acknowledged, queued, .. } = *self;
@@ -184,30 +190,40 @@ impl Demo<'_> {
     async fn send(&mut self, node: usize) -> Result<(), Failure> {
         for agent in AGENTS.iter().cycle().take(MESSAGES_PER_STAGE) {
             let message = json!({ "to": agent, "performative": "inform", "delivery": "exactly_once", "message_id": Uuid::new_v4() });
-            let response =
-                self.until(node, Call::post(&["api", "v1", "messages"], &message)?, |_| true).await?;
+            let response = self
+                .until(node, Call::post(&["api", "v1", "messages"], &message)?, |_: &SentAnswer| true)
+                .await?;
             self.acknowledged += 1;
-            self.queued += u64::from(response["status"] == "queued");
+            self.queued += u64::from(response.status == "queued");
         }
         Ok(())
     }
 
-    async fn until_whole(&self) -> Result<Value, Failure> {
-        let is_ready = |member: &Value| {
-            member["status"] == "alive" && member["standing"] == "majority" && member["role"] != "learner"
+    async fn until_whole(&self) -> Result<Status, Failure> {
+        let is_ready = |member: &MemberStatus| {
+            member.status == Health::Alive
+                && member.standing == Some(Standing::Majority)
+                && member.role != "learner"
         };
-        self.until_status(0, |status| (0..3).all(|index| is_ready(&status["members"][index]))).await
+        self.until_status(0, |status| status.members.len() == 3 && status.members.iter().all(is_ready)).await
     }
 
-    async fn until_status(&self, node: usize, holds: impl Fn(&Value) -> bool) -> Result<Value, Failure> {
+    async fn until_status(&self, node: usize, holds: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
         Ok(self
-            .until(node, Call::get(&["api", "v1", "cluster"]), |response| holds(&response["data"]))
-            .await?["data"]
-            .take())
+            .until(node, Call::get(&["api", "v1", "cluster"]), |response: &Envelope<Status>| {
+                holds(&response.data)
+            })
+            .await?
+            .data)
     }
 
     /// Repeats a call until it succeeds with the wanted response.
-    async fn until(&self, node: usize, call: Call, holds: impl Fn(&Value) -> bool) -> Result<Value, Failure> {
+    async fn until<T: DeserializeOwned>(
+        &self,
+        node: usize,
+        call: Call,
+        holds: impl Fn(&T) -> bool,
+    ) -> Result<T, Failure> {
         let call = if self.organization == TenantId::NIL {
             call
         } else {
@@ -215,16 +231,20 @@ impl Demo<'_> {
         };
         let (client, started) = (self.nodes[node].client()?, Instant::now());
         loop {
-            match client.json(&call).await {
-                Ok(response) if holds(&response) => return Ok(response),
-                _ if started.elapsed() < WAIT_MAX => tokio::time::sleep(POLL).await,
-                response => {
-                    return Err(Failure::no(format!(
-                        "the cluster did not reach the expected state: {}",
-                        response?
-                    )));
+            let document = client.json::<Value>(&call).await;
+            if let Ok(document) = &document {
+                let typed: T = response::read(document)?;
+                if holds(&typed) {
+                    return Ok(typed);
                 }
             }
+            if started.elapsed() >= WAIT_MAX {
+                return Err(Failure::no(format!(
+                    "the cluster did not reach the expected state: {}",
+                    document?
+                )));
+            }
+            tokio::time::sleep(POLL).await;
         }
     }
 

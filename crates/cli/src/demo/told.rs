@@ -15,7 +15,6 @@ use super::triggers::{Chain, Rated};
 use crate::terminal::context::Context;
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
-pub(super) use crate::terminal::response::or_dash as text;
 use crate::terminal::response::{Verbatim, or_dash};
 
 /// Everything that happened.

@@ -105,6 +105,7 @@ async fn tenant(context: &Context, named: Option<TenantId>) -> Result<TenantId, 
     if known.is_ok() || context.only_prints() {
         return known;
     }
+    // Untyped, because builds without the `agents` feature lack the coordinator's types and may still call a cluster.
     let status = context.client()?.json::<serde_json::Value>(&Call::get(&["api", "v1", "cluster"])).await;
     status
         .ok()

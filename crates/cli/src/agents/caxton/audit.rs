@@ -6,19 +6,23 @@ use std::time::Duration;
 
 use bowline_client::Call;
 use bowline_files::csv::{self, Quoting};
+use bowline_gateway::responses::RecordedAction;
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::Timestamp;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Common, Site};
-use crate::agents::api::{PAGE, entries};
+use crate::agents::api::PAGE;
 use crate::agents::units::{parse_duration, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{Envelope, Verbatim};
 
 /// Members of an action, in the order of the columns.
 const MEMBERS: [&str; 4] = ["acted_at", "actor", "action", "subject"];
+
+type Action = Verbatim<RecordedAction>;
 
 /// `caxton audit`.
 #[derive(Debug, Subcommand)]
@@ -56,11 +60,11 @@ impl Filter {
         self.from.or_else(|| self.last.map(ago))
     }
 
-    fn wants(&self, action: &Value) -> bool {
-        let has = |member: &str, wanted: &Option<String>| {
-            wanted.as_ref().is_none_or(|wanted| plain(&text(&action[member])).contains(&plain(wanted)))
+    fn wants(&self, action: &Action) -> bool {
+        let has = |name: &str, wanted: &Option<String>| {
+            wanted.as_ref().is_none_or(|wanted| plain(name).contains(&plain(wanted)))
         };
-        has("action", &self.event_type) && has("actor", &self.user)
+        has(&action.action, &self.event_type) && has(&action.actor, &self.user)
     }
 }
 
@@ -74,8 +78,7 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
     let actions = actions(site, filter).await?;
     if matches!(command, Command::Query(_)) {
         let answer = json!({ "data": actions });
-        let row = |action: &Value| MEMBERS.map(|member| text(&action[member]));
-        site.form.print(&answer, entries(&answer["data"]), ["TIME", "IDENTITY", "EVENT", "SUBJECT"], row)?;
+        site.form.print(&answer, &actions, ["TIME", "IDENTITY", "EVENT", "SUBJECT"], cells)?;
         return Ok(Exit::Done);
     }
     let content = match common.format.as_deref().unwrap_or("json") {
@@ -95,30 +98,33 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
     Ok(Exit::Done)
 }
 
-async fn actions(site: &Site<'_>, filter: &Filter) -> Result<Vec<Value>, Failure> {
+async fn actions(site: &Site<'_>, filter: &Filter) -> Result<Vec<Action>, Failure> {
     let (since, mut found, mut cursor) = (filter.since(), Vec::new(), None::<String>);
     loop {
         let call = Call::get(&["api", "v1", "audit-log"]).query("limit", Some(PAGE)).query("cursor", cursor);
-        let page = site.api.ask(call).await?;
-        for action in entries(&page["data"]) {
-            let acted_at: Option<Timestamp> = action["acted_at"].as_str().and_then(|at| at.parse().ok());
-            if since.is_some_and(|since| acted_at.is_some_and(|at| at < since)) {
+        let page: Envelope<Vec<Action>, String> = site.api.ask(call).await?;
+        for action in page.data {
+            if since.is_some_and(|since| action.acted_at < since) {
                 return Ok(found);
             }
-            if filter.wants(action) {
-                found.push(action.clone());
+            if filter.wants(&action) {
+                found.push(action);
             }
         }
-        cursor = match page["next"].as_str() {
-            Some(next) => Some(next.to_owned()),
-            None => return Ok(found),
-        };
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(found);
+        }
     }
 }
 
+fn cells(action: &Action) -> [String; 4] {
+    [text(&action.acted_at), text(&action.actor), text(&action.action), text(&action.subject)]
+}
+
 /// Actions as CSV with a line of titles. A cell that a spreadsheet would take for a formula gets a quote in front.
-fn csv(actions: &[Value]) -> String {
-    let row = |action: &Value| csv::row(&MEMBERS.map(|member| text(&action[member])), b',', Quoting::Always);
+fn csv(actions: &[Action]) -> String {
+    let row = |action: &Action| csv::row(&cells(action), b',', Quoting::Always);
     let rows = std::iter::once(MEMBERS.join(",")).chain(actions.iter().map(row));
     rows.map(|row| row + "\n").collect()
 }
@@ -130,8 +136,10 @@ mod tests {
     #[test]
     fn actions_are_chosen_by_either_spelling_and_written_as_csv() {
         let action = json!({
-            "acted_at": "2026-01-02T03:04:05+00:00", "actor": "ann", "action": "agent.deployed", "subject": "=a\"b",
+            "acted_at": "2026-01-02T03:04:05+00:00", "tenant_id": bowline_types::TenantId::NIL,
+            "actor": "ann", "action": "agent.deployed", "subject": "=a\"b",
         });
+        let action: Action = serde_json::from_value(action).unwrap();
         let filter = |event_type: &str| Filter {
             event_type: Some(event_type.to_owned()),
             last: None,

@@ -8,7 +8,10 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
+use bowline_agents::AgentState;
+use bowline_agents::responses::AgentAnswer;
 use bowline_client::Call;
+use bowline_coordinator::responses::{DiagnosticsList, SilentNode};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::json_value;
 use clap::{Args, Subcommand};
@@ -18,9 +21,10 @@ use serde_json::{Value, json};
 
 use super::{Common, Site};
 use crate::agents::api::{PAGE, entries, get};
-use crate::agents::units::{count, parse_duration, text};
+use crate::agents::units::{parse_duration, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 /// The file if none is named.
 const FILE: &str = "caxton-debug.tar.gz";
@@ -67,8 +71,8 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
         files.push((name.to_owned(), told(site, call).await));
     }
     for agent in most_failed(site.api.all(&get(&["agents"])).await.unwrap_or_default()) {
-        let call = get(&["agents", &text(&agent["agent_id"]), "logs"]).query("limit", Some(PAGE));
-        files.push((format!("logs/{}.json", text(&agent["name"])), told(site, call).await));
+        let call = get(&["agents", &text(&agent.agent_id), "logs"]).query("limit", Some(PAGE));
+        files.push((format!("logs/{}.json", text(&agent.name)), told(site, call).await));
     }
     if matches!(site.api.cluster().await, Ok(Some(_))) {
         files.extend(cluster_files(site).await);
@@ -89,19 +93,24 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
 /// A folder for each member that responds, and a list of those that do not.
 async fn cluster_files(site: &Site<'_>) -> Vec<(String, String)> {
     let mut files = vec![("nodes.json".to_owned(), told(site, get(&["agent-nodes"])).await)];
-    let response =
-        site.api.ask(get(&["cluster", "diagnostics"])).await.unwrap_or_else(
-            |failure| json!({ "silent": [{ "node": "all nodes", "problem": failure.cause }] }),
-        );
-    super::cluster::warn_of_silent(site, &response);
-    files.push(("silent-nodes.json".to_owned(), format!("{:#}", response["silent"])));
-    for node in entries(&response["data"]) {
-        let name: String = text(&node["status"]["node"]).chars().take(NAME_CHARS_MAX).collect();
+    let response: Verbatim<DiagnosticsList> = match site.api.ask(get(&["cluster", "diagnostics"])).await {
+        Ok(response) => response,
+        Err(failure) => {
+            let silent = [SilentNode { node: "all nodes".to_owned(), problem: failure.cause }];
+            super::cluster::warn_of_silent(site, &silent);
+            files.push(("silent-nodes.json".to_owned(), format!("{:#}", json!(silent))));
+            return files;
+        }
+    };
+    super::cluster::warn_of_silent(site, &response.silent);
+    files.push(("silent-nodes.json".to_owned(), format!("{:#}", response.document["silent"])));
+    for (node, document) in response.data.iter().zip(entries(&response.document["data"])) {
+        let name: String = node.status.node.chars().take(NAME_CHARS_MAX).collect();
         files.extend([
-            (format!("nodes/{name}/cluster.json"), format!("{:#}", node["status"])),
-            (format!("nodes/{name}/events.json"), format!("{:#}", node["events"])),
-            (format!("nodes/{name}/settings.json"), text(&node["settings"])),
-            (format!("nodes/{name}/metrics.txt"), text(&node["metrics"])),
+            (format!("nodes/{name}/cluster.json"), format!("{:#}", document["status"])),
+            (format!("nodes/{name}/events.json"), format!("{:#}", document["events"])),
+            (format!("nodes/{name}/settings.json"), text(&node.settings)),
+            (format!("nodes/{name}/metrics.txt"), text(&node.metrics)),
         ]);
     }
     files
@@ -159,9 +168,9 @@ fn strip(value: &mut Value) {
 }
 
 /// The agents with failures, those with the most first.
-fn most_failed(mut agents: Vec<Value>) -> impl Iterator<Item = Value> {
-    let failed = |agent: &Value| count(&agent["messages_failed"]) + count(&agent["crashes"]);
-    agents.retain(|agent| failed(agent) > 0 || agent["state"] == "failed");
+fn most_failed(mut agents: Vec<Verbatim<AgentAnswer>>) -> impl Iterator<Item = Verbatim<AgentAnswer>> {
+    let failed = |agent: &Verbatim<AgentAnswer>| agent.messages_failed + agent.crashes;
+    agents.retain(|agent| failed(agent) > 0 || agent.state == AgentState::Failed);
     agents.sort_by_key(|agent| std::cmp::Reverse(failed(agent)));
     agents.into_iter().take(LOGS_MAX)
 }

@@ -13,16 +13,22 @@ mod status;
 
 use std::time::Duration;
 
+use bowline_agents::responses::{NodeAnswer, NodeList};
+use bowline_client::answers;
+use bowline_coordinator::responses::{
+    Health, MemberStatus, Operation, OperationResult, SilentNode, Standing, Status,
+};
 use clap::Subcommand;
 use serde_json::Value;
 
 use super::Site;
 use super::form::Form;
-use crate::agents::api::{entries, get, post};
+use crate::agents::api::{get, post};
 use crate::agents::node::agreed_at_terminal;
-use crate::agents::units::{ABSENT, text};
+use crate::agents::units::ABSENT;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{self, Verbatim};
 
 const POLL: Duration = Duration::from_millis(250);
 
@@ -156,7 +162,8 @@ async fn dispatch(site: &Site<'_>, command: Command) -> Outcome {
 
 /// The metrics of every node that responds.
 pub(super) struct Nodes {
-    pub(super) cluster: Option<Value>,
+    pub(super) cluster: Option<Verbatim<Status>>,
+    pub(super) all: Vec<Verbatim<NodeAnswer>>,
     /// A list for a cluster; otherwise the one node.
     pub(super) response: Value,
 }
@@ -164,29 +171,24 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) async fn fetch(site: &Site<'_>) -> Result<Self, Failure> {
         let cluster = site.api.cluster().await?;
-        let response =
-            site.api.ask(get(&[if cluster.is_some() { "agent-nodes" } else { "agent-node" }])).await?;
-        if !entries(&response["silent"]).is_empty() {
-            site.api.warn(format!("no response from {}", listed(&response["silent"])));
+        if cluster.is_none() {
+            let node = node(site).await?;
+            return Ok(Self { cluster, response: node.document.clone(), all: vec![node] });
         }
-        let response = if cluster.is_some() { with_own_metrics(site, response).await? } else { response };
-        Ok(Self { cluster, response })
-    }
-
-    pub(super) fn all(&self) -> &[Value] {
-        if self.cluster.is_some() {
-            entries(&self.response["data"])
-        } else {
-            std::slice::from_ref(&self.response)
+        let list: Verbatim<NodeList> = site.api.ask(get(&["agent-nodes"])).await?;
+        if !list.silent.is_empty() {
+            site.api.warn(format!("no response from {}", listed(&list.silent)));
         }
+        let all = list.data.iter().map(|node| answers::parse(node.get())).collect::<Result<_, _>>()?;
+        Ok(Self { cluster, all, response: with_own_metrics(site, list).await?.document })
     }
 }
 
 /// Adds the members that the JSON output has on an unclustered node, so that scripts work on both.
-async fn with_own_metrics(site: &Site<'_>, mut response: Value) -> Result<Value, Failure> {
+async fn with_own_metrics<T>(site: &Site<'_>, mut response: Verbatim<T>) -> Result<Verbatim<T>, Failure> {
     if site.form == Form::Json
-        && let Some(members) = response.as_object_mut()
-        && let Value::Object(own) = node(site).await?
+        && let Some(members) = response.document.as_object_mut()
+        && let Value::Object(own) = node(site).await?.document
     {
         members.extend(own);
     }
@@ -194,7 +196,7 @@ async fn with_own_metrics(site: &Site<'_>, mut response: Value) -> Result<Value,
 }
 
 /// The cluster's status, for a command that needs a cluster.
-pub(super) async fn require(site: &Site<'_>) -> Result<Value, Failure> {
+pub(super) async fn require(site: &Site<'_>) -> Result<Verbatim<Status>, Failure> {
     site.api.cluster().await?.ok_or_else(|| {
         Failure::usage("this command needs a cluster, and this node is unclustered")
             .next("start it with a certificate authority and --bootstrap or --join; nothing was changed")
@@ -202,21 +204,25 @@ pub(super) async fn require(site: &Site<'_>) -> Result<Value, Failure> {
 }
 
 /// Runs an operation to its end, and returns its result.
-pub(super) async fn operate(site: &Site<'_>, name: &str, request: Value) -> Result<Value, Failure> {
-    let mut operation = site.api.ask(post(&["cluster", name], &request)?).await?;
-    while operation["result"].is_null() {
+pub(super) async fn operate(
+    site: &Site<'_>,
+    name: &str,
+    request: Value,
+) -> Result<Verbatim<OperationResult>, Failure> {
+    let mut operation: Verbatim<Operation> = site.api.ask(post(&["cluster", name], &request)?).await?;
+    while operation.result.is_none() {
         output::talk(&format!("{name} is in progress; it continues if you interrupt this command"));
-        operation = site.api.ask(get(&["cluster", "operations", &text(&operation["id"])])).await?;
+        operation = site.api.ask(get(&["cluster", "operations", &operation.id])).await?;
     }
-    warn_of_silent(site, &operation["result"]);
-    Ok(operation["result"].take())
+    let result: Verbatim<OperationResult> = response::read(&operation.document["result"])?;
+    warn_of_silent(site, &result.silent);
+    Ok(result)
 }
 
-pub(super) fn warn_of_silent(site: &Site<'_>, response: &Value) {
-    for silent in entries(&response["silent"]) {
-        let [node, problem] = ["node", "problem"].map(|member| text(&silent[member]));
+pub(super) fn warn_of_silent(site: &Site<'_>, silent: &[SilentNode]) {
+    for SilentNode { node, problem } in silent {
         let cause =
-            if problem == format!("{node} is unreachable") { String::new() } else { format!(": {problem}") };
+            if *problem == format!("{node} is unreachable") { String::new() } else { format!(": {problem}") };
         site.api.warn(format!("no response from {node}{cause}"));
     }
 }
@@ -228,22 +234,22 @@ pub(super) fn report(site: &Site<'_>, response: &Value, lines: Vec<String>) -> O
 }
 
 /// Whether a member is alive and serves in the majority.
-pub(super) fn is_active(member: &Value) -> bool {
-    member["status"] == "alive" && member["standing"] == "majority"
+pub(super) fn is_active(member: &MemberStatus) -> bool {
+    member.status == Health::Alive && member.standing == Some(Standing::Majority)
 }
 
-fn listed(names: &Value) -> String {
-    entries(names).iter().map(text).collect::<Vec<_>>().join(", ")
+fn listed(names: &[String]) -> String {
+    names.join(", ")
 }
 
 /// The node's figures.
-pub(super) async fn node(site: &Site<'_>) -> Result<Value, Failure> {
+pub(super) async fn node(site: &Site<'_>) -> Result<Verbatim<NodeAnswer>, Failure> {
     site.api.ask(get(&["agent-node"])).await
 }
 
 /// The processor time that a node uses, in percent.
-pub(super) fn cpu(node: &Value) -> String {
-    node["cpu_percent"].as_f64().map_or_else(|| ABSENT.to_owned(), |percent| format!("{percent:.0}%"))
+pub(super) fn cpu(percent: Option<f64>) -> String {
+    percent.map_or_else(|| ABSENT.to_owned(), |percent| format!("{percent:.0}%"))
 }
 
 fn capitalized(name: &str) -> String {

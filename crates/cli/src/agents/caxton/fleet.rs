@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use bowline_agents::responses::AgentAnswer;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -13,10 +14,11 @@ use crate::agents::acts::{self, Chosen, DeleteOptions, DisableOptions, InvokeOpt
 use crate::agents::api::{entries, get};
 use crate::agents::node::{agreed_at_terminal, states};
 use crate::agents::show::{self, ListOptions, LogsOptions, SlowOptions};
-use crate::agents::units::{count, millis, parse_duration, size, text};
+use crate::agents::units::{millis, parse_duration, size, text};
 use crate::agents::{deploy, tasks};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 /// `caxton agent`.
 #[derive(Debug, Subcommand)]
@@ -133,62 +135,60 @@ pub(super) async fn deploy(site: &Site<'_>, options: DeployOptions) -> Outcome {
     let DeployOptions { mut options, prefer_nodes, .. } = options;
     if !prefer_nodes.is_empty() {
         let status = super::cluster::require(site).await?;
-        let members = entries(&status["members"]);
+        let members = &status.members;
         let preferred = prefer_nodes.iter().map(|name| {
             members
                 .iter()
-                .find(|member| member["node"] == *name)
+                .find(|member| member.node == *name)
                 .ok_or_else(|| Failure::usage(format!("the cluster has no member named `{name}`")))
         });
         let usable = preferred
             .collect::<Result<Vec<_>, _>>()?
             .into_iter()
-            .filter(|member| super::cluster::is_active(member) && member["is_cordoned"] == false);
-        options.target_node =
-            usable.min_by_key(|member| count(&member["agents"])).map(|member| text(&member["node"]));
+            .filter(|member| super::cluster::is_active(member) && !member.is_cordoned);
+        options.target_node = usable.min_by_key(|member| member.agents).map(|member| text(&member.node));
     }
     Box::pin(deploy::run(&site.api, options)).await
 }
 
 async fn list(site: &Site<'_>, options: ListOptions) -> Outcome {
-    let answer = json!({ "data": site.api.all(&options.call()).await? });
-    let agents = entries(&answer["data"]);
+    let agents = &site.api.all(&options.call()).await?;
     let (is_wide, has_node) = (site.form == Form::Wide, show::has_several_nodes(&site.api, agents).await);
     let mut titles = vec!["AGENT ID", "NAME", "STATUS", "UPTIME", "MESSAGES"];
     if is_wide {
         titles.extend(["WAITING", "P99", "MEMORY", "PRIORITY", "VERSION"]);
     }
     titles.extend(has_node.then_some("NODE"));
-    let cells = |agent: &Value| {
+    let cells = |agent: &Verbatim<AgentAnswer>| {
         let mut cells = if is_wide { wide_row(agent).to_vec() } else { row(agent).to_vec() };
-        cells.extend(has_node.then(|| text(&agent["node"])));
+        cells.extend(has_node.then(|| text(&agent.node)));
         cells
     };
-    site.form.print_rows(&answer, agents, &titles, &cells)?;
+    site.form.print_rows(&json!({ "data": agents }), &json!(agents), &titles, agents.iter().map(cells))?;
     if matches!(site.form, Form::Table | Form::Wide) {
         output::line(&footer(agents))?;
     }
     Ok(Exit::Done)
 }
 
-fn row(agent: &Value) -> [String; 5] {
+fn row(agent: &AgentAnswer) -> [String; 5] {
     let [id, name, state, messages] =
-        ["agent_id", "name", "state", "messages_handled"].map(|member| text(&agent[member]));
+        [text(&agent.agent_id), text(&agent.name), text(&agent.state), text(&agent.messages_handled)];
     [id, name, state, show::uptime(agent), messages]
 }
 
-fn wide_row(agent: &Value) -> [String; 10] {
+fn wide_row(agent: &AgentAnswer) -> [String; 10] {
     let [id, name, state, uptime, messages] = row(agent);
-    let (waiting, p99) = (text(&agent["mailbox"]["messages"]), millis(&agent["latency_ms"]["p99"]));
-    let [priority, version] = ["priority", "version"].map(|member| text(&agent[member]));
-    let memory = size(count(&agent["memory_bytes"]));
+    let (waiting, p99) = (text(&agent.mailbox.messages), millis(agent.latency_ms.p99));
+    let [priority, version] = [text(&agent.priority), text(&agent.version)];
+    let memory = size(agent.memory_bytes);
     [id, name, state, uptime, messages, waiting, p99, memory, priority, version]
 }
 
 /// `3 agents (2 running, 1 failed)`.
-fn footer(agents: &[Value]) -> String {
+fn footer(agents: &[Verbatim<AgentAnswer>]) -> String {
     let mut counted: Vec<(String, u64)> = Vec::new();
-    for state in agents.iter().map(|agent| text(&agent["state"])) {
+    for state in agents.iter().map(|agent| text(&agent.state)) {
         match counted.iter_mut().find(|(known, _)| *known == state) {
             Some((_, count)) => *count += 1,
             None => counted.push((state, 1)),
@@ -199,9 +199,9 @@ fn footer(agents: &[Value]) -> String {
 }
 
 async fn slow(site: &Site<'_>, options: SlowOptions) -> Outcome {
-    let answer = json!({ "data": show::slow_agents(&site.api, options.threshold).await? });
+    let agents = show::slow_agents(&site.api, options.threshold).await?;
     let titles = ["AGENT-ID", "AVG-LATENCY", "P99-LATENCY"];
-    site.form.print(&answer, entries(&answer["data"]), titles, show::slow_row)?;
+    site.form.print(&json!({ "data": agents }), &agents, titles, show::slow_row)?;
     Ok(Exit::Done)
 }
 
@@ -209,7 +209,7 @@ async fn restart(site: &Site<'_>, options: RestartOptions) -> Outcome {
     let agents = match options.slow_threshold {
         Some(threshold) => {
             let slow = show::slow_agents(&site.api, threshold).await?;
-            slow.iter().map(|agent| text(&agent["agent_id"])).collect()
+            slow.iter().map(|agent| text(&agent.agent_id)).collect()
         }
         None => options.agents,
     };
@@ -231,8 +231,8 @@ async fn capabilities(site: &Site<'_>) -> Outcome {
     let agents = site.api.all(&get(&["agents"])).await?;
     let mut offered: Vec<(String, Vec<String>)> = Vec::new();
     for agent in &agents {
-        for capability in entries(&agent["capabilities"]).iter().map(text) {
-            let name = text(&agent["name"]);
+        for capability in agent.capabilities.iter().map(text) {
+            let name = text(&agent.name);
             match offered.iter_mut().find(|(known, _)| *known == capability) {
                 Some((_, names)) => names.push(name),
                 None => offered.push((capability, vec![name])),
@@ -250,10 +250,11 @@ async fn capabilities(site: &Site<'_>) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::agents::fixtures;
 
     #[test]
     fn a_list_ends_with_its_states() {
-        let agent = |state: &str| json!({ "state": state });
+        let agent = |state: &str| fixtures::agent(json!({ "state": state }));
         assert_eq!(
             footer(&[agent("failed"), agent("running"), agent("running")]),
             "3 agents (2 running, 1 failed)"

@@ -5,8 +5,10 @@
 
 use std::str::FromStr;
 
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
+use crate::agents::api::entries;
 use crate::agents::units::text;
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, shown};
@@ -74,23 +76,23 @@ impl Column {
 
 impl Form {
     /// Prints an answer: the whole of it as JSON, or a line for each entry. `row` makes the usual cells of an entry.
-    pub(super) fn print<const N: usize>(
+    pub(super) fn print<T: Serialize, const N: usize>(
         &self,
         answer: &Value,
-        entries: &[Value],
+        entries: &[T],
         titles: [&str; N],
-        row: impl Fn(&Value) -> [String; N],
+        row: impl Fn(&T) -> [String; N],
     ) -> Result<(), Failure> {
-        self.print_rows(answer, entries, &titles, &|entry| row(entry).to_vec())
+        self.print_rows(answer, &json!(entries), &titles, entries.iter().map(row))
     }
 
-    /// Like [`Self::print`], for a number of columns that varies.
+    /// Like [`Self::print`], with prepared rows. Custom columns select from `list`, the same entries as JSON.
     pub(super) fn print_rows(
         &self,
         answer: &Value,
-        entries: &[Value],
+        list: &Value,
         titles: &[&str],
-        row: &dyn Fn(&Value) -> Vec<String>,
+        rows: impl Iterator<Item = impl Into<Vec<String>>>,
     ) -> Result<(), Failure> {
         match self {
             Self::Json => output::line(&serde_json::to_string_pretty(answer).unwrap_or_default()),
@@ -99,11 +101,11 @@ impl Form {
                 let cells = |entry: &Value| -> Vec<String> {
                     columns.iter().map(|column| column.cell(entry)).collect()
                 };
-                output::raw(table(titles, entries.iter().map(cells)).as_bytes())
+                output::raw(table(titles, entries(list).iter().map(cells)).as_bytes())
             }
             Self::Table | Self::Wide => {
                 let titles = titles.iter().map(ToString::to_string).collect();
-                output::raw(table(titles, entries.iter().map(row)).as_bytes())
+                output::raw(table(titles, rows.map(Into::into)).as_bytes())
             }
         }
     }
@@ -133,8 +135,6 @@ fn table(titles: Vec<String>, rows: impl Iterator<Item = Vec<String>>) -> String
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -7,20 +7,23 @@ use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bowline_agents::responses::{AgentAnswer, Mailboxes, NodeAnswer};
+use bowline_coordinator::responses::Health;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::cluster::{Nodes, cpu, lifecycle, node};
 use super::form::Form;
 use super::{Common, Site, process};
-use crate::agents::api::{entries, get};
+use crate::agents::api::get;
 use crate::agents::letters;
 use crate::agents::node::{
     self as host, Breaker, CollectOptions, DrainOptions, agreed_at_terminal, set_breaker, switch_all,
 };
-use crate::agents::units::{count, parse_duration, size, text};
+use crate::agents::units::{parse_duration, size, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 /// Mailboxes in `caxton queue stats`, the fullest ones.
 const QUEUES_MAX: usize = 20;
@@ -105,54 +108,57 @@ pub(super) async fn queue(site: &Site<'_>, command: QueueCommand) -> Outcome {
 async fn stats(site: &Site<'_>) -> Outcome {
     let nodes = Nodes::fetch(site).await?;
     let mut agents = site.api.all(&get(&["agents"])).await?;
-    let waiting = |agent: &Value| count(&agent["mailbox"]["messages"]);
+    let waiting = |agent: &Verbatim<AgentAnswer>| agent.mailbox.messages;
     agents.retain(|agent| waiting(agent) > 0);
     agents.sort_by_key(|agent| Reverse(waiting(agent)));
-    let queues = agents.iter().take(QUEUES_MAX).map(|agent| {
-        let mailbox = &agent["mailbox"];
+    agents.truncate(QUEUES_MAX);
+    let queues = agents.iter().map(|agent| {
+        let mailbox = &agent.mailbox;
         json!({
-            "queue": agent["name"], "depth": mailbox["messages"], "limit": mailbox["messages_max"],
-            "bytes": mailbox["bytes"],
+            "queue": agent.name, "depth": mailbox.messages, "limit": mailbox.messages_max,
+            "bytes": mailbox.bytes,
         })
     });
-    let total = |member: &str| nodes.all().iter().map(|node| count(&node["mailboxes"][member])).sum::<u64>();
+    let total =
+        |metric: fn(&Mailboxes) -> u64| nodes.all.iter().map(|node| metric(&node.mailboxes)).sum::<u64>();
     // Every replica holds all dead letters.
-    let letters = nodes.all().iter().map(|node| count(&node["letters"])).max().unwrap_or(0);
+    let letters = nodes.all.iter().map(|node| node.letters).max().unwrap_or(0);
     let queued = nodes.cluster.as_ref().map(|status| {
-        let peers = entries(&status["members"])
+        let peers = status
+            .members
             .iter()
-            .filter(|member| member["status"] == "alive" && member["node"] != status["node"]);
-        peers.chain([status]).map(|node| count(&node["queued_writes"])).sum::<u64>()
+            .filter(|member| member.status == Health::Alive && member.node != status.node);
+        status.queued_writes + peers.filter_map(|peer| peer.queued_writes).sum::<u64>()
     });
+    let (depth, bytes) = (total(|all| all.messages), total(|all| all.bytes));
     let answer = json!({
-        "depth": total("messages"), "bytes": total("bytes"), "bytes_max": total("bytes_max"), "dead_letters": letters,
+        "depth": depth, "bytes": bytes, "bytes_max": total(|all| all.bytes_max), "dead_letters": letters,
         "queued_writes": queued.unwrap_or(0), "queues": queues.collect::<Vec<_>>(),
     });
     if site.form != Form::Json {
-        output::line(&format!("Queue depth: {}", total("messages")))?;
+        output::line(&format!("Queue depth: {depth}"))?;
         output::line(&format!("Dead letters: {letters}"))?;
         if let Some(queued) = queued {
             output::line(&format!("Queued writes: {queued}"))?;
         }
     }
-    let queues = entries(&answer["queues"]);
-    if site.form == Form::Json || !queues.is_empty() {
-        let row = |queue: &Value| {
-            let [name, depth, limit] = ["queue", "depth", "limit"].map(|member| text(&queue[member]));
-            [name, depth, limit, size(count(&queue["bytes"]))]
-        };
-        site.form.print(&answer, queues, ["QUEUE", "DEPTH", "LIMIT", "SIZE"], row)?;
+    if site.form == Form::Json || !agents.is_empty() {
+        let rows = agents.iter().map(|agent| {
+            let mailbox = &agent.mailbox;
+            [text(&agent.name), text(&mailbox.messages), text(&mailbox.messages_max), size(mailbox.bytes)]
+        });
+        site.form.print_rows(&answer, &answer["queues"], &["QUEUE", "DEPTH", "LIMIT", "SIZE"], rows)?;
     }
     Ok(Exit::Done)
 }
 
 pub(super) async fn resources(site: &Site<'_>) -> Outcome {
     let nodes = Nodes::fetch(site).await?;
-    let row = |node: &Value| {
-        let memory = size(count(&node["memory"]["used_bytes"]));
-        [text(&node["node"]), cpu(node), memory, count(&node["agents"]["total"]).to_string()]
+    let row = |node: &Verbatim<NodeAnswer>| {
+        let memory = size(node.memory.used_bytes);
+        [text(&node.node), cpu(Some(node.cpu_percent)), memory, node.agents.total.to_string()]
     };
-    site.form.print(&nodes.response, nodes.all(), ["NODE", "CPU", "MEMORY", "AGENTS"], row)?;
+    site.form.print(&nodes.response, &nodes.all, ["NODE", "CPU", "MEMORY", "AGENTS"], row)?;
     Ok(Exit::Done)
 }
 
@@ -161,12 +167,11 @@ pub(super) async fn memory(site: &Site<'_>, command: MemoryCommand) -> Outcome {
         MemoryCommand::Gc(options) => host::collect(&site.api, options).await,
         MemoryCommand::Stats => {
             let nodes = Nodes::fetch(site).await?;
-            let row = |node: &Value| {
-                let [used, limit] =
-                    ["used_bytes", "limit_bytes"].map(|member| size(count(&node["memory"][member])));
-                [text(&node["node"]), used, limit, count(&node["agents"]["total"]).to_string()]
+            let row = |node: &Verbatim<NodeAnswer>| {
+                let [used, limit] = [node.memory.used_bytes, node.memory.limit_bytes].map(size);
+                [text(&node.node), used, limit, node.agents.total.to_string()]
             };
-            site.form.print(&nodes.response, nodes.all(), ["NODE", "USED", "LIMIT", "AGENTS"], row)?;
+            site.form.print(&nodes.response, &nodes.all, ["NODE", "USED", "LIMIT", "AGENTS"], row)?;
             Ok(Exit::Done)
         }
     }
@@ -204,10 +209,10 @@ pub(super) async fn breaker(site: &Site<'_>, command: BreakerCommand) -> Outcome
         }
         BreakerCommand::Status => {
             let node = node(site).await?;
-            let breaker = std::slice::from_ref(&node["breaker"]);
+            let (breaker, document) = (&node.breaker, &node.document["breaker"]);
             let row =
-                |breaker: &Value| ["state", "admitted_percent", "since"].map(|member| text(&breaker[member]));
-            site.form.print(&node["breaker"], breaker, ["STATE", "ADMITTED-PERCENT", "SINCE"], row)?;
+                |_: &&Value| [text(&breaker.state), text(&breaker.admitted_percent), text(&breaker.since)];
+            site.form.print(document, &[document], ["STATE", "ADMITTED-PERCENT", "SINCE"], row)?;
             Ok(Exit::Done)
         }
     }

@@ -6,30 +6,32 @@
 use std::time::Duration;
 
 use bowline_coordinator::certificates::Authority;
+use bowline_coordinator::responses::{Health, MemberStatus, SigningRequests, Status};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::Timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::cluster::{operate, report, warn_of_silent};
 use super::security::left;
 use super::{Common, Site};
-use crate::agents::api::{Api, entries, post};
+use crate::agents::api::{Api, post};
 use crate::agents::units::text;
 use crate::terminal::context::block_on;
 use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::response::Verbatim;
 
-pub(super) fn cluster(common: &Common) -> Result<Option<Value>, Failure> {
+pub(super) fn cluster(common: &Common) -> Result<Option<Verbatim<Status>>, Failure> {
     block_on(Api::new(&common.context(&common.form()?), common.organization)?.cluster())
 }
 
 /// When a member's certificate expires; `None` if it does not respond.
-pub(super) fn expiry(member: &Value) -> Option<Timestamp> {
-    member["certificate_expires_at"].as_str().filter(|_| member["status"] == "alive")?.parse().ok()
+pub(super) fn expiry(member: &MemberStatus) -> Option<Timestamp> {
+    member.certificate_expires_at.filter(|_| member.status == Health::Alive)
 }
 
 pub(super) fn rotate(
     common: &Common,
-    status: &Value,
+    status: &Status,
     authority: &Authority,
     before_expiry: Option<Duration>,
     validity: Duration,
@@ -37,11 +39,10 @@ pub(super) fn rotate(
     let (form, now) = (common.form()?, SystemClock.now());
     let context = common.context(&form);
     let site = &Site { api: Api::new(&context, common.organization)?, form };
-    let is_due = |member: &&Value| {
+    let is_due = |member: &&MemberStatus| {
         before_expiry.zip(expiry(member)).is_none_or(|(time, until)| left(until, now) <= time)
     };
-    let due: Vec<_> =
-        entries(&status["members"]).iter().filter(is_due).map(|member| text(&member["node"])).collect();
+    let due: Vec<_> = status.members.iter().filter(is_due).map(|member| text(&member.node)).collect();
     if due.is_empty() {
         return report(
             site,
@@ -50,11 +51,12 @@ pub(super) fn rotate(
         );
     }
     block_on(async {
-        let response = site.api.ask(post(&["cluster", "signing-requests"], &json!({}))?).await?;
-        warn_of_silent(site, &response);
+        let response: SigningRequests =
+            site.api.ask(post(&["cluster", "signing-requests"], &json!({}))?).await?;
+        warn_of_silent(site, &response.silent);
         let mut rotated = Vec::new();
         for node in &due {
-            let Some(request) = response["requests"][node].as_str() else { continue };
+            let Some(request) = response.requests.get(node) else { continue };
             let certificate = authority
                 .sign_request(request, node, now, validity)
                 .map_err(|error| Failure::no(format!("{node} sent an invalid signing request: {error}")))?;

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bowline_coordinator::certificates::{Authority, Certificate, Issued, holder_named};
+use bowline_coordinator::responses::Status;
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::Timestamp;
 use clap::{Args, Subcommand};
@@ -24,6 +25,7 @@ use crate::agents::api::entries;
 use crate::agents::units::{ABSENT, parse_duration, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 /// Where an installed node has its certificates.
 pub(super) const FOLDER: &str = "/etc/caxton/certs";
@@ -152,7 +154,7 @@ impl AuthorityArgs {
 
 impl NodeArgs {
     /// The cluster's status, unless the command concerns local files, which need no running node.
-    fn cluster(&self, common: &Common) -> Result<Option<Value>, Failure> {
+    fn cluster(&self, common: &Common) -> Result<Option<Verbatim<Status>>, Failure> {
         if self.cert.is_some() {
             return Ok(None);
         }
@@ -339,12 +341,10 @@ fn status(common: &Common, node: &NodeArgs, now: Timestamp) -> Outcome {
         })
     };
     let data: Vec<Value> = if let Some(cluster) = node.cluster(common)? {
-        let members = entries(&cluster["members"])
-            .iter()
-            .map(|member| entry(&text(&member["node"]), rotation::expiry(member)));
+        let members = cluster.members.iter().map(|member| entry(&member.node, rotation::expiry(member)));
         let api = api_files()
             .map(|files| entry("API", read(&files.certificate).ok().map(|certificate| certificate.until)));
-        members.chain(api).chain([entry("CA", text(&cluster["authority_expires_at"]).parse().ok())]).collect()
+        members.chain(api).chain([entry("CA", cluster.authority_expires_at)]).collect()
     } else {
         let files = node.files();
         let certificates =

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use bowline_client::{Call, answers};
+use bowline_coordinator::responses::DiagnosticsList;
 use bowline_node::{CaxtonOverrides, Config, ConfigError, Drift};
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -18,6 +19,7 @@ use crate::agents::api::{entries, get};
 use crate::agents::units::text;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 /// Settings that legitimately differ between members.
 const PER_NODE: &[&str] = &[
@@ -88,7 +90,7 @@ pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> O
 }
 
 async fn running(site: &Site<'_>) -> Result<Value, Failure> {
-    let mut answer = site.api.ask(Call::get(&["health", "settings"])).await?;
+    let mut answer: Value = site.api.ask(Call::get(&["health", "settings"])).await?;
     Ok(answer.get_mut("settings").map(Value::take).unwrap_or_default())
 }
 
@@ -149,18 +151,17 @@ async fn diff_members(
     wanted: &Config,
     outside: &BTreeSet<String>,
 ) -> Outcome {
-    let (asked, response) =
-        (cluster::require(site).await?, site.api.ask(get(&["cluster", "diagnostics"])).await?);
-    cluster::warn_of_silent(site, &response);
+    let asked = cluster::require(site).await?;
+    let response: Verbatim<DiagnosticsList> = site.api.ask(get(&["cluster", "diagnostics"])).await?;
+    cluster::warn_of_silent(site, &response.silent);
     let (mut differences, mut overrides) = (Vec::new(), Vec::new());
-    for member in entries(&response["data"]) {
-        let (node, running) = (&member["status"]["node"], answers::parse(&text(&member["settings"]))?);
+    for member in &response.data {
+        let (node, running) = (&member.status.node, answers::parse(&member.settings)?);
         for Drift { setting, wanted, found } in wanted.drift(&running) {
             let (name, is_identity) =
                 (Config::told_for_caxton(&setting), PER_NODE.contains(&setting.as_str()));
             let entry = json!({ "node": node, "setting": name, "baseline": wanted, "running": found });
-            if outside.contains(&setting) || entries(&member["overrides"]).iter().any(|name| *name == setting)
-            {
+            if outside.contains(&setting) || member.overrides.contains(&setting) {
                 if !is_identity {
                     output::talk(&format!(
                         "note: {name} is {found} on {}; a flag or the environment overrides the file",
@@ -168,21 +169,22 @@ async fn diff_members(
                     ));
                 }
                 overrides.push(entry);
-            } else if !is_identity || *node == asked["node"] {
+            } else if !is_identity || *node == asked.node {
                 differences.push(entry);
             }
         }
     }
     if differences.is_empty() && site.form != Form::Json {
-        let nodes = output::counted(entries(&response["data"]).len() as u64, "node runs", "nodes run");
+        let nodes = output::counted(response.data.len() as u64, "node runs", "nodes run");
         output::line(&format!("{nodes} with the settings of {}", baseline.display()))?;
     } else {
-        let answer = json!({ "data": differences, "overrides": overrides, "silent": response["silent"] });
+        let answer =
+            json!({ "data": differences, "overrides": overrides, "silent": response.document["silent"] });
         let row =
             |entry: &Value| ["node", "setting", "baseline", "running"].map(|member| text(&entry[member]));
         site.form.print(&answer, &differences, ["NODE", "SETTING", "BASELINE", "RUNNING"], row)?;
     }
-    Ok(if differences.is_empty() && entries(&response["silent"]).is_empty() { Exit::Done } else { Exit::No })
+    Ok(if differences.is_empty() && response.silent.is_empty() { Exit::Done } else { Exit::No })
 }
 
 fn validate(common: &Common, file: Option<&Path>, is_strict: bool) -> Outcome {

@@ -5,19 +5,22 @@
 use std::time::Duration;
 
 use bowline_agents::ConversationId;
+use bowline_agents::responses::{CascadeAnswer, ConversationDetails, HopAnswer};
+use bowline_client::Call;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::Site;
 use super::form::Form;
 use crate::agents::acts::One;
-use crate::agents::api::{entries, get};
-use crate::agents::messages::{self, FilterOptions, SendOptions};
+use crate::agents::api::get;
+use crate::agents::messages::{self, FilterOptions, HopList, SendOptions};
 use crate::agents::show;
-use crate::agents::units::{count, parse_duration, text};
+use crate::agents::units::{parse_duration, text};
 use crate::terminal::columns::short_time;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::{Envelope, Verbatim};
 
 /// Titles of the steps of a conversation.
 const STEP: [&str; 7] = ["TIME", "FROM", "TO", "PERFORMATIVE", "QUEUED", "HANDLED", "OUTCOME"];
@@ -81,48 +84,54 @@ pub(super) async fn message(site: &Site<'_>, command: MessageCommand) -> Outcome
     match command {
         MessageCommand::Send { content, options } => messages::send(&site.api, &content, options).await,
         MessageCommand::Stream(options) => messages::stream(&site.api, options).await,
+        MessageCommand::Trace(options) if options.is_conversation() => {
+            conversation_steps(site, options.call()?).await
+        }
         MessageCommand::Trace(options) => {
-            let (call, member) = options.call()?;
-            let answer = site.api.ask(call).await?;
-            steps(site, &answer, entries(&answer[member]))
+            let answer: Verbatim<HopList> = site.api.ask(options.call()?).await?;
+            steps(site, &answer.document, &answer.document["data"], &answer.data)
         }
         MessageCommand::Stats => stats(site).await,
     }
 }
 
-/// Prints the steps of a conversation or of a message.
-fn steps(site: &Site<'_>, answer: &Value, hops: &[Value]) -> Outcome {
+async fn conversation_steps(site: &Site<'_>, call: Call) -> Outcome {
+    let answer: Verbatim<ConversationDetails> = site.api.ask(call).await?;
+    steps(site, &answer.document, &answer.document["hops"], &answer.hops)
+}
+
+/// Prints the steps of a conversation or of a message. `list` has the hops as the node sent them.
+fn steps(site: &Site<'_>, answer: &Value, list: &Value, hops: &[HopAnswer]) -> Outcome {
     if hops.is_empty() && site.form != Form::Json {
         output::talk("the message is unknown to the node, or no longer retained");
         return Ok(Exit::No);
     }
-    site.form.print(answer, hops, STEP, messages::hop_row)?;
+    site.form.print_rows(answer, list, &STEP, hops.iter().map(messages::hop_row))?;
     Ok(Exit::Done)
 }
 
 async fn stats(site: &Site<'_>) -> Outcome {
     let agents = site.api.all(&get(&["agents"])).await?;
-    let sum = |member: &str| agents.iter().map(|agent| count(&agent[member])).sum::<u64>();
-    let waiting: u64 = agents.iter().map(|agent| count(&agent["mailbox"]["messages"])).sum();
-    let answer =
-        json!({ "handled": sum("messages_handled"), "failed": sum("messages_failed"), "waiting": waiting });
-    let row = |stats: &Value| ["handled", "failed", "waiting"].map(|member| text(&stats[member]));
+    let handled: u64 = agents.iter().map(|agent| agent.messages_handled).sum();
+    let failed: u64 = agents.iter().map(|agent| agent.messages_failed).sum();
+    let waiting: u64 = agents.iter().map(|agent| agent.mailbox.messages).sum();
+    let answer = json!({ "handled": handled, "failed": failed, "waiting": waiting });
+    let row = |_: &Value| [handled, failed, waiting].map(|count| count.to_string());
     site.form.print(&answer, std::slice::from_ref(&answer), ["HANDLED", "FAILED", "WAITING"], row)?;
     Ok(Exit::Done)
 }
 
 pub(super) async fn trace(site: &Site<'_>, options: TraceOptions) -> Outcome {
     if let Some(conversation) = options.conversation.or(options.conversation_id) {
-        let answer = site.api.ask(get(&["conversations", conversation.as_str()])).await?;
-        return steps(site, &answer, entries(&answer["hops"]));
+        return conversation_steps(site, get(&["conversations", conversation.as_str()])).await;
     }
     let call = get(&["agent-traces", "cascades"]).query("last_secs", Some(options.last.as_secs()));
-    let answer = site.api.ask(call).await?;
+    let answer: Verbatim<Envelope<Vec<CascadeAnswer>>> = site.api.ask(call).await?;
     if site.form == Form::Json {
-        output::line(&answer.to_string())?;
+        output::line(&answer.document.to_string())?;
         return Ok(Exit::Done);
     }
-    let cascades = entries(&answer["data"]);
+    let cascades = &answer.data;
     if cascades.is_empty() {
         output::line("no cascading failures found")?;
         return Ok(Exit::Done);
@@ -136,22 +145,18 @@ pub(super) async fn trace(site: &Site<'_>, options: TraceOptions) -> Outcome {
 }
 
 /// The first failure of a cascade, and the ones after it.
-fn cascade_lines(cascade: &Value) -> Vec<String> {
-    let told = |hop: &Value| {
+fn cascade_lines(cascade: &CascadeAnswer) -> Vec<String> {
+    let told = |hop: &HopAnswer| {
         // A failure that was delivered as a message is its sender's.
-        let party = if matches!(hop["outcome"].as_str(), Some("handled" | "answered")) {
-            "sender"
-        } else {
-            "receiver"
-        };
-        let [at, party, reason, problem] =
-            ["at", party, "reason", "problem"].map(|member| text(&hop[member]));
+        let party =
+            if matches!(hop.outcome.as_str(), "handled" | "answered") { &hop.sender } else { &hop.receiver };
+        let [at, reason, problem] = [text(&hop.at), text(&hop.reason), text(&hop.problem)];
         format!("{} {party}: {reason}: {problem}", short_time(&at))
     };
-    let failures = output::counted(count(&cascade["count"]), "failure", "failures");
-    let agents = output::counted(entries(&cascade["agents"]).len() as u64, "agent", "agents");
-    let mut lines = vec![format!("ROOT {} (led to {failures}, {agents})", told(&cascade["root"]))];
-    lines.extend(entries(&cascade["failures"]).iter().map(|hop| format!("  -> {}", told(hop))));
+    let failures = output::counted(cascade.count, "failure", "failures");
+    let agents = output::counted(cascade.agents.len() as u64, "agent", "agents");
+    let mut lines = vec![format!("ROOT {} (led to {failures}, {agents})", told(&cascade.root))];
+    lines.extend(cascade.failures.iter().map(|hop| format!("  -> {}", told(hop))));
     lines
 }
 
@@ -172,13 +177,16 @@ mod tests {
     #[test]
     fn a_cascade_begins_with_its_root() {
         let hop = |receiver: &str| {
-            let mut hop = json!({ "receiver": receiver, "reason": "timeout", "problem": "no answer" });
-            hop["at"] = json!("2026-01-02T03:04:05+00:00");
-            hop
+            json!({
+                "receiver": receiver, "reason": "timeout", "problem": "no answer", "outcome": "failed",
+                "at": "2026-01-02T03:04:05+00:00", "message_id": uuid::Uuid::nil(), "conversation_id": "c",
+                "performative": "request", "sender": "router", "priority": "normal", "delivery": "at_most_once",
+                "queued_ms": 0, "handled_ms": 0, "gas_used": 0, "content": null,
+            })
         };
         let cascade = json!({ "root": hop("a"), "failures": [hop("b")], "agents": ["a", "b"], "count": 1 });
         assert_eq!(
-            cascade_lines(&cascade),
+            cascade_lines(&crate::terminal::response::read(&cascade).unwrap()),
             [
                 "ROOT 2026-01-02 03:04:05 a: timeout: no answer (led to 1 failure, 2 agents)",
                 "  -> 2026-01-02 03:04:05 b: timeout: no answer",

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
+use bowline_coordinator::responses::{Move, OperationResult};
 use clap::Subcommand;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Site, listed, operate, report, require};
-use crate::agents::api::entries;
 use crate::agents::node::agreed_at_terminal;
 use crate::agents::units::{parse_duration, text};
 use crate::terminal::exit::{Exit, Outcome};
@@ -87,7 +87,7 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
             ("remove", json!({ "node": node, "force": force }), "was removed")
         }
         Command::Leave { node, drain_timeout } => {
-            let node = node.unwrap_or_else(|| text(&status["node"]));
+            let node = node.unwrap_or_else(|| text(&status.node));
             (
                 "remove",
                 json!({ "node": node, "drain_timeout_secs": drain_timeout.as_secs() }),
@@ -102,37 +102,34 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
             let result = operate(site, "resolve-partition", json!({})).await?;
             return report(
                 site,
-                &result,
+                &result.document,
                 vec!["The majority's state is kept; connected nodes replay their queued messages".to_owned()],
             );
         }
     };
     let result = operate(site, name, request).await?;
     let mut lines = moves(&result);
-    lines.push(format!("{} {outcome}", listed(&result["nodes"])));
-    report(site, &result, lines)
+    lines.push(format!("{} {outcome}", listed(&result.nodes)));
+    report(site, &result.document, lines)
 }
 
 async fn rebalance(site: &Site<'_>, strategy: &str, dry_run: bool) -> Outcome {
     let result = operate(site, "rebalance", json!({ "strategy": strategy, "dry_run": dry_run })).await?;
-    let (mut lines, planned) = (moves(&result), entries(&result["moves"]));
-    let moved = planned.iter().filter(|planned| planned["problem"].is_null()).count();
+    let (mut lines, planned) = (moves(&result), &result.moves);
+    let moved = planned.iter().filter(|planned| planned.problem.is_none()).count();
     lines.push(format!(
         "{} {}",
         output::counted(moved as u64, "agent", "agents"),
         if dry_run { "would move" } else { "moved" }
     ));
-    report(site, &result, lines)?;
+    report(site, &result.document, lines)?;
     Ok(if moved == planned.len() { Exit::Done } else { Exit::No })
 }
 
-fn moves(result: &Value) -> Vec<String> {
-    let lines = entries(&result["moves"]).iter().map(|planned| {
-        let [agent, from, to] = ["agent", "from", "to"].map(|member| text(&planned[member]));
-        match planned["problem"].as_str() {
-            Some(problem) => format!("{agent} stays on {from}: {problem}"),
-            None => format!("{agent}: {from} -> {to}"),
-        }
+fn moves(result: &OperationResult) -> Vec<String> {
+    let lines = result.moves.iter().map(|Move { agent, from, to, problem }| match problem {
+        Some(problem) => format!("{agent} stays on {from}: {problem}"),
+        None => format!("{agent}: {from} -> {to}"),
     });
     lines.collect()
 }

@@ -6,14 +6,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use bowline_coordinator::responses::{MemberStatus, Standing};
 use bowline_coordinator::standby::{self, State};
 use bowline_coordinator::{SavedMember, saved_member};
 use bowline_node::{BackupSource, Config, CreateOptions, DataFolder, Destination, PartFiles, create_backup};
 use bowline_runtime::{Clock as _, SystemClock};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{POLL, Site, is_active, listed, operate, report, require};
-use crate::agents::api::entries;
 use crate::agents::caxton::process;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -39,7 +39,7 @@ pub(in crate::agents::caxton) async fn stop_all(site: &Site<'_>) -> Outcome {
         return process::stop(site).await;
     }
     match site.api.cluster().await {
-        Ok(Some(status)) if entries(&status["members"]).len() > 1 => {}
+        Ok(Some(status)) if status.members.len() > 1 => {}
         Err(_)
             if standby::is_stopped(site.api.context.data())
                 && let Some(member) = &member =>
@@ -51,7 +51,7 @@ pub(in crate::agents::caxton) async fn stop_all(site: &Site<'_>) -> Outcome {
     }
     let result = operate(site, "stop", json!({})).await?;
     if let Some(member) = &member {
-        for node in entries(&result["nodes"]).iter().filter_map(|node| node.as_str()) {
+        for node in &result.nodes {
             let is_stopped =
                 async || standby::state(member, node).await.is_ok_and(|state| state != State::Running);
             wait(STOP_TIME_MAX, &format!("{node} has not stopped"), is_stopped).await?;
@@ -60,10 +60,10 @@ pub(in crate::agents::caxton) async fn stop_all(site: &Site<'_>) -> Outcome {
     let verb = if member.is_some() { "Stopped" } else { "Stopping" };
     report(
         site,
-        &result,
-        vec![format!("{verb} {}; `cluster start` starts them again", listed(&result["nodes"]))],
+        &result.document,
+        vec![format!("{verb} {}; `cluster start` starts them again", listed(&result.nodes))],
     )?;
-    Ok(if entries(&result["silent"]).is_empty() { Exit::Done } else { Exit::No })
+    Ok(if result.silent.is_empty() { Exit::Done } else { Exit::No })
 }
 
 async fn confirm_stopped(member: &SavedMember) -> Outcome {
@@ -109,11 +109,11 @@ pub(super) async fn start(site: &Site<'_>, force: bool) -> Outcome {
 }
 
 async fn until_caught_up(site: &Site<'_>, nodes: usize) -> Result<(), Failure> {
-    let is_settled = |member: &&Value| {
-        is_active(member) || matches!(member["standing"].as_str(), Some("isolated" | "damaged"))
+    let is_settled = |member: &&MemberStatus| {
+        is_active(member) || matches!(member.standing, Some(Standing::Isolated | Standing::Damaged))
     };
     let is_over = async || match require(site).await {
-        Ok(status) => entries(&status["members"]).iter().filter(is_settled).count() >= nodes,
+        Ok(status) => status.members.iter().filter(is_settled).count() >= nodes,
         Err(failure) => failure.exit != Exit::Unreachable,
     };
     if wait(LAUNCH_TIME_MAX, "", is_over).await.is_err() {

@@ -2,14 +2,15 @@
 //!
 //! A node that does not respond is named, and never counts as consistent.
 
-use serde_json::{Value, json};
+use bowline_coordinator::responses::{MemberStatus, Status};
+use serde_json::json;
 
 use super::lifecycle::local_member;
 use super::{Form, Site, capitalized, operate, report, single};
-use crate::agents::api::entries;
 use crate::agents::units::text;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 const DIGEST_CHARS: usize = 16;
 
@@ -22,13 +23,12 @@ pub(super) async fn verify(site: &Site<'_>, deep: bool, node: Option<String>) ->
     }
     let result = operate(site, "verify", json!({ "deep": deep, "node": node })).await?;
     let (mut lines, mut failure) = (Vec::new(), None);
-    for replica in entries(&result["replicas"]) {
-        let (node, state, line) =
-            (text(&replica["node"]), entries(&replica["problems"]), entries(&replica["line_problems"]));
+    for replica in &result.replicas {
+        let (node, state, line) = (text(&replica.node), &replica.problems, &replica.line_problems);
         if state.is_empty() && line.is_empty() {
             lines.push(format!(
                 "{node} is consistent: {} rows at log index {} checked",
-                replica["rows"], replica["index"]
+                replica.rows, replica.index
             ));
             continue;
         }
@@ -42,33 +42,33 @@ pub(super) async fn verify(site: &Site<'_>, deep: bool, node: Option<String>) ->
             }
         }));
     }
-    report(site, &result, lines)?;
-    if !entries(&result["silent"]).is_empty() {
+    report(site, &result.document, lines)?;
+    if !result.silent.is_empty() {
         failure.get_or_insert(Failure::no("some nodes could not be verified").next("see `cluster members`"));
     }
     failure.map_or(Ok(Exit::Done), Err)
 }
 
-pub(super) async fn compare(site: &Site<'_>, status: &Value) -> Outcome {
+pub(super) async fn compare(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome {
     let mut result = operate(site, "compare-state", json!({})).await?;
-    result["partitions"] = entries(&status["partitions"]).iter().map(|side| side["nodes"].clone()).collect();
-    let replicas = entries(&result["replicas"]);
-    let row = |member: &Value| {
-        let node = text(&member["node"]);
-        let Some(replica) = replicas.iter().find(|replica| replica["node"] == node) else {
+    result.document["partitions"] = status.partitions.iter().map(|side| side.nodes.clone()).collect();
+    let replicas = &result.replicas;
+    let row = |member: &MemberStatus| {
+        let node = text(&member.node);
+        let Some(replica) = replicas.iter().find(|replica| replica.node == node) else {
             return [node.as_str(), "unreachable", "-", "-", "-"].map(str::to_owned);
         };
-        let digest = text(&replica["digest"]).chars().take(DIGEST_CHARS).collect();
-        [node, text(&member["standing"]), text(&replica["index"]), digest, text(&member["queued_writes"])]
+        let digest = replica.digest.chars().take(DIGEST_CHARS).collect();
+        [node, text(&member.standing), text(&replica.index), digest, text(&member.queued_writes)]
     };
-    site.form.print(
-        &result,
-        entries(&status["members"]),
-        ["NODE-ID", "PARTITION", "LOG-INDEX", "DIGEST", "QUEUED-WRITES"],
-        row,
+    site.form.print_rows(
+        &result.document,
+        &status.document["members"],
+        &["NODE-ID", "PARTITION", "LOG-INDEX", "DIGEST", "QUEUED-WRITES"],
+        status.members.iter().map(row),
     )?;
-    if let Some(corrupt) = replicas.iter().find(|replica| !entries(&replica["problems"]).is_empty()) {
-        return Err(Failure::no(format!("{}: {}", text(&corrupt["node"]), text(&corrupt["problems"])))
+    if let Some(corrupt) = replicas.iter().find(|replica| !replica.problems.is_empty()) {
+        return Err(Failure::no(format!("{}: {}", text(&corrupt.node), text(&corrupt.problems)))
             .next("run `cluster verify --deep`"));
     }
     if site.form != Form::Json {

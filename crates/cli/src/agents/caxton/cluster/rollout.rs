@@ -6,17 +6,18 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bowline_coordinator::releases::{parse_version, publish};
-use bowline_types::Timestamp;
+use bowline_coordinator::responses::{Kind, Phase, Plan, Standing, Status, StepState};
 use bowline_ves::SecretKey;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::{POLL, Site, listed, report, require};
-use crate::agents::api::{entries, post};
-use crate::agents::units::{count, parse_duration, span, text};
+use crate::agents::api::post;
+use crate::agents::units::{parse_duration, span, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::create_file;
 use crate::terminal::output;
+use crate::terminal::response::{Envelope, Verbatim};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, disable_version_flag = true)]
@@ -94,20 +95,25 @@ pub(super) async fn restart(site: &Site<'_>, reason: Option<String>, detach: boo
 /// Starts a plan, and follows it through its downloads, or with `wait` to its end.
 async fn execute(site: &Site<'_>, path: &[&str], request: Value, wait: bool) -> Outcome {
     require(site).await?;
-    let mut status = site.api.ask(post(path, &request)?).await?["data"].take();
-    let (started, mut responded, mut shown) = (status["plan"].clone(), Instant::now(), String::new());
-    while status["plan"]["phase"] == "preparing" || (wait && is_running(&status["plan"])) {
-        if let Some(current) = activity(&status["plan"]).filter(|current| *current != shown) {
+    let mut status = site.api.ask::<Envelope<Verbatim<Status>>>(post(path, &request)?).await?.data;
+    let outcome = |plan: &Plan| (plan.kind, plan.problem.clone());
+    let step_secs_max = status.plan.as_ref().map_or(0, |plan| plan.step_secs_max);
+    let (started, mut responded, mut shown) =
+        (status.plan.as_ref().map(outcome), Instant::now(), String::new());
+    while let Some(plan) = &status.plan
+        && (plan.phase == Phase::Preparing || (wait && plan.is_active()))
+    {
+        if let Some(current) = activity(plan).filter(|current| *current != shown) {
             output::talk(&current);
             shown = current;
         }
         tokio::time::sleep(POLL).await;
         match require(site).await {
             // A node that has just restarted may still show an earlier state.
-            Ok(current) if current["standing"] == "majority" => {
+            Ok(current) if current.standing == Standing::Majority => {
                 (status, responded) = (current, Instant::now())
             }
-            _ if responded.elapsed().as_secs() < count(&started["step_secs_max"]) => {}
+            _ if responded.elapsed().as_secs() < step_secs_max => {}
             _ => {
                 return Err(Failure::new(Exit::Unreachable, "this node has not returned")
                     .next("run `cluster upgrade status` on another node"));
@@ -115,77 +121,71 @@ async fn execute(site: &Site<'_>, path: &[&str], request: Value, wait: bool) -> 
         }
     }
     show(site, &status)?;
-    let has_failed = ["kind", "problem"].iter().any(|member| status["plan"][member] != started[member]);
+    let has_failed = status.plan.as_ref().map(outcome) != started;
     Ok(if has_failed { Exit::No } else { Exit::Done })
 }
 
-fn is_running(plan: &Value) -> bool {
-    matches!(plan["phase"].as_str(), Some("preparing" | "canary" | "rolling"))
-}
-
-fn activity(plan: &Value) -> Option<String> {
-    if !entries(&plan["waiting_for"]).is_empty() {
-        return Some(format!("waiting for {} to become healthy", listed(&plan["waiting_for"])));
+fn activity(plan: &Plan) -> Option<String> {
+    if !plan.waiting_for.is_empty() {
+        return Some(format!("waiting for {} to become healthy", listed(&plan.waiting_for)));
     }
-    let step = entries(&plan["steps"]).iter().find(|step| step["state"] == "restarting")?;
-    Some(format!("restarting {}", text(&step["node"])))
+    let step = plan.steps.iter().find(|step| step.state == StepState::Restarting)?;
+    Some(format!("restarting {}", text(&step.node)))
 }
 
-fn show(site: &Site<'_>, status: &Value) -> Outcome {
-    report(site, &status["plan"], describe(status))
+fn show(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome {
+    report(site, &status.document["plan"], describe(status))
 }
 
-fn describe(status: &Value) -> Vec<String> {
-    let plan = &status["plan"];
-    let (Some(kind), Some(phase)) = (plan["kind"].as_str(), plan["phase"].as_str()) else {
+fn describe(status: &Status) -> Vec<String> {
+    let Some(plan) = &status.plan else {
         return vec!["PHASE: Idle (`cluster upgrade start --version VERSION` starts an upgrade)".to_owned()];
     };
-    let (rolling, completed, verb) = match kind {
-        "upgrade" => ("Rolling upgrade", "Completed", "upgraded"),
-        "rollback" => ("Rolling back", "Rolled back", "rolled back"),
-        _ => ("Rolling restart", "Completed", "restarted"),
+    let (rolling, completed, verb) = match plan.kind {
+        Kind::Upgrade => ("Rolling upgrade", "Completed", "upgraded"),
+        Kind::Rollback => ("Rolling back", "Rolled back", "rolled back"),
+        Kind::Restart => ("Rolling restart", "Completed", "restarted"),
     };
-    let title = match phase {
-        "rolling" => rolling,
-        "completed" => completed,
-        other => &super::capitalized(other),
+    let title = match plan.phase {
+        Phase::Rolling => rolling,
+        Phase::Completed => completed,
+        other => &super::capitalized(&text(&other)),
     };
-    let steps = entries(&plan["steps"]);
-    let done = steps.iter().filter(|step| step["state"] == "done").count();
+    let steps = &plan.steps;
+    let done = steps.iter().filter(|step| step.state == StepState::Done).count();
     let mut lines = vec![format!("PHASE: {title}"), format!("PROGRESS: {done}/{} nodes {verb}", steps.len())];
-    let (canary, healthy_secs) = canary(status);
-    if kind == "upgrade" && is_running(plan) {
+    let (canary, healthy_secs) = canary(status, plan);
+    if plan.kind == Kind::Upgrade && plan.is_active() {
         lines.push(format!("CANARY: {canary}"));
     }
-    if is_running(plan) {
+    if plan.is_active() {
         let observation =
-            if phase == "rolling" { 0 } else { count(&plan["canary_secs"]).saturating_sub(healthy_secs) };
-        let secs = observation + (steps.len() - done) as u64 * count(&plan["step_secs"]);
+            if plan.phase == Phase::Rolling { 0 } else { plan.canary_secs.saturating_sub(healthy_secs) };
+        let secs = observation + (steps.len() - done) as u64 * plan.step_secs;
         lines.push(format!(
             "ETA: {}",
             if secs < 7_200 { output::counted(secs.div_ceil(60), "minute", "minutes") } else { span(secs) }
         ));
         lines.extend(activity(plan).map(|activity| format!("NOW: {activity}")));
     }
-    if kind == "upgrade" {
-        lines.push(format!("VERSION: {}", text(&plan["subject"])));
+    if plan.kind == Kind::Upgrade {
+        lines.push(format!("VERSION: {}", text(&plan.subject)));
     }
-    lines.extend(plan["problem"].as_str().map(|problem| format!("PROBLEM: {problem}")));
+    lines.extend(plan.problem.as_ref().map(|problem| format!("PROBLEM: {problem}")));
     lines
 }
 
 /// The canary's state, and the seconds since its upgrade.
-fn canary(status: &Value) -> (String, u64) {
-    let is_canary = |entry: &&Value| entry["node"] == status["plan"]["canary"];
+fn canary(status: &Status, plan: &Plan) -> (String, u64) {
+    let is_canary = |node: &str| plan.canary.as_deref() == Some(node);
     let Some(step) =
-        entries(&status["plan"]["steps"]).iter().find(is_canary).filter(|step| step["state"] == "done")
+        plan.steps.iter().find(|step| is_canary(&step.node)).filter(|step| step.state == StepState::Done)
     else {
         return ("Pending".to_owned(), 0);
     };
-    let [now, since] =
-        [&status["time"], &step["since"]].map(|time| text(time).parse().map_or(0, Timestamp::micros));
-    let secs = u64::try_from(now - since).unwrap_or(0) / 1_000_000;
-    let is_healthy = entries(&status["members"]).iter().find(is_canary).is_some_and(super::is_active);
+    let secs = u64::try_from(status.time.micros() - step.since.micros()).unwrap_or(0) / 1_000_000;
+    let is_healthy =
+        status.members.iter().find(|member| is_canary(&member.node)).is_some_and(super::is_active);
     (if is_healthy { format!("Healthy for {}", span(secs)) } else { "Unhealthy".to_owned() }, secs)
 }
 

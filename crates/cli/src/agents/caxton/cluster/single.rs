@@ -4,23 +4,25 @@
 
 use std::time::{Duration, Instant};
 
+use bowline_agents::responses::NodeAnswer;
 use bowline_client::Call;
 use bowline_node::{AuditScope, DataFolder};
 use bowline_types::Secret;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Form, Site, capitalized, cpu, node};
 use crate::agents::node::trouble;
-use crate::agents::units::{count, latency, size, text};
+use crate::agents::units::{latency, size, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 use crate::verify::store::{StorePlace, audited, print_report};
 
 /// Time between two questions to the node.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-fn agents(node: &Value) -> String {
-    count(&node["agents"]["total"]).to_string()
+fn agents(node: &NodeAnswer) -> String {
+    node.agents.total.to_string()
 }
 
 pub(super) async fn members(site: &Site<'_>) -> Outcome {
@@ -28,22 +30,30 @@ pub(super) async fn members(site: &Site<'_>) -> Outcome {
     let entries = std::slice::from_ref(&node);
     match site.form {
         Form::Wide => {
-            let row = |node: &Value| {
+            let row = |node: &Verbatim<NodeAnswer>| {
                 let address = site.api.context.server().to_owned();
-                let memory = size(count(&node["memory"]["used_bytes"]));
-                [text(&node["node"]), "alive".to_owned(), address, agents(node), cpu(node), memory]
+                let memory = size(node.memory.used_bytes);
+                [
+                    text(&node.node),
+                    "alive".to_owned(),
+                    address,
+                    agents(node),
+                    cpu(Some(node.cpu_percent)),
+                    memory,
+                ]
             };
             site.form.print(
-                &node,
+                &node.document,
                 entries,
                 ["NODE-ID", "STATUS", "ADDRESS", "AGENTS", "CPU", "MEMORY"],
                 row,
             )?;
         }
         _ => {
-            let row =
-                |node: &Value| [text(&node["node"]), "alive".to_owned(), "0s ago".to_owned(), agents(node)];
-            site.form.print(&node, entries, ["NODE-ID", "STATUS", "LAST-SEEN", "AGENTS"], row)?;
+            let row = |node: &Verbatim<NodeAnswer>| {
+                [text(&node.node), "alive".to_owned(), "0s ago".to_owned(), agents(node)]
+            };
+            site.form.print(&node.document, entries, ["NODE-ID", "STATUS", "LAST-SEEN", "AGENTS"], row)?;
         }
     }
     Ok(Exit::Done)
@@ -52,7 +62,7 @@ pub(super) async fn members(site: &Site<'_>) -> Outcome {
 pub(super) async fn status(site: &Site<'_>) -> Outcome {
     let node = node(site).await?;
     if site.form == Form::Json {
-        output::line(&node.to_string())?;
+        output::line(&node.document.to_string())?;
         return Ok(Exit::Done);
     }
     for line in status_lines(&node) {
@@ -63,8 +73,8 @@ pub(super) async fn status(site: &Site<'_>) -> Outcome {
 }
 
 /// A single node always has the majority. It is degraded if something holds its messages back.
-fn status_lines(node: &Value) -> [String; 3] {
-    let is_stuck = !node["store"]["stuck"].is_null();
+fn status_lines(node: &NodeAnswer) -> [String; 3] {
+    let is_stuck = node.store.stuck.is_some();
     let status = match trouble(node) {
         Some(trouble) => format!("DEGRADED ({trouble})"),
         None => "HEALTHY (majority partition)".to_owned(),
@@ -77,7 +87,7 @@ fn status_lines(node: &Value) -> [String; 3] {
 }
 
 pub(super) async fn only_one(site: &Site<'_>, finding: &str) -> Outcome {
-    let name = text(&node(site).await?["node"]);
+    let name = text(&node(site).await?.node);
     match site.form {
         Form::Json => output::line(&json!({ "partitions": [[name]] }).to_string())?,
         _ => output::line(&format!("{finding}: {name} is the only node"))?,
@@ -87,7 +97,7 @@ pub(super) async fn only_one(site: &Site<'_>, finding: &str) -> Outcome {
 
 /// Refuses the name of another node than this one.
 async fn this_node(site: &Site<'_>, wanted: Option<String>) -> Result<String, Failure> {
-    let name = text(&node(site).await?["node"]);
+    let name = text(&node(site).await?.node);
     match wanted.filter(|wanted| *wanted != name) {
         Some(other) => Err(Failure::no(format!("there is no node `{}`", output::shown(&other, 64)))
             .next(format!("{name} is unclustered"))),
@@ -98,7 +108,7 @@ async fn this_node(site: &Site<'_>, wanted: Option<String>) -> Result<String, Fa
 pub(super) async fn ping(site: &Site<'_>, wanted: Option<String>) -> Outcome {
     let name = this_node(site, wanted).await?;
     let began = Instant::now();
-    site.api.ask(Call::get(&["health"])).await?;
+    site.api.text(Call::get(&["health"])).await?;
     let ms = began.elapsed().as_secs_f64() * 1e3;
     match site.form {
         Form::Json => output::line(&json!({ "node": name, "rtt_ms": ms }).to_string())?,
@@ -111,12 +121,12 @@ pub(super) async fn watch(site: &Site<'_>) -> Outcome {
     let mut told = String::new();
     loop {
         let node = node(site).await?;
-        let name = text(&node["node"]);
+        let name = text(&node.node);
         let line = match trouble(&node) {
             Some(trouble) => format!("[WARN] {name}: {trouble}"),
             None => format!(
                 "[INFO] {name} is alive with {}",
-                output::counted(count(&node["agents"]["total"]), "agent", "agents")
+                output::counted(node.agents.total, "agent", "agents")
             ),
         };
         if line != told {
@@ -158,16 +168,18 @@ pub(super) async fn verify(site: &Site<'_>, deep: bool, wanted: Option<String>) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::agents::fixtures;
 
     #[test]
     fn a_node_that_can_not_write_is_degraded() {
-        let node = |stuck: Value| json!({ "store": { "stuck": stuck }, "breaker": { "state": "closed" } });
-        let lines = status_lines(&node(Value::Null));
+        let node =
+            |stuck: Option<&str>| fixtures::node(json!({ "store": { "file_bytes": 0, "stuck": stuck } }));
+        let lines = status_lines(&node(None));
         assert_eq!(
             lines,
             ["Status: HEALTHY (majority partition)", "Operations: READ-WRITE", "Nodes: 1/1 active"]
         );
-        let lines = status_lines(&node(json!("the disk is full")));
+        let lines = status_lines(&node(Some("the disk is full")));
         assert!(lines[0].starts_with("Status: DEGRADED") && lines[1] == "Operations: READ-ONLY", "{lines:?}");
     }
 }

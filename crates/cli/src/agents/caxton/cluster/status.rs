@@ -2,60 +2,78 @@
 //!
 //! They show one node's view, so they work on both sides of a partition.
 
-use serde_json::{Value, json};
+use bowline_coordinator::responses::{EventList, Health, MemberStatus, PingList, Standing, Status};
+use serde_json::json;
 
 use super::{Form, POLL, Site, cpu, is_active, listed, node, operate, report};
 use crate::agents::api::{entries, get};
 use crate::agents::node::trouble;
-use crate::agents::units::{ABSENT, count, millis, size, span, text};
+use crate::agents::units::{ABSENT, millis, size, span, text};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 
 /// Past events with which `watch` begins, since healing is often over before it is typed.
 const BACKLOG_MAX: usize = 20;
 
-pub(super) fn members(site: &Site<'_>, status: &Value) -> Outcome {
-    let state = |member: &Value| match member["standing"].as_str() {
-        Some(standing @ ("damaged" | "isolated" | "removed")) if member["status"] == "alive" => {
-            standing.to_owned()
+pub(super) fn members(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome {
+    let state = |member: &MemberStatus| match member.standing {
+        Some(standing @ (Standing::Damaged | Standing::Isolated | Standing::Removed))
+            if member.status == Health::Alive =>
+        {
+            text(&standing)
         }
-        _ => text(&member["status"]),
+        _ => text(&member.status),
     };
-    let members = entries(&status["members"]);
+    let (members, list) = (status.members.iter(), &status.document["members"]);
     if site.form == Form::Wide {
-        let row = |member: &Value| {
-            let [node, address, agents, role, version] =
-                ["node", "address", "agents", "role", "version"].map(|name| text(&member[name]));
-            let memory = member["memory_bytes"].as_u64().map_or_else(|| ABSENT.to_owned(), size);
-            [node, state(member), address, agents, cpu(member), memory, role, version]
+        let row = |member: &MemberStatus| {
+            let [node, address, agents, role, version] = [
+                text(&member.node),
+                text(&member.address),
+                text(&member.agents),
+                text(&member.role),
+                text(&member.version),
+            ];
+            let memory = member.memory_bytes.map_or_else(|| ABSENT.to_owned(), size);
+            [node, state(member), address, agents, cpu(member.cpu_percent), memory, role, version]
         };
-        site.form.print(
-            status,
-            members,
-            ["NODE-ID", "STATUS", "ADDRESS", "AGENTS", "CPU", "MEMORY", "ROLE", "VERSION"],
-            row,
+        site.form.print_rows(
+            &status.document,
+            list,
+            &["NODE-ID", "STATUS", "ADDRESS", "AGENTS", "CPU", "MEMORY", "ROLE", "VERSION"],
+            members.map(row),
         )?;
     } else {
-        let row = |member: &Value| {
-            let seen = member["last_seen_secs"]
-                .as_u64()
-                .map_or_else(|| ABSENT.to_owned(), |secs| format!("{} ago", span(secs)));
-            [text(&member["node"]), state(member), seen, text(&member["agents"])]
+        let row = |member: &MemberStatus| {
+            let seen =
+                member.last_seen_secs.map_or_else(|| ABSENT.to_owned(), |secs| format!("{} ago", span(secs)));
+            [text(&member.node), state(member), seen, text(&member.agents)]
         };
-        site.form.print(status, members, ["NODE-ID", "STATUS", "LAST-SEEN", "AGENTS"], row)?;
+        site.form.print_rows(
+            &status.document,
+            list,
+            &["NODE-ID", "STATUS", "LAST-SEEN", "AGENTS"],
+            members.map(row),
+        )?;
     }
     Ok(Exit::Done)
 }
 
-pub(super) async fn show(site: &Site<'_>, status: &Value) -> Outcome {
-    let (members, disk) = (entries(&status["members"]), status["disk_problem"].as_str());
-    let has_majority = status["standing"] == "majority";
-    let cause = match status["standing"].as_str().unwrap_or_default() {
-        "majority" => trouble(&node(site).await?).or(disk.map(str::to_owned)),
-        "minority" => Some("minority partition".to_owned()),
-        "starting" if status["cluster_id"].is_null() => Some("waiting for `cluster add-node`".to_owned()),
-        "starting" => Some("catching up".to_owned()),
-        other => Some(format!("this node is {other}")),
+pub(super) async fn show(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome {
+    let (members, disk) = (&status.members, status.disk_problem.as_deref());
+    let has_majority = status.standing == Standing::Majority;
+    let cause = match status.standing {
+        Standing::Majority => {
+            let node = node(site).await?;
+            trouble(&node).or(disk.map(str::to_owned))
+        }
+        Standing::Minority => Some("minority partition".to_owned()),
+        Standing::Starting if status.cluster_id.is_none() => {
+            Some("waiting for `cluster add-node`".to_owned())
+        }
+        Standing::Starting => Some("catching up".to_owned()),
+        other => Some(format!("this node is {}", text(&other))),
     };
     let mut lines = vec![
         cause.map_or_else(
@@ -64,48 +82,50 @@ pub(super) async fn show(site: &Site<'_>, status: &Value) -> Outcome {
         ),
         format!("Operations: {}", if has_majority && disk.is_none() { "READ-WRITE" } else { "READ-ONLY" }),
     ];
-    if !has_majority || status["queued_writes"] != 0 {
-        lines.push(format!("Queued writes: {}", status["queued_writes"]));
+    if !has_majority || status.queued_writes != 0 {
+        lines.push(format!("Queued writes: {}", status.queued_writes));
     }
     let active = members
         .iter()
-        .filter(|member| if has_majority { is_active(member) } else { member["status"] == "alive" });
-    if status["standing"] != "removed" {
+        .filter(|member| if has_majority { is_active(member) } else { member.status == Health::Alive });
+    if status.standing != Standing::Removed {
         lines.push(format!("Nodes: {}/{} active", active.count(), members.len()));
     }
-    lines.extend(status["leader"].as_str().map(|leader| format!("Leader: {leader}")));
-    report(site, status, lines)?;
-    if count(&status["members_expected"]) > members.len() as u64 {
+    lines.extend(status.leader.as_ref().map(|leader| format!("Leader: {leader}")));
+    report(site, &status.document, lines)?;
+    if status.members_expected as usize > members.len() {
         site.api.warn(format!(
             "only {} of {} expected nodes have joined",
             members.len(),
-            status["members_expected"]
+            status.members_expected
         ));
     }
     if members.len() == 1
-        && let Some(rejection) = entries(&status["rejections"]).last()
+        && let Some(rejection) = status.rejections.last()
     {
         site.api.warn(format!(
             "this node has no peers, but rejected {}; run `bowline doctor --check cluster_tls`",
-            text(&rejection["peer"])
+            text(&rejection.peer)
         ));
     }
-    if status["is_replay_held"] == true {
+    if status.is_replay_held {
         site.api.warn("replay is held until `cluster resolve-partition --prefer majority`".to_owned());
     }
     Ok(Exit::Done)
 }
 
-pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option<&str>) -> Outcome {
-    let (sides, mut lines) = (entries(&status["partitions"]), Vec::new());
+pub(super) async fn partitions(
+    site: &Site<'_>,
+    status: &Verbatim<Status>,
+    strategy: Option<&str>,
+) -> Outcome {
+    let (sides, mut lines) = (&status.partitions, Vec::new());
     for (letter, side) in ('A'..).zip(sides).filter(|_| sides.len() > 1) {
-        let share = if side["is_majority"] == true { "majority" } else { "minority" };
-        lines.push(format!("Partition {letter}: [{}] ({share})", listed(&side["nodes"])));
+        let share = if side.is_majority { "majority" } else { "minority" };
+        lines.push(format!("Partition {letter}: [{}] ({share})", listed(&side.nodes)));
     }
-    for member in
-        entries(&status["members"]).iter().filter(|member| !entries(&member["cannot_reach"]).is_empty())
-    {
-        lines.push(format!("{} cannot reach {}", text(&member["node"]), listed(&member["cannot_reach"])));
+    for member in status.members.iter().filter(|member| !member.cannot_reach.is_empty()) {
+        lines.push(format!("{} cannot reach {}", text(&member.node), listed(&member.cannot_reach)));
     }
     let is_partitioned = !lines.is_empty();
     let verdict = if is_partitioned {
@@ -114,7 +134,7 @@ pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option
         "No network partition: all nodes reach each other"
     };
     lines.insert(0, verdict.to_owned());
-    let has_majority = status["standing"] == "majority";
+    let has_majority = status.standing == Standing::Majority;
     if sides.len() > 1 && !has_majority {
         lines.push("The unreachable nodes may be down, in which case no majority exists; run this command on one of them".to_owned());
     }
@@ -131,9 +151,8 @@ pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option
             return Err(Failure::usage(format!("unknown strategy `{other}`; expected manual or auto")));
         }
     }
-    let partitions: Vec<_> = sides.iter().map(|side| &side["nodes"]).collect();
-    let majority =
-        sides.iter().find(|side| has_majority && side["is_majority"] == true).map(|side| &side["nodes"]);
+    let partitions: Vec<_> = sides.iter().map(|side| &side.nodes).collect();
+    let majority = sides.iter().find(|side| has_majority && side.is_majority).map(|side| &side.nodes);
     report(
         site,
         &json!({ "partitions": partitions, "majority": majority, "is_partitioned": is_partitioned }),
@@ -142,24 +161,27 @@ pub(super) async fn partitions(site: &Site<'_>, status: &Value, strategy: Option
 }
 
 pub(super) async fn ping(site: &Site<'_>, node: Option<String>) -> Outcome {
-    let mut response = site.api.ask(get(&["cluster", "ping"]).query("node", node.as_ref())).await?;
+    let mut response: Verbatim<PingList> =
+        site.api.ask(get(&["cluster", "ping"]).query("node", node.as_ref())).await?;
     // As on an unclustered node, the top level describes one node.
+    let first = response.document["data"][0].clone();
     for member in ["node", "rtt_ms"] {
-        response[member] = response["data"][0][member].clone();
+        response.document[member] = first[member].clone();
     }
-    let pings = entries(&response["data"]);
-    let lines = pings.iter().map(|ping| match ping["problem"].as_str() {
-        Some(problem) => format!("{}: unreachable ({problem})", text(&ping["node"])),
-        None => format!("{}: {}", text(&ping["node"]), millis(&ping["rtt_ms"])),
+    let pings = &response.data;
+    let lines = pings.iter().map(|ping| match &ping.problem {
+        Some(problem) => format!("{}: unreachable ({problem})", text(&ping.node)),
+        None => format!("{}: {}", text(&ping.node), millis(ping.rtt_ms)),
     });
-    report(site, if node.is_some() { &response["data"][0] } else { &response }, lines.collect())?;
-    Ok(if pings.iter().all(|ping| ping["problem"].is_null()) { Exit::Done } else { Exit::No })
+    report(site, if node.is_some() { &first } else { &response.document }, lines.collect())?;
+    Ok(if pings.iter().all(|ping| ping.problem.is_none()) { Exit::Done } else { Exit::No })
 }
 
 pub(super) async fn watch(site: &Site<'_>) -> Outcome {
     let mut cursor = None::<String>;
     loop {
-        let page = match site.api.ask(get(&["cluster", "events"]).query("cursor", cursor.as_ref())).await {
+        let call = get(&["cluster", "events"]).query("cursor", cursor.as_ref());
+        let page: Verbatim<EventList> = match site.api.ask(call).await {
             Err(failure) if failure.exit == Exit::Unreachable => {
                 site.api.warn("the node is not responding; retrying".to_owned());
                 tokio::time::sleep(POLL).await;
@@ -167,18 +189,18 @@ pub(super) async fn watch(site: &Site<'_>) -> Outcome {
             }
             page => page?,
         };
-        let events = entries(&page["data"]);
+        let events = &page.data;
         let skipped = if cursor.is_none() { events.len().saturating_sub(BACKLOG_MAX) } else { 0 };
-        for event in &events[skipped..] {
+        for (event, document) in events.iter().zip(entries(&page.document["data"])).skip(skipped) {
             let time =
-                if site.form == Form::Wide { format!("{} ", text(&event["time"])) } else { String::new() };
+                if site.form == Form::Wide { format!("{} ", text(&event.time)) } else { String::new() };
             report(
                 site,
-                event,
-                vec![format!("{time}[{}] {}", text(&event["level"]).to_uppercase(), text(&event["text"]))],
+                document,
+                vec![format!("{time}[{}] {}", text(&event.level).to_uppercase(), text(&event.text))],
             )?;
         }
         output::flush()?;
-        cursor = Some(text(&page["next"]));
+        cursor = Some(text(&page.next));
     }
 }
