@@ -2,10 +2,10 @@
 //!
 //! A member that an earlier release does not send needs a serde default.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use bowline_types::LiteralValue;
+use bowline_types::{LiteralValue, Timestamp};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -50,6 +50,19 @@ pub(crate) fn literal<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Valu
     LiteralValue::deserialize(deserializer).map(|LiteralValue(value)| value)
 }
 
+/// Reads the string members of an object. A later release may add members of other types.
+pub(crate) fn strings<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    let members = BTreeMap::<String, LiteralValue>::deserialize(deserializer)?;
+    Ok(members.into_iter().filter_map(|(name, value)| Some((name, value.0.as_str()?.to_owned()))).collect())
+}
+
+/// Reads the time of a sample event, whose year exceeds 9999 if its `timestamp` was given in milliseconds.
+pub(crate) fn any_year<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
+    String::deserialize(deserializer)?.parse().map(Timestamp::from_chrono).map_err(D::Error::custom)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -63,5 +76,15 @@ mod tests {
         assert_eq!(json!(serde_json::from_str::<Compared>(&sent.to_string()).unwrap()), sent);
         sent["operator"] = json!("<".repeat(super::KEYWORD_BYTES_MAX + 1));
         assert!(serde_json::from_str::<Compared>(&sent.to_string()).is_err());
+    }
+
+    #[test]
+    fn the_time_of_a_sample_event_may_have_any_year() {
+        for secs in [1_750_000_000, 1_750_000_000_000] {
+            let at = bowline_types::Timestamp::from_micros(secs * 1_000_000);
+            let sent =
+                json!({ "event_type": "a", "registry": "line", "happened_at": at, "retraction": false });
+            assert_eq!(serde_json::from_value::<crate::EventSummary>(sent).unwrap().happened_at, at);
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bowline_client::{Call, Client};
-use bowline_triggers::responses::{QueueStats, RedisQueueState};
+use bowline_triggers::responses::{QueueBreaker, QueueStats, RedisQueueState};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
@@ -70,11 +70,12 @@ async fn stats(context: &Context) -> Outcome {
     if !stats.breakers.is_empty() {
         output::line("")?;
         let rows = stats.breakers.iter().map(|breaker| {
-            let before = match breaker.guarded.get("trigger_id") {
-                Some(id) => format!("trigger {id}"),
-                None => or_null(breaker.guarded.get("destination")),
-            };
-            [before, breaker.state.clone(), breaker.failure_count.to_string(), or_null(breaker.opened_at)]
+            [
+                subject(breaker),
+                breaker.state.clone(),
+                breaker.failure_count.to_string(),
+                or_null(breaker.opened_at),
+            ]
         });
         output::table(["breaker for", "state", "failures", "open since"], rows)?;
     }
@@ -136,5 +137,27 @@ async fn wait(context: &Context, client: &Client, patience: Duration) -> Result<
             return Ok(Left { left, active: stats.due + stats.running });
         }
         tokio::time::sleep(LOOK_PAUSE).await;
+    }
+}
+
+/// What a breaker guards: a destination, or an owner, which the node sends as `<kind>_id`.
+fn subject(breaker: &QueueBreaker) -> String {
+    let owner =
+        breaker.guarded.iter().find_map(|(name, id)| Some(format!("{} {id}", name.strip_suffix("_id")?)));
+    or_null(breaker.guarded.get("destination").cloned().or(owner))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_breaker_is_named_by_its_owner_or_destination() {
+        for (member, expected) in
+            [("trigger_id", "trigger a"), ("person_id", "person a"), ("destination", "a")]
+        {
+            let sent = json!({ "state": "open", "failure_count": 5, "added_later": 1, member: "a" });
+            assert_eq!(subject(&response::read::<QueueBreaker>(&sent).unwrap()), expected);
+        }
     }
 }

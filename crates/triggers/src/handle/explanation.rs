@@ -45,6 +45,7 @@ pub struct EventSummary {
     pub agent_id: Option<String>,
     /// When it happened.
     #[schema(value_type = String, format = "date-time")]
+    #[serde(deserialize_with = "crate::responses::any_year")]
     pub happened_at: Timestamp,
     /// Whether the event is a retraction, in which case nothing fires.
     pub retraction: bool,

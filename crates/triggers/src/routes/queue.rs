@@ -152,7 +152,8 @@ pub enum RedisQueueState {
     },
 }
 
-/// An open or half-open circuit breaker, identified by `trigger_id` or by `destination` (an endpoint and its organization).
+/// An open or half-open circuit breaker, identified by its owner (such as `trigger_id`) or by `destination`
+/// (an endpoint and its organization).
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct QueueBreaker {
     /// `half_open` or `open`.
@@ -166,6 +167,6 @@ pub struct QueueBreaker {
     #[schema(value_type = Option<String>, format = "date-time")]
     pub opened_at: Option<Timestamp>,
     /// The guarded destination.
-    #[serde(flatten)]
+    #[serde(flatten, deserialize_with = "crate::responses::strings")]
     pub guarded: BTreeMap<String, String>,
 }
