@@ -22,7 +22,7 @@ pub(crate) mod verify;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use bowline_client::{Call, Client, Url, answers};
+use bowline_client::{Call, Client, Url};
 use bowline_types::TenantId;
 use clap::{Args, Subcommand};
 use serde::de::DeserializeOwned;
@@ -335,7 +335,7 @@ fn told<T: DeserializeOwned + 'static>(
         output::line(text)?;
         return Ok(Exit::Done);
     }
-    let Envelope::<T, Value> { data, next } = answers::parse(text)?;
+    let Envelope::<T, Value> { data, next } = response::parse(text)?;
     show(data)?;
     output::next_page(next.as_ref().map(plain));
     Ok(Exit::Done)

@@ -87,7 +87,7 @@ pub struct Name {
 }
 
 /// A person's profile, limited to what the caller may see.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 #[schema(as = Person)]
 pub enum ShownPerson {
@@ -95,6 +95,18 @@ pub enum ShownPerson {
     Whole(Box<Details>),
     /// The basic profile.
     Named(Name),
+}
+
+// A derived implementation would silently read a full profile that it cannot parse as a basic one.
+impl<'de> Deserialize<'de> for ShownPerson {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let profile = bowline_types::LiteralValue::deserialize(deserializer)?.0;
+        let person = match profile.get("login") {
+            Some(_) => Box::<Details>::deserialize(&profile).map(Self::Whole),
+            None => Name::deserialize(&profile).map(Self::Named),
+        };
+        person.map_err(serde::de::Error::custom)
+    }
 }
 
 impl From<Person> for Details {

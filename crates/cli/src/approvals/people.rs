@@ -7,7 +7,6 @@ mod sign_in;
 
 use bowline_approvals::responses::{Name, ShownPerson};
 use bowline_approvals::{Action, normalized};
-use bowline_client::answers;
 use bowline_types::AgentId;
 use serde_json::json;
 use uuid::Uuid;
@@ -49,7 +48,7 @@ pub(super) async fn find(context: &Context, listener: &Listener, person: &str) -
     loop {
         let call = listener.get(&["users"]).query("limit", Some(PAGE)).query("cursor", cursor);
         let text = listener.call(context, &call).await?.unwrap_or_default();
-        let Envelope::<Vec<ShownPerson>, String> { data, next } = answers::parse(&text)?;
+        let Envelope::<Vec<ShownPerson>, String> { data, next } = response::parse(&text)?;
         for listed in data {
             let (id, name, login) = match listed {
                 ShownPerson::Whole(one) => (one.id, one.name, Some(one.login)),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bowline_approvals::responses::{Published, Verdict};
 use bowline_approvals::{Definition, EXAMPLE, normalized};
-use bowline_client::{Call, answers};
+use bowline_client::Call;
 use bowline_types::json_value;
 use clap::Args;
 use serde_json::Value;
@@ -17,7 +17,7 @@ use super::{API, Listener, Page, data_of, show, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
-use crate::terminal::response::Envelope;
+use crate::terminal::response::{self, Envelope};
 use crate::verify::read_document;
 
 /// Workflows that are asked for at a time.
@@ -104,7 +104,7 @@ pub(super) async fn find(context: &Context, listener: &Listener, workflow: &str)
         let call = listener.get(&["workflows"]).query("status", Some("PUBLISHED"));
         let call = call.query("limit", Some(PAGE)).query("cursor", cursor);
         let text = listener.client(context)?.text(&call).await?;
-        let Envelope::<Vec<Published>> { data, next } = answers::parse(&text)?;
+        let Envelope::<Vec<Published>> { data, next } = response::parse(&text)?;
         let named = data.into_iter().filter(|known| normalized(&known.name) == normalized(workflow));
         found.extend(named.map(|known| known.id));
         cursor = next;

@@ -1,7 +1,7 @@
 //! `bowline triggers list`: triggers, one a line.
 //! The table fits a terminal; `show` and `--output json` have everything.
 
-use bowline_client::{Call, answers};
+use bowline_client::Call;
 use bowline_triggers::responses::{Trigger, TriggerView};
 use clap::Args;
 
@@ -9,7 +9,7 @@ use super::{OrganizationArgs, PATH};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
-use crate::terminal::response::Envelope;
+use crate::terminal::response::{self, Envelope};
 
 /// Characters of a name in the table.
 const NAME_CHARS_MAX: usize = 32;
@@ -59,7 +59,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Envelope<Vec<Trigger>> = answers::parse(&text)?;
+    let page: Envelope<Vec<Trigger>> = response::parse(&text)?;
     if page.data.is_empty() {
         output::talk("no matching triggers; create one with `bowline triggers create -f FILE`");
         return Ok(Exit::Done);
