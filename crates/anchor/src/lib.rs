@@ -26,6 +26,7 @@ mod part;
 mod plan;
 mod pricing;
 mod registry;
+pub mod responses;
 pub mod routes;
 mod send;
 mod service;

@@ -60,7 +60,7 @@ pub struct AllowedTransition {
     /// The transition's intent.
     #[serde(default)]
     #[schema(required = true)]
-    pub(crate) intent: Intent,
+    pub intent: Intent,
     /// The number of votes required for the transition to take effect.
     pub quorum: u32,
     /// Whether the person's own wallet must sign it.

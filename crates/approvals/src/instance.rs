@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 pub(crate) use self::audience::{of_person, of_role};
-pub(crate) use self::intent::Intent;
+pub use self::intent::Intent;
 pub use self::summary::SummaryLine;
 use self::votes::Tier;
 pub use self::votes::Vote;

@@ -42,20 +42,20 @@ pub(crate) struct PruneRequest {
 }
 
 /// The result of one pruning request. Repeat the request to continue.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
-pub(crate) struct Pruned {
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Pruned {
     /// Events whose payloads were removed, or counted.
-    events: u64,
+    pub events: u64,
     /// Total size of these payloads in bytes.
-    bytes: u64,
+    pub bytes: u64,
     /// The last sequence number scanned.
-    after: u64,
+    pub after: u64,
     /// The last sequence number whose payload may be removed.
-    through: u64,
+    pub through: u64,
     /// Whether pruning is complete.
-    is_done: bool,
+    pub is_done: bool,
     /// The follower that blocks pruning because it has not read an eligible event; null if there is none.
-    held_by: Option<String>,
+    pub held_by: Option<String>,
 }
 
 /// The payloads of a network's events.

@@ -12,6 +12,7 @@ mod checks;
 mod config;
 mod part;
 mod projection;
+pub mod responses;
 mod routes;
 pub mod tables;
 

@@ -58,23 +58,25 @@ pub(crate) struct CensusQuery {
 }
 
 /// The events of one type in a stream.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct CensusType {
-    event_type: String,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CensusType {
+    /// The event type.
+    pub event_type: String,
     /// The number of events.
-    events: u64,
+    pub events: u64,
     /// The sequence number of the first one.
-    first_sequence: u64,
+    pub first_sequence: u64,
     /// The sequence number of the last one.
-    last_sequence: u64,
+    pub last_sequence: u64,
 }
 
 /// A page of event types, ascending by name.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct CensusPage {
-    data: Vec<CensusType>,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CensusPage {
+    /// The event types.
+    pub data: Vec<CensusType>,
     /// The `cursor` for the next page; null on the last page.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 impl From<TypeCount> for CensusType {

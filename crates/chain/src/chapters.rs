@@ -124,38 +124,38 @@ async fn outside(chain: &Chain, height: Height) -> Option<Chapter> {
 }
 
 /// A transaction's lifecycle.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TransactionLife)]
-pub(crate) struct Life {
+pub struct Life {
     /// The transaction ID.
-    hash: String,
+    pub hash: String,
     /// `pending` while it waits for a block, else `included`.
-    state: &'static str,
+    pub state: String,
     /// The steps, in order.
-    chapters: Vec<TransactionStage>,
+    pub chapters: Vec<TransactionStage>,
 }
 
 /// A step in a transaction's lifecycle.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TransactionStep)]
-struct TransactionStage {
+pub struct TransactionStage {
     /// `received`, `included`, `executed`, `on_the_line`, `final`, `anchored_outside` or `done_outside`.
-    name: &'static str,
+    pub name: String,
     /// `done`, `pending` or `wrong`.
     #[schema(value_type = String)]
-    status: ChapterStatus,
+    pub status: ChapterStatus,
     /// Its time, if it is known.
     #[schema(value_type = Option<String>, format = "date-time")]
-    at: Option<Timestamp>,
+    pub at: Option<Timestamp>,
     /// A human-readable summary.
-    told: String,
+    pub told: String,
     /// Machine-readable details.
-    details: Map<String, Value>,
+    pub details: Map<String, Value>,
 }
 
 impl From<Chapter> for TransactionStage {
     fn from(Chapter { name, status, at, told, details }: Chapter) -> Self {
-        Self { name, status, at, told, details }
+        Self { name: name.to_owned(), status, at, told, details }
     }
 }
 
@@ -173,7 +173,7 @@ pub(crate) async fn life(chain: &Chain, id: &str) -> Result<Life, Refusal> {
     };
     Ok(Life {
         hash: id.to_string(),
-        state,
+        state: state.to_owned(),
         chapters: chapters.into_iter().map(TransactionStage::from).collect(),
     })
 }

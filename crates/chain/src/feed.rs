@@ -63,7 +63,7 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    fn new(id: Option<Height>, told: &Told) -> Self {
+    fn new(id: Option<Height>, told: &StreamMessage) -> Self {
         // It is made of texts and numbers, which can be serialized.
         let json = serde_json::to_string(told).unwrap_or_default();
         Self { frame: event_frame(id, told.kind(), &json), json_bytes: json.len() }
@@ -77,18 +77,21 @@ impl Message {
 }
 
 /// A message of the stream.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum Told {
+pub enum StreamMessage {
     /// A transaction's receipt.
     Receipt(Box<ReceiptAnswer>),
     /// A block, after its receipts.
     Block(Box<HeaderAnswer>),
     /// The chain dropped all blocks after this height and continues from it.
-    Reverted { height: Height },
+    Reverted {
+        /// The last remaining block.
+        height: Height,
+    },
 }
 
-impl Told {
+impl StreamMessage {
     const fn kind(&self) -> &'static str {
         match self {
             Self::Receipt(_) => "receipt",
@@ -154,7 +157,7 @@ impl Part {
             }
             let Some(receipt) = state.receipt(height, index) else { continue };
             let found = FoundReceipt { height, receipt, parties: state.parties(height, index) };
-            let message = Message::new(None, &Told::Receipt(Box::new(ReceiptAnswer::of(&found))));
+            let message = Message::new(None, &StreamMessage::Receipt(Box::new(ReceiptAnswer::of(&found))));
             part.bytes += message.frame.len();
             let reports = found.receipt.events.into_iter().map(|event| (event.contract, event.event_type));
             part.entries.push(Entry { parties: found.parties, reports: reports.collect(), message });
@@ -286,7 +289,7 @@ impl Subscriber {
             self.told.pop_back();
         }
         (self.height, self.position, self.begun) = (last + 1, 0, None);
-        self.ready.push_back(Message::new(Some(last), &Told::Reverted { height: last }));
+        self.ready.push_back(Message::new(Some(last), &StreamMessage::Reverted { height: last }));
     }
 
     fn tell(&mut self, part: &Part, header: &SignedHeader) {
@@ -296,8 +299,10 @@ impl Subscriber {
             (self.position, self.begun) = (next, Some(part.block));
             return;
         }
-        self.ready
-            .push_back(Message::new(Some(self.height), &Told::Block(Box::new(HeaderAnswer::of(header)))));
+        self.ready.push_back(Message::new(
+            Some(self.height),
+            &StreamMessage::Block(Box::new(HeaderAnswer::of(header))),
+        ));
         if self.told.len() == REMEMBERED_MAX {
             self.told.pop_front();
         }
@@ -315,7 +320,7 @@ mod tests {
         Entry {
             parties: Some((Account([1; 32]), Some(address(about)))),
             reports: reports.iter().map(|(contract, kind)| (address(contract), (*kind).to_owned())).collect(),
-            message: Message::new(Some(7), &Told::Reverted { height: 7 }),
+            message: Message::new(Some(7), &StreamMessage::Reverted { height: 7 }),
         }
     }
 
@@ -338,7 +343,7 @@ mod tests {
 
     #[test]
     fn a_frame_has_the_json_that_a_socket_gets() {
-        let message = Message::new(Some(7), &Told::Reverted { height: 7 });
+        let message = Message::new(Some(7), &StreamMessage::Reverted { height: 7 });
         assert_eq!(&message.frame[..], b"id: 7\nevent: reverted\ndata: {\"reverted\":{\"height\":7}}\n\n");
         assert_eq!(&message.json()[..], b"{\"reverted\":{\"height\":7}}");
     }

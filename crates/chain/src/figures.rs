@@ -9,7 +9,7 @@ use bowline_accumulate::EndpointState;
 use bowline_http::schemas::Endpoint;
 use bowline_runtime::compute;
 use bowline_types::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::block_clock::ClockStatus;
@@ -111,7 +111,7 @@ pub(crate) async fn stats(chain: &Chain) -> Stats {
 }
 
 /// Contract execution metrics for this node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainExecutionStats)]
 pub(crate) struct ExecutionStats {
     /// Threads that execute the transactions of a block.
@@ -143,7 +143,7 @@ pub(crate) struct ExecutionStats {
 }
 
 /// The compiled module cache.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainModuleCache)]
 struct ModuleCache {
     /// Modules in memory.
@@ -204,7 +204,7 @@ pub(crate) fn execution_stats(chain: &Chain) -> ExecutionStats {
 }
 
 /// The bridge to the external ledger. If it is disabled, all values except the settings are zero.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainBridgeStats)]
 pub(crate) struct BridgeStats {
     /// Whether the bridge is enabled.
@@ -246,10 +246,16 @@ pub(crate) struct BridgeStats {
     /// The paying key page's balance in whole credits; null until known.
     credits: Option<u64>,
     /// This node's configured credit budget per UTC day; 0 is unlimited.
+    #[serde(default)]
+    #[schema(required = true)]
     daily_budget: u64,
     /// Credits that this node has spent today, rounded up.
+    #[serde(default)]
+    #[schema(required = true)]
     spent_today: u64,
     /// Whether writes are waiting for the next day's budget.
+    #[serde(default)]
+    #[schema(required = true)]
     budget_exhausted: bool,
     /// Why this node sends no contract operations, if another key is the paying key.
     operations_held: Option<String>,
@@ -286,38 +292,56 @@ pub(crate) async fn bridge_stats(chain: &Chain) -> BridgeStats {
 }
 
 /// The full chain status, used by diagnostic checks and operator pages.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainOverview)]
-pub(crate) struct Overview {
+pub struct Overview {
     /// The chain on this node.
     #[serde(flatten)]
-    status: ChainStatus,
+    pub status: ChainStatus,
     /// Why the chain is unhealthy on this node; null if it is healthy.
-    problem: Option<String>,
+    pub problem: Option<String>,
     /// Seconds since the last block.
-    last_block_age_secs: u64,
+    pub last_block_age_secs: u64,
     /// The tenant of the chain's stream on the line.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: bowline_types::TenantId,
+    pub tenant_id: bowline_types::TenantId,
     /// The store of that stream.
     #[schema(value_type = String, format = "uuid")]
-    store_id: bowline_types::StoreId,
+    pub store_id: bowline_types::StoreId,
     /// The transaction pool.
-    mempool: PoolStats,
+    pub mempool: PoolStats,
     /// Contract execution metrics.
     execution: ExecutionStats,
     /// The bridge to the external ledger.
     bridge: BridgeStats,
     /// Overdue work that is not making progress.
+    #[serde(default)]
+    #[schema(required = true)]
     overdue: Overdue,
     /// Failed syncs, damaged files, and files that were set aside.
-    file_problems: Vec<String>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub file_problems: Vec<String>,
     /// Which blocks are final.
-    finality: FinalityStatus,
+    #[schema(value_type = FinalityStatus, required = true)]
+    finality: Option<FinalityStatus>,
     /// The host clock, compared with the chain and the peers.
-    clock: ClockStatus,
+    #[schema(value_type = ClockStatus, required = true)]
+    clock: Option<ClockStatus>,
     /// The version of the execution rules of the last block; null before the first one.
-    rules_version: Option<u32>,
+    pub rules_version: Option<u32>,
+}
+
+impl Overview {
+    /// The last final block. In releases that do not report finality, every block is final.
+    pub fn final_height(&self) -> u64 {
+        self.finality.as_ref().map_or(self.status.height, |finality| finality.height)
+    }
+
+    /// How the host clock disagrees with the chain or the peers, if the node reports that.
+    pub fn clock_problem(&self) -> Option<&str> {
+        self.clock.as_ref()?.problem.as_deref()
+    }
 }
 
 pub(crate) async fn overview(chain: &Chain) -> Overview {
@@ -333,8 +357,8 @@ pub(crate) async fn overview(chain: &Chain) -> Overview {
         execution: execution_stats(chain),
         bridge: bridge_stats(chain).await,
         overdue: chain.overdue(),
-        finality: chain.handle.shared().finality_status(),
-        clock: chain.handle.shared().clock_status(),
+        finality: Some(chain.handle.shared().finality_status()),
+        clock: Some(chain.handle.shared().clock_status()),
         rules_version: chain.handle.state().view().header().map(|last| last.header.schedule),
         file_problems: compute(move || own.file_problems())
             .await

@@ -46,7 +46,7 @@ pub(crate) struct YieldRequest {
 }
 
 /// The outcome of a promotion.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Promotion {
     /// The new epoch.
     pub epoch: u64,

@@ -6,8 +6,11 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::accounts::Change;
 pub use crate::answers::{EventAnswer, HeaderAnswer, OperationAnswer, ReceiptAnswer, TransactionAnswer};
+pub use crate::chapters::{Life, TransactionStage};
 use crate::config::Mode;
-use crate::model::{Account, Address, Height, SignedHeader};
+pub use crate::feed::StreamMessage;
+pub use crate::figures::Overview;
+use crate::model::{Account, Address, Height, SignedHeader, TxId};
 pub use crate::routes::accounts::{ContractDeployment, OrganizationAccount};
 pub use crate::routes::operators::{Letter, Letters, Retry, Snapshot};
 pub use crate::routes::reads::Blocks;
@@ -35,9 +38,10 @@ pub struct Status {
     pub(crate) epoch: u64,
     /// The account of this node's key.
     pub account: String,
-    /// The most gas that a transaction may have, and the lowest price of a unit.
+    /// The most gas that a transaction may have.
     pub gas_limit: u64,
-    pub(crate) price_min: u64,
+    /// The lowest price of a unit of gas.
+    pub price_min: u64,
     /// Whether transactions without a signature are taken.
     pub unsigned: bool,
     /// The last block whose receipts are final.
@@ -45,6 +49,14 @@ pub struct Status {
     pub final_height: Height,
     /// The version of the execution rules of the last block.
     pub rules_version: Option<u32>,
+}
+
+/// The result of `accumen.submitTx`, and part of the result of every other method that sends a transaction.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Submitted {
+    /// The transaction ID.
+    pub tx_hash: TxId,
 }
 
 /// The result of `accumen.query`.

@@ -1,9 +1,9 @@
 //! `bowline audit-log`: who created, changed, tested, reset or deleted what over the API.
 
 use bowline_client::{Call, answers};
+use bowline_gateway::responses::{AuditLogPage, RecordedAction};
 use bowline_types::TenantId;
 use clap::Args;
-use serde::Deserialize;
 
 use crate::terminal::columns::short_time;
 use crate::terminal::context::Context;
@@ -27,20 +27,6 @@ pub(crate) struct Options {
     cursor: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
-struct Page {
-    data: Vec<Action>,
-    next: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Action {
-    acted_at: String,
-    actor: String,
-    action: String,
-    subject: String,
-}
-
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let call = Call::get(&["api", "v1", "audit-log"])
         .query("tenant_id", options.tenant)
@@ -52,13 +38,13 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Page = answers::parse(&text)?;
+    let page: AuditLogPage = answers::parse(&text)?;
     if page.data.is_empty() {
         output::talk("no matching actions");
         return Ok(Exit::Done);
     }
-    let rows = page.data.into_iter().map(|Action { acted_at, actor, action, subject }| {
-        [subject, format!("{} {action} by {actor}", short_time(&acted_at))]
+    let rows = page.data.into_iter().map(|RecordedAction { acted_at, actor, action, subject, .. }| {
+        [subject, format!("{} {action} by {actor}", short_time(&acted_at.to_string()))]
     });
     output::table(["subject", "action"], rows)?;
     output::next_page(page.next);

@@ -1,8 +1,8 @@
 //! `bowline census`: the event types of a stream, and the rebuild of their counts.
 
+use bowline_census::responses::CensusPage;
 use bowline_client::{Call, answers};
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
@@ -33,20 +33,6 @@ pub(crate) struct ListOptions {
     limit: usize,
 }
 
-#[derive(Debug, Deserialize)]
-struct Page {
-    data: Vec<Row>,
-    next: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Row {
-    event_type: String,
-    events: u64,
-    first_sequence: u64,
-    last_sequence: u64,
-}
-
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::List(options) => list(context, options).await,
@@ -64,7 +50,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Page = answers::parse(&text)?;
+    let page: CensusPage = answers::parse(&text)?;
     if page.data.is_empty() {
         output::talk("no events have been counted yet");
         return Ok(Exit::Done);

@@ -6,10 +6,9 @@ mod follow;
 
 use bowline_client::answers::Event;
 use bowline_client::{Call, answers};
+use bowline_consumers::responses::{BatchUnderWay, Consumer, ConsumerBatch};
 use bowline_types::TenantId;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -18,6 +17,7 @@ use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 const PATH: [&str; 3] = ["api", "v1", "consumers"];
 
@@ -142,40 +142,6 @@ pub(crate) struct DeleteOptions {
     sure: YesArgs,
 }
 
-#[derive(Debug, Deserialize)]
-struct Data<T> {
-    data: T,
-}
-
-/// The fields of a consumer that tables show.
-#[derive(Debug, Deserialize)]
-struct Consumer {
-    name: String,
-    store_id: String,
-    event_types: Vec<String>,
-    entity_type: Option<String>,
-    entity_id: Option<String>,
-    acknowledged: u64,
-    lag_events: u64,
-    lag_secs: u64,
-    batch: Option<UnderWay>,
-}
-
-#[derive(Debug, Deserialize)]
-struct UnderWay {
-    last_sequence: u64,
-    lease_until: String,
-}
-
-/// A batch, with its events as the server wrote them.
-#[derive(Debug, Deserialize)]
-struct Batch {
-    token: Option<Uuid>,
-    events: Vec<Box<RawValue>>,
-    last_sequence: Option<u64>,
-    deliveries: u64,
-}
-
 /// A start as the API takes it: a word or a number.
 fn parse_start(text: &str) -> Result<Value, String> {
     match text {
@@ -225,7 +191,7 @@ async fn show(context: &Context, call: &Call, tell: impl Fn(&Consumer) -> String
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let Data { data: consumer } = answers::parse::<Data<Consumer>>(&text)?;
+    let consumer: Consumer = response::data(&text)?;
     output::talk(&tell(&consumer));
     Ok(Exit::Done)
 }
@@ -255,48 +221,46 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let Data { data: consumers } = answers::parse::<Data<Vec<Consumer>>>(&text)?;
+    let consumers: Vec<Consumer> = response::data(&text)?;
     if consumers.is_empty() {
         output::talk("there are no consumers; create one with `bowline consumers create`");
         return Ok(Exit::Done);
     }
     let rows = consumers.into_iter().map(|consumer| {
-        let filters = consumer.filters();
+        let filters = filters(&consumer);
         let batch = consumer
             .batch
             .as_ref()
             .map_or_else(|| "-".to_owned(), |batch| format!("to {}", batch.last_sequence));
         let Consumer { name, store_id, acknowledged, lag_events, lag_secs, .. } = consumer;
         let age = format!("{lag_secs} s");
-        [name, acknowledged.to_string(), lag_events.to_string(), age, batch, filters, store_id]
+        [name, acknowledged.to_string(), lag_events.to_string(), age, batch, filters, store_id.to_string()]
     });
     output::table(["name", "done", "lag", "age", "batch", "filters", "store"], rows)?;
     Ok(Exit::Done)
 }
 
-impl Consumer {
-    fn filters(&self) -> String {
-        let entity = match (&self.entity_type, &self.entity_id) {
-            (Some(entity_type), Some(id)) => Some(format!("{entity_type}/{id}")),
-            (entity_type, _) => entity_type.clone(),
-        };
-        let filters: Vec<String> = self.event_types.iter().cloned().chain(entity).collect();
-        if filters.is_empty() { "-".to_owned() } else { filters.join(", ") }
-    }
+fn filters(consumer: &Consumer) -> String {
+    let entity = match (&consumer.entity_type, &consumer.entity_id) {
+        (Some(entity_type), Some(id)) => Some(format!("{entity_type}/{id}")),
+        (entity_type, _) => entity_type.clone(),
+    };
+    let filters: Vec<String> = consumer.event_types.iter().cloned().chain(entity).collect();
+    if filters.is_empty() { "-".to_owned() } else { filters.join(", ") }
+}
 
-    /// Why its next batch is empty.
-    fn absence(&self) -> String {
-        let Self { event_types, entity_type, acknowledged, lag_events, .. } = self;
-        if let Some(UnderWay { last_sequence, lease_until }) = &self.batch {
-            return format!("another reader has leased the events up to {last_sequence} until {lease_until}");
-        }
-        if !event_types.is_empty() || entity_type.is_some() {
-            return format!("no event after {acknowledged} has passed the filters yet: {}", self.filters());
-        }
-        match lag_events {
-            0 => format!("the stream has no event after {acknowledged} yet"),
-            _ => format!("event {} has just arrived", acknowledged.saturating_add(1)),
-        }
+/// Why a consumer's next batch is empty.
+fn why_empty(consumer: &Consumer) -> String {
+    let Consumer { event_types, entity_type, acknowledged, lag_events, .. } = consumer;
+    if let Some(BatchUnderWay { last_sequence, lease_until }) = &consumer.batch {
+        return format!("another reader has leased the events up to {last_sequence} until {lease_until}");
+    }
+    if !event_types.is_empty() || entity_type.is_some() {
+        return format!("no event after {acknowledged} has passed the filters yet: {}", filters(consumer));
+    }
+    match lag_events {
+        0 => format!("the stream has no event after {acknowledged} yet"),
+        _ => format!("event {} has just arrived", acknowledged.saturating_add(1)),
     }
 }
 
@@ -304,8 +268,8 @@ impl Consumer {
 async fn absence(context: &Context, consumer: &ConsumerArgs) -> Result<String, Failure> {
     let call = consumer.owned(context, Call::get(&consumer.path(&[])));
     let answer = context.client()?.text(&call).await?;
-    let Data { data: consumer } = answers::parse::<Data<Consumer>>(&answer)?;
-    Ok(output::shown(&consumer.absence(), ABSENCE_CHARS_MAX))
+    let consumer: Consumer = response::data(&answer)?;
+    Ok(output::shown(&why_empty(&consumer), ABSENCE_CHARS_MAX))
 }
 
 async fn next(context: &Context, options: NextOptions) -> Outcome {
@@ -315,7 +279,7 @@ async fn next(context: &Context, options: NextOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let Data { data: batch } = answers::parse::<Data<Batch>>(&text)?;
+    let batch: ConsumerBatch = response::data(&text)?;
     let (Some(token), Some(last)) = (batch.token, batch.last_sequence) else {
         let absence = absence(context, &options.consumer).await;
         let absence = absence.unwrap_or_else(|_| "no event arrived before the timeout".to_owned());

@@ -4,18 +4,16 @@
 //! Retrying or deleting all of them needs `--all`.
 
 use bowline_client::{Call, Client, answers};
-use bowline_gateway::responses::RetriedLetter;
+use bowline_gateway::responses::{DeadLetterAnswer, DeadLetterPage, RetriedLetter, RetriedLetters};
 use bowline_types::LetterId;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::terminal::args::StreamArgs;
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
-use crate::terminal::response::Verbatim;
+use crate::terminal::response::{self, Verbatim};
 use crate::terminal::{output, progress};
 
 const PATH: [&str; 3] = ["api", "v1", "dead-letters"];
@@ -97,32 +95,6 @@ pub(crate) struct DeleteOptions {
     sure: YesArgs,
 }
 
-#[derive(Debug, Deserialize)]
-struct Page {
-    data: Vec<Letter>,
-    total: u64,
-    next: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Letter {
-    id: LetterId,
-    event_id: String,
-    event_type: String,
-    reason: String,
-    status: String,
-    error_message: String,
-    retry_count: u64,
-    max_retries: u64,
-    created_at: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct RetriedPage {
-    results: Vec<Verbatim<RetriedLetter>>,
-    next: Option<String>,
-}
-
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::List(options) => list(context, options).await,
@@ -157,7 +129,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Page = answers::parse(&text)?;
+    let page: DeadLetterPage = answers::parse(&text)?;
     if page.data.is_empty() {
         output::talk("no matching dead letters");
         return Ok(Exit::Done);
@@ -170,7 +142,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
             letter.reason,
             letter.event_type,
             format!("{}/{}", letter.retry_count, letter.max_retries),
-            letter.created_at,
+            letter.created_at.to_string(),
             output::shown(&letter.error_message, PROBLEM_CHARS_MAX),
         ]
     });
@@ -182,18 +154,6 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
 }
 
 async fn show(context: &Context, options: ShowOptions) -> Outcome {
-    #[derive(Deserialize)]
-    struct LetterDetail {
-        #[serde(flatten)]
-        letter: Letter,
-        tenant_id: String,
-        store_id: String,
-        seen_count: u64,
-    }
-    #[derive(Deserialize)]
-    struct Sent {
-        payload: Option<Box<RawValue>>,
-    }
     let id = options.id.to_string();
     let Some(text) = context.call(&Call::get(&[&PATH[..], &[&id]].concat())).await? else {
         return Ok(Exit::Done);
@@ -202,22 +162,20 @@ async fn show(context: &Context, options: ShowOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let shown: LetterDetail = answers::parse(&text)?;
-    let sent: Sent = answers::parse(&text)?;
-    let letter = shown.letter;
+    let letter: DeadLetterAnswer = answers::parse(&text)?;
     output::fields([
         ("letter", letter.id.to_string()),
-        ("event", letter.event_id),
-        ("stream", format!("{}/{}", shown.tenant_id, shown.store_id)),
+        ("event", letter.event_id.to_string()),
+        ("stream", format!("{}/{}", letter.tenant_id, letter.store_id)),
         ("event type", letter.event_type),
         ("status", letter.status),
         ("reason", letter.reason),
         ("error", letter.error_message),
         ("tries", format!("{} of {}", letter.retry_count, letter.max_retries)),
-        ("came", output::counted(shown.seen_count, "time", "times")),
-        ("kept at", letter.created_at),
+        ("came", output::counted(u64::from(letter.seen_count), "time", "times")),
+        ("kept at", letter.created_at.to_string()),
     ])?;
-    if let Some(payload) = sent.payload {
+    if let Some(payload) = letter.payload {
         output::line(&output::shown(payload.get(), usize::MAX))?;
     }
     Ok(Exit::Done)
@@ -258,10 +216,11 @@ async fn retry_all(
     let (mut results, mut cursor) = (Vec::new(), None);
     loop {
         let body = filter.body(cursor.as_deref());
-        let tried: RetriedPage = client.json(&Call::post(&[&PATH[..], &["retry"]].concat(), &body)?).await?;
+        let tried: Verbatim<RetriedLetters> =
+            client.json(&Call::post(&[&PATH[..], &["retry"]].concat(), &body)?).await?;
         bar.inc(tried.results.len() as u64);
-        results.extend(tried.results);
-        cursor = tried.next;
+        results.extend(response::read::<Vec<Verbatim<RetriedLetter>>>(&tried.document["results"])?);
+        cursor = tried.next.clone();
         if cursor.is_none() {
             bar.finish_and_clear();
             return Ok(results);
@@ -273,7 +232,7 @@ async fn retry_all(
 async fn expected(client: &Client, filter: &Filter) -> Result<u64, Failure> {
     let call = filter.call().query("limit", Some(1));
     let call = if filter.status.is_none() { call.query("status", Some("pending")) } else { call };
-    Ok(client.json::<Page>(&call).await?.total)
+    Ok(client.json::<DeadLetterPage>(&call).await?.total)
 }
 
 fn report(context: &Context, results: Vec<Verbatim<RetriedLetter>>) -> Outcome {
@@ -331,7 +290,7 @@ async fn all_ids(client: &Client, filter: &Filter) -> Result<Vec<LetterId>, Fail
     let (mut ids, mut cursor) = (Vec::new(), None);
     loop {
         let call = filter.call().query("limit", Some(PAGE)).query("cursor", cursor);
-        let found: Page = client.json(&call).await?;
+        let found: DeadLetterPage = client.json(&call).await?;
         ids.extend(found.data.iter().map(|letter| letter.id));
         cursor = found.next;
         if cursor.is_none() {

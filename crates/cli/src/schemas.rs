@@ -5,11 +5,10 @@
 use std::path::PathBuf;
 
 use bowline_client::{Call, answers};
-use bowline_gateway::responses::SchemaAnswer;
+use bowline_gateway::responses::{SchemaAnswer, SchemaList, ValidateAnswer};
 use bowline_types::{SchemaId, TenantId};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -115,26 +114,6 @@ pub(crate) struct ValidateOptions {
     tenant: Option<TenantId>,
 }
 
-#[derive(Debug, Deserialize)]
-struct Schemas {
-    schemas: Vec<SchemaAnswer>,
-    next: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Verdict {
-    valid: bool,
-    schema_version: Option<u32>,
-    errors: Vec<Fault>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Fault {
-    path: String,
-    message: String,
-}
-
 /// Characters of one line of a schema; a longer line ends with `…`, and `--output json` shows all of it.
 const LINE_CHARS_MAX: usize = 1_000;
 
@@ -212,7 +191,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let Schemas { schemas, next } = answers::parse(&text)?;
+    let SchemaList { schemas, next, .. } = answers::parse(&text)?;
     if schemas.is_empty() {
         output::talk("there is no schema; `bowline schemas create` registers one");
         return Ok(Exit::Done);
@@ -281,7 +260,7 @@ async fn validate(context: &Context, options: ValidateOptions) -> Outcome {
     let body = With { more: body, name: "payload", value: json_of(&options.file)? };
     let call = Call::post(&path(&["validate"]), &body)?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let Verdict { valid, schema_version, errors } = answers::parse(&text)?;
+    let ValidateAnswer { valid, schema_version, errors, .. } = answers::parse(&text)?;
     if context.is_json() {
         output::line(&text)?;
     } else {

@@ -19,6 +19,7 @@ mod figures;
 mod handle;
 mod metrics;
 mod part;
+pub mod responses;
 mod routes;
 mod search;
 pub mod tables;

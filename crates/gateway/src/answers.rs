@@ -1,11 +1,11 @@
 //! Schemas of answers that are written piece by piece, or by crates that describe nothing.
 //!
-//! The types describe, and no answer is made of them: a test of a live node holds its answers against these schemas.
+//! The server builds only [`EventChapter`]. A test of a live node compares its responses with the other schemas.
 
 use std::collections::BTreeMap;
 
 use bowline_http::schemas::SequencedEvent;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -87,7 +87,7 @@ pub struct SyncEntityHistory {
 }
 
 /// The head of a stream.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct StreamHead {
     /// The stream's tenant.
     pub tenant_id: Uuid,
@@ -118,7 +118,7 @@ pub struct StreamHeads {
 }
 
 /// A step in an event's history.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct EventChapter {
     /// `created`, `sequenced`, `verified`, `committed`, `proven`, or a step added by a subsystem.
     pub name: String,

@@ -1,13 +1,20 @@
-//! The response bodies of the schema and dead letter routes, for clients to deserialize.
+//! The response bodies of the gateway's routes, for clients to deserialize.
 //!
 //! A member that an earlier release does not send needs a serde default.
 
+pub use bowline_http::schemas::Commitment as CommitmentAnswer;
 use bowline_types::{SchemaId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-pub use crate::routes::dead_letters::RetriedLetter;
+pub use crate::answers::{EventChapter, StreamHead};
+pub use crate::routes::audit_log::{AuditLogPage, RecordedAction};
+pub use crate::routes::corrections::CommitmentCheck;
+pub use crate::routes::dead_letters::{DeadLetterAnswer, DeadLetterPage, RetriedLetter, RetriedLetters};
+pub use crate::routes::explain::Explanation;
+pub use crate::routes::health::ProcessStatus;
+pub use crate::routes::schemas::{SchemaList, ValidateAnswer, ValidateError};
 
 /// One version of an event type's schema.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

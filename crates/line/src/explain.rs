@@ -13,7 +13,7 @@ use bowline_types::{TenantId, Timestamp};
 use bowline_ves::{
     AgentPublicKey, Payload, check_signature, check_stored_hashes, event_signing_hash, leaf_hash,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::commitments::{Commitments, ProveError};
@@ -28,7 +28,7 @@ pub struct Subject {
 }
 
 /// The state of a chapter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChapterStatus {
     /// It happened, and it holds.

@@ -3,11 +3,11 @@
 //! The anchoring process decides and sends; these routes say who may ask, and render. The gateway serves them.
 
 mod external;
-mod operate;
+pub(crate) mod operate;
 mod refusal;
-mod rows;
+pub(crate) mod rows;
 mod twins;
-mod wishes;
+pub(crate) mod wishes;
 
 use bowline_http::{Routes, routes};
 

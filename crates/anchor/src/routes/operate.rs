@@ -43,20 +43,20 @@ pub(super) async fn status(
 }
 
 /// The streams being retried.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct UnblockedStreams {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct UnblockedStreams {
     /// The number of streams that had been set aside.
-    unblocked: u64,
+    pub unblocked: u64,
 }
 
 /// The anchor contract.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AnchorContract {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AnchorContract {
     /// Its chain.
-    chain_id: u64,
+    pub chain_id: u64,
     /// Its address.
     #[schema(value_type = String)]
-    contract: EvmAddress,
+    pub contract: EvmAddress,
 }
 
 /// Immediately retry a stream that was set aside. Omit the stream to retry all of them, which requires a credential for all tenants.

@@ -43,149 +43,151 @@ pub(super) struct ListQuery {
 }
 
 /// A page of a stream's commitments, in the order of their chain.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AnchorPage {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AnchorPage {
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
-    store_id: StoreId,
+    pub store_id: StoreId,
     /// The commitments.
-    data: Vec<CommitmentAnchor>,
+    pub data: Vec<CommitmentAnchor>,
     /// Deprecated: use `data`, which has the same items.
-    #[schema(deprecated)]
+    #[serde(default)]
+    #[schema(deprecated, required = true)]
     anchors: Vec<CommitmentAnchor>,
     /// Deprecated: use the length of `data`.
-    #[schema(deprecated)]
+    #[serde(default)]
+    #[schema(deprecated, required = true)]
     count: usize,
     /// The `cursor` for the next page; null on the last page.
-    next: Option<u64>,
+    pub next: Option<u64>,
 }
 
 /// A commitment and its anchor.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct CommitmentAnchor {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CommitmentAnchor {
     /// Its position in the stream's chain, from 1.
-    position: u64,
+    pub position: u64,
     /// The commitment.
     #[schema(value_type = String, format = "uuid")]
-    batch_id: BatchId,
+    pub batch_id: BatchId,
     /// The commitment that it replaces.
     #[schema(value_type = Option<String>, format = "uuid")]
-    corrects: Option<BatchId>,
+    pub corrects: Option<BatchId>,
     /// The commitment that replaces it.
     #[schema(value_type = Option<String>, format = "uuid")]
-    corrected_by: Option<BatchId>,
+    pub corrected_by: Option<BatchId>,
     /// The first sequence number.
-    sequence_start: u64,
+    pub sequence_start: u64,
     /// The last sequence number.
-    sequence_end: u64,
+    pub sequence_end: u64,
     /// The number of events covered.
-    count: u32,
+    pub count: u32,
     /// When it was created.
     #[schema(value_type = String, format = "date-time")]
-    committed_at: Timestamp,
+    pub committed_at: Timestamp,
     /// `pending`, `sent`, `mined` or `anchored`.
-    state: &'static str,
+    pub state: String,
     /// The external chain.
-    chain_id: Option<u64>,
+    pub chain_id: Option<u64>,
     /// The anchor contract.
     #[schema(value_type = Option<String>)]
-    contract: Option<EvmAddress>,
+    pub contract: Option<EvmAddress>,
     /// The anchor transaction.
     #[schema(value_type = Option<String>)]
-    tx_hash: Option<EvmHash>,
+    pub tx_hash: Option<EvmHash>,
     /// The transaction's block.
-    block_number: Option<u64>,
+    pub block_number: Option<u64>,
     /// Gas used by the whole transaction.
-    gas_used: Option<u64>,
+    pub gas_used: Option<u64>,
     /// Commitments in the transaction.
-    shared_by: u64,
+    pub shared_by: u64,
     /// Gas per commitment.
-    gas_share: Option<u64>,
+    pub gas_share: Option<u64>,
     /// The gas price in wei.
-    gas_price_wei: Option<String>,
+    pub gas_price_wei: Option<String>,
     /// When it became final.
     #[schema(value_type = Option<String>, format = "date-time")]
-    anchored_at: Option<Timestamp>,
+    pub anchored_at: Option<Timestamp>,
     /// Seconds from commitment to finality.
-    seconds_to_anchor: Option<f64>,
+    pub seconds_to_anchor: Option<f64>,
 }
 
 /// A commitment with every transaction that was sent for it.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AnchorHistory {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AnchorHistory {
     /// The commitment.
     #[serde(flatten)]
     #[schema(value_type = schemas::Commitment)]
-    commitment: Value,
+    pub commitment: Value,
     /// `pending`, `sent`, `mined` or `anchored`.
-    state: &'static str,
+    pub state: String,
     /// The attempts, oldest first.
-    attempts: Vec<AnchorAttempt>,
+    pub attempts: Vec<AnchorAttempt>,
 }
 
 /// An attempt to anchor commitments together.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AnchorAttempt {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AnchorAttempt {
     /// Its id.
-    send_id: Uuid,
+    pub send_id: Uuid,
     /// `open`, `mined`, `anchored` or `void`.
-    state: &'static str,
+    pub state: String,
     /// `own`; `adopted` if it was found on the chain; or `reported` by an external anchoring service.
-    origin: &'static str,
+    pub origin: String,
     /// The chain.
-    chain_id: u64,
+    pub chain_id: u64,
     /// The contract.
     #[schema(value_type = String)]
-    contract: EvmAddress,
+    pub contract: EvmAddress,
     /// The account that pays.
     #[schema(value_type = String)]
-    sender: EvmAddress,
+    pub sender: EvmAddress,
     /// The account's nonce.
-    nonce: Option<u64>,
+    pub nonce: Option<u64>,
     /// The number of commitments.
-    commitments: usize,
+    pub commitments: usize,
     /// The time at which it was recorded.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// The transaction that was mined, or the newest.
     #[schema(value_type = Option<String>)]
-    tx_hash: Option<EvmHash>,
+    pub tx_hash: Option<EvmHash>,
     /// Its block.
-    block_number: Option<u64>,
+    pub block_number: Option<u64>,
     /// The block's hash.
     #[schema(value_type = Option<String>)]
-    block_hash: Option<EvmHash>,
+    pub block_hash: Option<EvmHash>,
     /// The gas limit.
-    gas_limit: u64,
+    pub gas_limit: u64,
     /// Gas that it used.
-    gas_used: Option<u64>,
+    pub gas_used: Option<u64>,
     /// The gas price in wei.
-    gas_price_wei: Option<String>,
+    pub gas_price_wei: Option<String>,
     /// When it became final or void.
     #[schema(value_type = Option<String>, format = "date-time")]
-    settled_at: Option<Timestamp>,
+    pub settled_at: Option<Timestamp>,
     /// The reason why it is void.
-    reason: Option<String>,
+    pub reason: Option<String>,
     /// The transactions that were signed for it.
-    transactions: Vec<SignedTransaction>,
+    pub transactions: Vec<SignedTransaction>,
 }
 
 /// A signed transaction.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct SignedTransaction {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct SignedTransaction {
     /// Its hash.
     #[schema(value_type = String)]
-    tx_hash: EvmHash,
+    pub tx_hash: EvmHash,
     /// The maximum fee per gas, in wei.
-    fee_max_wei: String,
+    pub fee_max_wei: String,
     /// The priority fee per gas, in wei.
-    tip_wei: String,
+    pub tip_wei: String,
     /// The time of the signature.
     #[schema(value_type = String, format = "date-time")]
-    signed_at: Timestamp,
+    pub signed_at: Timestamp,
 }
 
 /// List a stream's commitments in chain order, with their anchors.
@@ -225,7 +227,7 @@ pub(super) async fn get(
     let attempts = sends.iter().map(attempt).collect();
     let is_anchored = record.anchor.is_some();
     let live = crate::present(sends, is_anchored);
-    let state = state_word(is_anchored, live.as_ref());
+    let state = state_word(is_anchored, live.as_ref()).to_owned();
     Ok(Json(AnchorHistory { commitment: commitment_json(&record), state, attempts }))
 }
 
@@ -266,7 +268,7 @@ fn row(row: &AnchorRow) -> CommitmentAnchor {
         sequence_end: commitment.sequence_end,
         count: commitment.leaf_count,
         committed_at: commitment.committed_at,
-        state: state_word(mark.is_some(), send),
+        state: state_word(mark.is_some(), send).to_owned(),
         chain_id: mark.map(|mark| mark.chain_id).or(target.map(|target| target.chain_id)),
         contract: target.map(|target| target.contract),
         tx_hash: mark.and_then(|mark| mark.tx_hash).or(send.and_then(tx_hash)),
@@ -284,8 +286,8 @@ fn attempt(send: &AnchorSend) -> AnchorAttempt {
     let mined = send.mined;
     AnchorAttempt {
         send_id: send.send_id,
-        state: send.state.as_str(),
-        origin: send.origin.as_str(),
+        state: send.state.as_str().to_owned(),
+        origin: send.origin.as_str().to_owned(),
         chain_id: send.target.chain_id,
         contract: send.target.contract,
         sender: send.sender,

@@ -56,69 +56,69 @@ pub(super) struct CommitRequest {
 }
 
 /// A commitment and its anchor. Roots are unprefixed hex.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AnchorAnswer {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AnchorAnswer {
     /// The commitment.
     #[schema(value_type = String, format = "uuid")]
-    batch_id: BatchId,
+    pub batch_id: BatchId,
     /// `anchored`, `already_anchored`, `mined`, `sent` or `pending`.
-    status: &'static str,
+    pub status: String,
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
-    store_id: StoreId,
+    pub store_id: StoreId,
     /// The first sequence number.
-    sequence_start: u64,
+    pub sequence_start: u64,
     /// The last sequence number.
-    sequence_end: u64,
+    pub sequence_end: u64,
     /// The number of events in the commitment.
-    event_count: u32,
+    pub event_count: u32,
     /// The root over the events.
-    merkle_root: String,
+    pub merkle_root: String,
     /// The state root before the commitment.
-    prev_state_root: String,
+    pub prev_state_root: String,
     /// The state root after the commitment.
-    new_state_root: String,
+    pub new_state_root: String,
     /// The external chain.
-    chain_id: Option<u64>,
+    pub chain_id: Option<u64>,
     /// The anchor transaction.
     #[schema(value_type = Option<String>)]
-    chain_tx_hash: Option<EvmHash>,
+    pub chain_tx_hash: Option<EvmHash>,
     /// The transaction's block.
-    chain_block_number: Option<u64>,
+    pub chain_block_number: Option<u64>,
     /// Confirmations required for finality.
-    confirmations_needed: u64,
+    pub confirmations_needed: u64,
     /// When it became final.
     #[schema(value_type = Option<String>, format = "date-time")]
-    anchored_at: Option<Timestamp>,
+    pub anchored_at: Option<Timestamp>,
 }
 
 /// A commitment compared with the chain.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AnchorCheck {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AnchorCheck {
     /// The commitment.
     #[schema(value_type = String, format = "uuid")]
-    batch_id: BatchId,
+    pub batch_id: BatchId,
     /// Whether this exact commitment is on the chain.
-    anchored_on_chain: bool,
+    pub anchored_on_chain: bool,
     /// The chain.
-    chain_id: u64,
+    pub chain_id: u64,
     /// The contract.
     #[schema(value_type = String)]
-    contract: EvmAddress,
+    pub contract: EvmAddress,
     /// The contract's interface: `bowline` or `original`.
     #[schema(value_type = String)]
-    contract_kind: Kind,
+    pub contract_kind: Kind,
     /// The block that contains it.
-    block_number: Option<u64>,
+    pub block_number: Option<u64>,
     /// The number of confirmations (later blocks).
-    confirmations: Option<u64>,
+    pub confirmations: Option<u64>,
     /// The chain's last block.
-    head_block: u64,
+    pub head_block: u64,
     /// Whether this node has recorded it as anchored.
-    is_anchored: bool,
+    pub is_anchored: bool,
 }
 
 /// Anchor a commitment now, along with all earlier pending ones. Waits up to 20 s for a block; if the anchor is not final by then,
@@ -227,7 +227,7 @@ fn shown(anchored: &Anchored, confirmations_needed: u64) -> AnchorAnswer {
     };
     AnchorAnswer {
         batch_id: commitment.batch_id,
-        status: progress.as_str(),
+        status: progress.as_str().to_owned(),
         tenant_id: commitment.stream.tenant_id,
         store_id: commitment.stream.store_id,
         sequence_start: commitment.sequence_start,

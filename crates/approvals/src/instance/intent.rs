@@ -14,7 +14,7 @@ use crate::definition::{Outcome, Transition, reached};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = TransitionIntent)]
-pub(crate) enum Intent {
+pub enum Intent {
     /// Submits a draft.
     Submit,
     /// Approves the request, or this tier of it.
@@ -29,6 +29,7 @@ pub(crate) enum Intent {
     Return,
     /// None of the above.
     #[default]
+    #[serde(other)]
     Other,
 }
 

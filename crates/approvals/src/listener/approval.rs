@@ -126,6 +126,11 @@ fn unknown_hash() -> Hash {
 }
 
 impl Approval {
+    /// Whether the request has yet to be submitted.
+    pub fn is_draft(&self) -> bool {
+        self.status == "DRAFT"
+    }
+
     /// The approval with its fields and summary.
     pub(super) fn detailed(caller: &Caller, instance: Instance) -> Self {
         let (fields, summary) = (Some(instance.definition.fields.clone()), Some(instance.summary()));

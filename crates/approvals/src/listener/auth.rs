@@ -37,21 +37,21 @@ pub(super) fn routes(openid: Option<OpenId>) -> OpenApiRouter<Desk> {
 }
 
 /// A new session.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = SignedInSession)]
-struct Session {
+pub struct Session {
     /// The bearer token for subsequent requests. It is returned only once.
-    token: String,
+    pub token: String,
     /// When the session expires.
     #[schema(value_type = String, format = "date-time")]
-    expires_at: Timestamp,
+    pub expires_at: Timestamp,
     /// The person.
     #[schema(value_type = String, format = "uuid")]
-    user_id: AgentId,
+    pub user_id: AgentId,
     /// The organization.
-    #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    #[schema(value_type = String, format = "uuid", required = true)]
+    pub organization_id: Option<TenantId>,
 }
 
 /// The session of a successful sign-in.
@@ -61,7 +61,7 @@ fn opened(signed_in: &SignedIn) -> Json<Done<Session>> {
         token: token.reveal().to_owned(),
         expires_at: *expires_at,
         user_id: *person,
-        organization_id: *organization,
+        organization_id: Some(*organization),
     })
 }
 
@@ -300,23 +300,23 @@ async fn sign_out(
 }
 
 /// The authenticated caller.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = SignedInCaller)]
-struct Me {
+pub struct Me {
     /// The person, or the node's own agent for an API key.
     #[schema(value_type = String, format = "uuid")]
-    id: AgentId,
+    pub id: AgentId,
     /// The name.
-    name: String,
+    pub name: String,
     /// The roles.
     #[schema(value_type = Vec<String>)]
-    roles: Roles,
+    pub roles: Roles,
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
-    organization_id: TenantId,
+    pub organization_id: TenantId,
     /// The absent people whom the caller represents now.
-    stands_in_for: Vec<Absent>,
+    pub stands_in_for: Vec<Absent>,
 }
 
 /// Get the caller, their roles and the absent people they represent.

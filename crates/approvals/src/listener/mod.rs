@@ -7,7 +7,7 @@
 mod answer;
 pub(crate) mod approval;
 mod audit;
-mod auth;
+pub(crate) mod auth;
 mod casper;
 #[cfg(test)]
 mod description;

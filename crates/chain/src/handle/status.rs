@@ -3,13 +3,13 @@
 //! Plain values for health pages, statistics and metrics. This file refuses to name a credential or the content of a transaction.
 
 use bowline_types::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::config::Mode;
 
 /// The state of a chain on one node.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ContractChainStatus)]
 pub struct ChainStatus {
     /// The chain's id.
@@ -41,7 +41,7 @@ pub struct ChainStatus {
 }
 
 /// A block that this process produced or executed.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct LastBlock {
     /// Its height.
     pub height: u64,
@@ -58,7 +58,7 @@ pub struct LastBlock {
 }
 
 /// Totals since the process started.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Totals {
     /// Number of blocks that this process produced or executed.
     pub blocks: u64,
@@ -73,7 +73,7 @@ pub struct Totals {
 }
 
 /// The type of stall.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StallCause {
     /// The disk or the line's database is full.
@@ -93,7 +93,7 @@ pub enum StallCause {
 }
 
 /// Why the chain is not advancing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Stall {
     /// The kind.
     pub cause: StallCause,
@@ -104,7 +104,7 @@ pub struct Stall {
 }
 
 /// The last observed status of a peer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PeerStatus {
     /// Its address, without user and password.
     pub url: String,
@@ -117,7 +117,7 @@ pub struct PeerStatus {
 }
 
 /// A transaction that caused an execution fault.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetAside {
     /// Its id, in hex.
     pub transaction: String,

@@ -19,6 +19,7 @@ use crate::model::limits::ORIGINAL_NONCE_BYTES_MAX;
 use crate::model::{
     Account, Action, Address, ChainCode, Height, SignedTransaction, Transaction, TxId, decode_original,
 };
+use crate::responses::Submitted;
 use crate::service::Chain;
 
 /// Bytes of a nonce that the node chooses.
@@ -43,12 +44,6 @@ pub(super) struct Submission {
     timestamp: Option<i64>,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Submitted {
-    tx_hash: String,
-}
-
 pub(super) async fn submit(chain: &Chain, submission: Submission) -> Result<Submitted, Refusal> {
     let signed = match submission.raw_tx.as_ref() {
         Some(_) if submission.raw_cbor.is_some() || submission.contract.is_some() => {
@@ -62,7 +57,7 @@ pub(super) async fn submit(chain: &Chain, submission: Submission) -> Result<Subm
     };
     let id = signed.id();
     chain.handle.submit(signed).await?;
-    Ok(Submitted { tx_hash: id.to_string() })
+    Ok(Submitted { tx_hash: id })
 }
 
 /// The original's transaction of these parameters.

@@ -2,10 +2,10 @@
 //!
 //! Each makes one call. Retrying every stream needs `--all`, and changing the contract needs `--yes`.
 
+use bowline_anchor::responses::{AnchorAnswer, AnchorCheck, AnchorContract, UnblockedStreams};
 use bowline_client::{Call, answers};
-use bowline_types::{BatchId, EvmAddress, EvmHash, StreamId};
+use bowline_types::StreamId;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::{One, PATH};
@@ -32,35 +32,10 @@ pub(crate) struct SwitchOptions {
     yes: bool,
 }
 
-#[derive(Debug, Deserialize)]
-struct Sent {
-    batch_id: BatchId,
-    status: String,
-    sequence_start: u64,
-    sequence_end: u64,
-    chain_id: Option<u64>,
-    chain_tx_hash: Option<EvmHash>,
-    chain_block_number: Option<u64>,
-    confirmations_needed: u64,
-    anchored_at: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Verified {
-    batch_id: BatchId,
-    anchored_on_chain: bool,
-    chain_id: u64,
-    contract: EvmAddress,
-    block_number: Option<u64>,
-    confirmations: Option<u64>,
-    head_block: u64,
-    is_anchored: bool,
-}
-
 pub(super) async fn send(context: &Context, one: One) -> Outcome {
     let call = Call::post(&["api", "v1", "ves", "anchor"], &json!({ "batch_id": one.batch_id }))?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let sent: Sent = answers::parse(&text)?;
+    let sent: AnchorAnswer = answers::parse(&text)?;
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
@@ -72,7 +47,7 @@ pub(super) async fn send(context: &Context, one: One) -> Outcome {
         ("chain", sent.chain_id.map(|id| id.to_string())),
         ("transaction", sent.chain_tx_hash.map(|hash| hash.to_string())),
         ("block", sent.chain_block_number.map(|number| number.to_string())),
-        ("anchored at", sent.anchored_at),
+        ("anchored at", sent.anchored_at.map(|at| at.to_string())),
     ];
     output::fields(fields.into_iter().filter_map(|(name, value)| Some((name, value?))))?;
     match sent.status.as_str() {
@@ -88,10 +63,6 @@ pub(super) async fn send(context: &Context, one: One) -> Outcome {
 }
 
 pub(super) async fn retry(context: &Context, options: RetryOptions) -> Outcome {
-    #[derive(Deserialize)]
-    struct Retried {
-        unblocked: u64,
-    }
     let body = match options.all {
         true => json!({}),
         false => {
@@ -101,7 +72,7 @@ pub(super) async fn retry(context: &Context, options: RetryOptions) -> Outcome {
     };
     let call = Call::post(&[&PATH[..], &["retry"]].concat(), &body)?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let Retried { unblocked } = answers::parse(&text)?;
+    let UnblockedStreams { unblocked } = answers::parse(&text)?;
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
@@ -120,7 +91,7 @@ pub(super) async fn verify(context: &Context, one: One) -> Outcome {
     let id = one.batch_id.to_string();
     let call = Call::get(&["api", "v1", "ves", "anchor", &id, "verify"]);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let found: Verified = answers::parse(&text)?;
+    let found: AnchorCheck = answers::parse(&text)?;
     if context.is_json() {
         output::line(&text)?;
     } else {
@@ -149,14 +120,9 @@ pub(super) async fn verify(context: &Context, one: One) -> Outcome {
 }
 
 pub(super) async fn switch(context: &Context, SwitchOptions { yes: _ }: SwitchOptions) -> Outcome {
-    #[derive(Deserialize)]
-    struct Switched {
-        chain_id: u64,
-        contract: EvmAddress,
-    }
     let call = Call::post(&[&PATH[..], &["switch"]].concat(), &json!({}))?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    let Switched { chain_id, contract } = answers::parse(&text)?;
+    let AnchorContract { chain_id, contract } = answers::parse(&text)?;
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);

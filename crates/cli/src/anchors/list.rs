@@ -2,10 +2,9 @@
 //!
 //! One page at a time, in the order of the chain; the curve covers that page. It refuses to judge the times.
 
+use bowline_anchor::responses::{AnchorPage, CommitmentAnchor};
 use bowline_client::{Call, answers};
-use bowline_types::{BatchId, EvmHash};
 use clap::Args;
-use serde::Deserialize;
 
 use super::PATH;
 use super::amounts::{short, sparkline};
@@ -30,26 +29,6 @@ pub(crate) struct Options {
     limit: Option<u64>,
 }
 
-#[derive(Debug, Deserialize)]
-struct Page {
-    data: Vec<AnchorRow>,
-    next: Option<u64>,
-}
-
-#[derive(Debug, Deserialize)]
-struct AnchorRow {
-    position: u64,
-    batch_id: BatchId,
-    corrects: Option<BatchId>,
-    sequence_start: u64,
-    sequence_end: u64,
-    state: String,
-    tx_hash: Option<EvmHash>,
-    block_number: Option<u64>,
-    gas_share: Option<u64>,
-    seconds_to_anchor: Option<f64>,
-}
-
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let stream = context.stream(options.stream)?;
     let call = Call::get(&PATH).stream(stream).query("cursor", options.cursor).query("limit", options.limit);
@@ -58,7 +37,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let page: Page = answers::parse(&text)?;
+    let page: AnchorPage = answers::parse(&text)?;
     if page.data.is_empty() {
         output::talk("there are no commitments; create one with `bowline commitments create`");
         return Ok(Exit::Done);
@@ -70,7 +49,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn cells(row: &AnchorRow) -> [String; 8] {
+fn cells(row: &CommitmentAnchor) -> [String; 8] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let mark = if row.corrects.is_some() { " (correction)" } else { "" };
     [
@@ -86,7 +65,7 @@ fn cells(row: &AnchorRow) -> [String; 8] {
 }
 
 /// The times to anchor, in the order of the chain.
-fn curve(rows: &[AnchorRow]) -> Result<(), Failure> {
+fn curve(rows: &[CommitmentAnchor]) -> Result<(), Failure> {
     let took: Vec<f64> = rows.iter().filter_map(|row| row.seconds_to_anchor).collect();
     if took.is_empty() {
         return Ok(());

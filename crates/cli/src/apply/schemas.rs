@@ -48,9 +48,12 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
     let desired = json!({
         "schema": schema, "compatibility": compatibility.as_str(), "description": description, "status": "active",
     });
-    let current = stored.map(|stored| { json!({
-            "schema": previous, "compatibility": stored.compatibility, "description": stored.description, "status": stored.status,
-        }) });
+    let current = stored.map(|stored| {
+        json!({
+            "schema": previous, "compatibility": stored.compatibility,
+            "description": stored.description, "status": stored.status,
+        })
+    });
     let plan = Plan::new(current, body, &desired, Value::clone);
     if plan.stored.is_none() || !plan.differences.is_empty() {
         let new = NewSchema {

@@ -2,18 +2,19 @@
 //!
 //! The node says what each transition means. `--to` chooses among those that fit the command and never reverses its meaning.
 
+use bowline_approvals::responses::{AllowedTransition, Approval, Intent};
 use bowline_approvals::{Action, Record, normalized};
 use bowline_client::Call;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::review::{Reviews, Snapshot, Target, View};
+use super::review::{self, Reviews, Target, View};
 use super::{API, Listener, show, sign, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::plain;
 
 /// The options of a decision.
 #[derive(Debug, Args)]
@@ -37,36 +38,24 @@ pub(super) enum Verb {
     Transition,
 }
 
-/// A transition that the caller may take.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Transition {
-    pub(super) to_state: u8,
-    name: String,
-    state_name: Option<String>,
-    outcome: Option<String>,
-    #[serde(default)]
-    pub(super) intent: String,
-}
-
 impl Verb {
     /// Whether the command takes this transition without `--to`.
-    fn selects(self, transition: &Transition) -> bool {
+    fn selects(self, transition: &AllowedTransition) -> bool {
         match self {
             // A workflow may approve a small request as soon as it is submitted.
-            Self::Approve | Self::Submit => matches!(transition.intent.as_str(), "approve" | "submit"),
-            Self::Reject => transition.intent == "reject",
+            Self::Approve | Self::Submit => matches!(transition.intent, Intent::Approve | Intent::Submit),
+            Self::Reject => transition.intent == Intent::Reject,
             Self::Transition => false,
         }
     }
 
     /// Whether `--to` may name this transition.
-    fn permits(self, transition: &Transition) -> bool {
+    fn permits(self, transition: &AllowedTransition) -> bool {
         match self {
             Self::Approve | Self::Submit => {
-                transition.outcome.as_deref().is_none_or(|outcome| outcome == "approved")
+                transition.outcome.is_none_or(|outcome| outcome == bowline_approvals::Outcome::Approved)
             }
-            Self::Reject => matches!(transition.intent.as_str(), "reject" | "return" | "cancel"),
+            Self::Reject => matches!(transition.intent, Intent::Reject | Intent::Return | Intent::Cancel),
             Self::Transition => true,
         }
     }
@@ -82,7 +71,8 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
         None => select(&current, verb)?,
         Some(to) => match current.available_transitions.iter().find(|transition| transition.to_state == to) {
             Some(transition) if verb.permits(transition) => to,
-            Some(Transition { name, intent, .. }) => {
+            Some(AllowedTransition { name, intent, .. }) => {
+                let intent = plain(intent);
                 return Err(Failure::usage(format!(
                     "--to {to} contradicts this command: it takes {name:?} (intent: {intent})"
                 ))
@@ -105,14 +95,14 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
 pub(super) async fn submit(
     context: &Context,
     listener: &Listener,
-    draft: &Snapshot,
+    draft: &Approval,
 ) -> Result<String, Failure> {
     take(context, listener, draft, select(draft, Verb::Submit)?, None).await
 }
 
 /// Warns if nobody can approve the request. The action before it has taken effect, so this cannot fail the command.
 pub(super) async fn warn_if_blocked(context: &Context, listener: &Listener, id: Uuid) {
-    match Snapshot::fetch(context, listener, id).await.map(|current| current.blocked_reason) {
+    match review::fetch(context, listener, id).await.map(|current| current.blocked_reason) {
         Ok(None) => {}
         Ok(Some(reason)) => output::talk(&format!(
             "warning: nobody can approve this request: {}",
@@ -125,7 +115,7 @@ pub(super) async fn warn_if_blocked(context: &Context, listener: &Listener, id: 
 async fn take(
     context: &Context,
     listener: &Listener,
-    current: &Snapshot,
+    current: &Approval,
     to_state: u8,
     comment: Option<String>,
 ) -> Result<String, Failure> {
@@ -137,14 +127,14 @@ async fn take(
 pub(super) async fn act_on(
     context: &Context,
     listener: &Listener,
-    current: &Snapshot,
+    current: &Approval,
     (route, mut body): (&str, Value),
     action: Action,
 ) -> Result<String, Failure> {
     body["version"] = current.version.into();
     let call = listener.post(&["workflow-instances", &current.id.to_string(), route], &body)?;
     let is_typed = |id, record: &Record| {
-        id == current.id && record.action == action && current.is_covered_by(&record.seen)
+        id == current.id && record.action == action && review::is_covered_by(current, &record.seen)
     };
     acted(context, listener, &call, is_typed).await
 }
@@ -182,7 +172,7 @@ pub(super) async fn acted(
 }
 
 /// The node's reason why a transition is unavailable. Its meaning is unknown here, so only a route that changes nothing is asked.
-async fn unavailable(context: &Context, listener: &Listener, current: &Snapshot, to_state: u8) -> Failure {
+async fn unavailable(context: &Context, listener: &Listener, current: &Approval, to_state: u8) -> Failure {
     let body = json!({ "toState": to_state, "version": current.version });
     let reason =
         match listener.post(&["workflow-instances", &current.id.to_string(), "transition", "text"], &body) {
@@ -193,11 +183,11 @@ async fn unavailable(context: &Context, listener: &Listener, current: &Snapshot,
 }
 
 /// The id of the state that `--to` names.
-fn state_id(current: &Snapshot, state: &str) -> Result<u8, Failure> {
+fn state_id(current: &Approval, state: &str) -> Result<u8, Failure> {
     if let Ok(id) = state.parse() {
         return Ok(id);
     }
-    let is_named = |transition: &&Transition| {
+    let is_named = |transition: &&AllowedTransition| {
         transition.state_name.as_deref().map(normalized) == Some(normalized(state))
     };
     let mut named = current.available_transitions.iter().filter(is_named);
@@ -211,8 +201,8 @@ fn state_id(current: &Snapshot, state: &str) -> Result<u8, Failure> {
 }
 
 /// The one available transition that the command means.
-fn select(current: &Snapshot, verb: Verb) -> Result<u8, Failure> {
-    let meant: Vec<&Transition> =
+fn select(current: &Approval, verb: Verb) -> Result<u8, Failure> {
+    let meant: Vec<&AllowedTransition> =
         current.available_transitions.iter().filter(|transition| verb.selects(transition)).collect();
     match meant.as_slice() {
         [only] => Ok(only.to_state),

@@ -7,12 +7,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bowline_approvals::proof::hash_of_document;
+use bowline_approvals::responses::Approval;
 use bowline_approvals::{Action, Document};
 use bowline_client::Call;
 use clap::Args;
 use uuid::Uuid;
 
-use super::review::{Reviews, Snapshot, View};
+use super::review::{self, Reviews, View};
 use super::{API, Listener, data_of, decide, show, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -60,7 +61,7 @@ impl Upload {
         Ok(Self { name, document, content })
     }
 
-    pub(super) fn is_attached_to(&self, request: &Snapshot) -> bool {
+    pub(super) fn is_attached_to(&self, request: &Approval) -> bool {
         request.documents.get(&self.name) == Some(&self.document)
     }
 
@@ -84,10 +85,10 @@ pub(super) async fn attach(context: &Context, listener: &Listener, options: Atta
     let mut upload = Upload::read(&options.file)?;
     upload.name = options.name.unwrap_or(upload.name);
     let reviews = Reviews::open(context, listener).await?;
-    let before = Snapshot::fetch(context, listener, options.id).await?;
+    let before = review::fetch(context, listener, options.id).await?;
     let response = upload.send(context, listener, options.id).await?;
     // The person's own upload needs no review, but must not hide someone else's change.
-    let after: Snapshot = data_of(&response)?;
+    let after: Approval = data_of(&response)?;
     if after.version == before.version + 1 && matches!(reviews.compare(&before), Ok(None)) {
         reviews.record(&after, View::Result);
     }
@@ -98,7 +99,7 @@ pub(super) async fn download(context: &Context, listener: &Listener, options: Do
     context.refuse_curl()?;
     let DownloadOptions { id, name, out } = options;
     let reviews = Reviews::open(context, listener).await?;
-    let current = Snapshot::fetch(context, listener, id).await?;
+    let current = review::fetch(context, listener, id).await?;
     let document = current.documents.get(&name).ok_or_else(|| {
         Failure::no(format!("the request has no document named {name:?}"))
             .next(format!("list them with `bowline approvals instances {id}`"))

@@ -2,13 +2,14 @@
 //!
 //! The node may return an empty page of a search that continues. Such pages are skipped, so an empty result is final.
 
+use bowline_approvals::responses::Approval;
 use bowline_client::{Call, answers};
 use bowline_types::Timestamp;
 use clap::Args;
 use serde::de::IgnoredAny;
 use uuid::Uuid;
 
-use super::review::{Reviews, Snapshot, View};
+use super::review::{Reviews, View};
 use super::{Listener, Page, data_of, show, templates, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -105,7 +106,7 @@ pub(super) async fn inbox(context: &Context, listener: &Listener, options: Inbox
         return Ok(Exit::Done);
     };
     let reviews = Reviews::open(context, listener).await?;
-    for request in data_of::<Vec<Snapshot>>(&response)? {
+    for request in data_of::<Vec<Approval>>(&response)? {
         reviews.record(&request, View::Partial);
     }
     told(context, &response, show::instances)

@@ -2,13 +2,14 @@
 //!
 //! Like a decision, each applies only to the request as the person last saw it.
 
+use bowline_approvals::responses::{Approval, Intent};
 use bowline_approvals::{Action, Named};
 use clap::Args;
 use serde_json::json;
 
 use super::decide::{act_on, submit, warn_if_blocked};
 use super::fields::DataOptions;
-use super::review::{Reviews, Snapshot, Target, View};
+use super::review::{Reviews, Target, View};
 use super::{Listener, data_of, people};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
@@ -61,10 +62,11 @@ pub(super) struct ResubmitOptions {
 pub(super) async fn cancel(context: &Context, listener: &Listener, options: CancelOptions) -> Outcome {
     let (reviews, current) = Reviews::check(context, listener, options.target).await?;
     let body = json!({ "reason": options.reason });
-    let action = match current.available_transitions.iter().find(|transition| transition.intent == "cancel") {
-        Some(transition) => Action::Transition { to_state: transition.to_state, comment: options.reason },
-        None => Action::Cancel { reason: options.reason.unwrap_or_default() },
-    };
+    let action =
+        match current.available_transitions.iter().find(|transition| transition.intent == Intent::Cancel) {
+            Some(transition) => Action::Transition { to_state: transition.to_state, comment: options.reason },
+            None => Action::Cancel { reason: options.reason.unwrap_or_default() },
+        };
     let response = act_on(context, listener, &current, ("cancel", body), action).await?;
     reviews.display(context, &response, View::Result)
 }
@@ -89,7 +91,7 @@ pub(super) async fn reassign(context: &Context, listener: &Listener, options: Re
 
 pub(super) async fn edit(context: &Context, listener: &Listener, options: EditOptions) -> Outcome {
     let (reviews, current) = Reviews::check(context, listener, options.target).await?;
-    let data = options.changes.apply(&current.data, &current.fields)?;
+    let data = options.changes.apply(&current.data, current.fields.as_deref().unwrap_or_default())?;
     let data = data.ok_or_else(|| Failure::usage("nothing to change").next("pass --field or --values"))?;
     let body = json!({ "data": data });
     let response =
@@ -100,12 +102,12 @@ pub(super) async fn edit(context: &Context, listener: &Listener, options: EditOp
 
 pub(super) async fn resubmit(context: &Context, listener: &Listener, options: ResubmitOptions) -> Outcome {
     let (reviews, current) = Reviews::check(context, listener, options.target).await?;
-    let data = options.changes.apply(&current.data, &current.fields)?;
+    let data = options.changes.apply(&current.data, current.fields.as_deref().unwrap_or_default())?;
     let body = json!({ "data": data });
     let mut response =
         act_on(context, listener, &current, ("resubmit", body), Action::Resubmit { data }).await?;
     if !options.draft {
-        let draft: Snapshot = data_of(&response)?;
+        let draft: Approval = data_of(&response)?;
         let submitted = submit(context, listener, &draft).await;
         response = submitted
             .inspect_err(|_| output::talk(&format!("{} was reopened and stays a draft", draft.id)))?;

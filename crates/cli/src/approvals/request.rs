@@ -4,15 +4,15 @@
 
 use std::path::PathBuf;
 
-use bowline_approvals::{Action, Field, Record};
+use bowline_approvals::responses::{Approval, Published};
+use bowline_approvals::{Action, Record};
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::documents::Upload;
 use super::fields::DataOptions;
-use super::review::{Reviews, Snapshot, View};
+use super::review::{Reviews, View};
 use super::{Listener, data_of, decide, templates};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
@@ -39,12 +39,6 @@ pub(crate) struct Options {
     draft: bool,
 }
 
-#[derive(Default, Deserialize)]
-struct Form {
-    #[serde(default)]
-    fields: Vec<Field>,
-}
-
 fn parse_key(key: &str) -> Result<String, &'static str> {
     if key.contains(char::is_control) {
         Err("it must not contain control characters")
@@ -58,11 +52,16 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
     let Options { workflow, title, content, idempotency_key, document, draft } = options;
     let uploads = document.iter().map(|path| Upload::read(path)).collect::<Result<Vec<_>, _>>()?;
     let workflow = templates::find(context, listener, &workflow).await?;
-    let form: Form = match content.has_fields() {
-        true => listener.fetch(context, &listener.get(&["workflows", &workflow.to_string()])).await?,
-        false => Form::default(),
+    let fields = match content.has_fields() {
+        true => {
+            listener
+                .fetch::<Published>(context, &listener.get(&["workflows", &workflow.to_string()]))
+                .await?
+                .fields
+        }
+        false => Vec::new(),
     };
-    let values = content.apply(&Value::Null, &form.fields)?.unwrap_or_else(|| json!({}));
+    let values = content.apply(&Value::Null, &fields)?.unwrap_or_else(|| json!({}));
     let mut call = listener
         .post(&["workflow-instances"], &json!({ "workflowId": workflow, "title": title, "data": values }))?;
     if let Some(key) = idempotency_key {
@@ -73,7 +72,7 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
             if *workflow_id == workflow && *known == title && *with == values)
     };
     let response = decide::acted(context, listener, &call, is_typed).await?;
-    let Snapshot { id, .. } = data_of(&response)?;
+    let Approval { id, .. } = data_of(&response)?;
     let completed = complete(context, listener, response, uploads, !draft).await;
     decide::warn_if_blocked(context, listener, id).await;
     let response = completed
@@ -94,7 +93,7 @@ async fn complete(
     uploads: Vec<Upload>,
     submits: bool,
 ) -> Result<String, Failure> {
-    let started: Snapshot = data_of(&response)?;
+    let started: Approval = data_of(&response)?;
     let (attached, missing): (Vec<_>, Vec<_>) =
         uploads.into_iter().partition(|upload| upload.is_attached_to(&started));
     if !started.is_draft() || started.version != 1 + attached.len() as u64 {
@@ -107,7 +106,7 @@ async fn complete(
     for upload in missing {
         response = upload.send(context, listener, started.id).await?;
     }
-    let current: Snapshot = data_of(&response)?;
+    let current: Approval = data_of(&response)?;
     if submits && current.is_draft() {
         response = decide::submit(context, listener, &current).await?;
     }

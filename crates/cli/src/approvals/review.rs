@@ -10,15 +10,13 @@ use std::path::PathBuf;
 use std::{env, fs};
 
 use bowline_approvals::proof::hash_of_document;
-use bowline_approvals::responses::PresentState;
-use bowline_approvals::{Document, Field, ReviewedState};
+use bowline_approvals::responses::{Approval, Me};
+use bowline_approvals::{Document, ReviewedState};
 use bowline_ves::{Hash, canonicalize};
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use uuid::Uuid;
 
-use super::decide::Transition;
 use super::{Listener, data_of, show, told};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
@@ -33,25 +31,6 @@ pub(super) struct Target {
     /// Fail unless the request has this version [default: compare with what you last saw]
     #[arg(long, value_name = "NUMBER")]
     if_version: Option<u64>,
-}
-
-/// A request as the node returned it.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Snapshot {
-    pub(super) id: Uuid,
-    pub(super) version: u64,
-    pub(super) data: Value,
-    pub(super) documents: BTreeMap<String, Document>,
-    pub(super) available_transitions: Vec<Transition>,
-    #[serde(default)]
-    pub(super) fields: Vec<Field>,
-    pub(super) blocked_reason: Option<String>,
-    status: String,
-    current_state: Option<PresentState>,
-    workflow_hash: Hash,
-    #[serde(default)]
-    require_version: bool,
 }
 
 /// How a person came to see a request.
@@ -78,41 +57,31 @@ struct Review {
 /// One person's records.
 pub(super) struct Reviews(PathBuf);
 
-impl Snapshot {
-    pub(super) async fn fetch(context: &Context, listener: &Listener, id: Uuid) -> Result<Self, Failure> {
-        listener.fetch(context, &listener.get(&["workflow-instances", &id.to_string()])).await
-    }
+pub(super) async fn fetch(context: &Context, listener: &Listener, id: Uuid) -> Result<Approval, Failure> {
+    listener.fetch(context, &listener.get(&["workflow-instances", &id.to_string()])).await
+}
 
-    fn state_id(&self) -> Option<u8> {
-        self.current_state.as_ref().map(|state| state.id)
-    }
+fn state_id(request: &Approval) -> Option<u8> {
+    request.current_state.as_ref().map(|state| state.id)
+}
 
-    pub(super) fn is_draft(&self) -> bool {
-        self.status == "DRAFT"
-    }
+/// Whether an event that is to be signed covers exactly this content.
+pub(super) fn is_covered_by(request: &Approval, seen: &ReviewedState) -> bool {
+    (seen.version, seen.workflow) == (request.version, request.workflow_hash)
+        && seen.data == Some(data_hash(request))
+        && seen.documents.iter().eq(request.documents.values().map(|document| &document.sha256))
+}
 
-    /// Whether an event that is to be signed covers exactly this content.
-    pub(super) fn is_covered_by(&self, seen: &ReviewedState) -> bool {
-        (seen.version, seen.workflow) == (self.version, self.workflow_hash)
-            && seen.data == Some(self.data_hash())
-            && seen.documents.iter().eq(self.documents.values().map(|document| &document.sha256))
-    }
-
-    /// Computed here, so that a node cannot display one thing and have another signed.
-    fn data_hash(&self) -> Hash {
-        let text = self.data.to_string();
-        hash_of_document(&canonicalize(&text).unwrap_or_else(|_| text.into_bytes()))
-    }
+/// Computed here, so that a node cannot display one thing and have another signed.
+fn data_hash(request: &Approval) -> Hash {
+    let text = request.data.to_string();
+    hash_of_document(&canonicalize(&text).unwrap_or_else(|_| text.into_bytes()))
 }
 
 impl Reviews {
     /// The caller's records. They are kept by person, so they outlast a session and are not shared on one account.
     pub(super) async fn open(context: &Context, listener: &Listener) -> Result<Self, Failure> {
-        #[derive(Deserialize)]
-        struct Identity {
-            id: Uuid,
-        }
-        let Identity { id } = listener.fetch(context, &listener.get(&["auth", "me"])).await?;
+        let Me { id, .. } = listener.fetch(context, &listener.get(&["auth", "me"])).await?;
         let folder = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let state = folder("XDG_STATE_HOME").or_else(|| Some(folder("HOME")?.join(".local/state")));
         let base = state.map_or_else(|| context.data().to_owned(), |state| state.join("bowline"));
@@ -124,10 +93,10 @@ impl Reviews {
         context: &Context,
         listener: &Listener,
         target: Target,
-    ) -> Result<(Self, Snapshot), Failure> {
+    ) -> Result<(Self, Approval), Failure> {
         context.refuse_curl()?;
         let reviews = Self::open(context, listener).await?;
-        let current = Snapshot::fetch(context, listener, target.id).await?;
+        let current = fetch(context, listener, target.id).await?;
         let problem = match target.if_version {
             Some(version) => (version != current.version).then(|| {
                 format!("VERSION_CONFLICT: the request has version {}, not {version}", current.version)
@@ -151,19 +120,14 @@ impl Reviews {
     }
 
     /// Records a view. A read-only home folder gives a warning, since the command itself has succeeded.
-    pub(super) fn record(&self, snapshot: &Snapshot, view: View) {
+    pub(super) fn record(&self, snapshot: &Approval, view: View) {
         let path = self.path(snapshot.id);
         if view == View::Partial && path.exists() {
             return;
         }
-        let (version, state) = (snapshot.version, snapshot.state_id());
-        let review = Review {
-            view,
-            version,
-            state,
-            data: snapshot.data_hash(),
-            documents: snapshot.documents.clone(),
-        };
+        let (version, state) = (snapshot.version, state_id(snapshot));
+        let review =
+            Review { view, version, state, data: data_hash(snapshot), documents: snapshot.documents.clone() };
         let write = || -> io::Result<()> {
             make_folder(&self.0)?;
             let file = tempfile::NamedTempFile::new_in(&self.0)?;
@@ -180,7 +144,7 @@ impl Reviews {
     }
 
     /// Why the caller may not act on the request without looking at it again.
-    pub(super) fn compare(&self, current: &Snapshot) -> io::Result<Option<String>> {
+    pub(super) fn compare(&self, current: &Approval) -> io::Result<Option<String>> {
         let review: Option<Review> = match fs::read(self.path(current.id)) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
             read => Some(serde_json::from_slice(&read?)?),
@@ -189,11 +153,11 @@ impl Reviews {
             return Ok(Some("VERSION_REQUIRED: this workflow requires that you view the request first, or pass --if-version".to_owned()));
         }
         let Some(review) = review else { return Ok(None) };
-        let changed = if review.data != current.data_hash() {
+        let changed = if review.data != data_hash(current) {
             "data"
         } else if review.documents != current.documents {
             "documents"
-        } else if review.view == View::Full && review.state != current.state_id() {
+        } else if review.view == View::Full && review.state != state_id(current) {
             "state"
         } else {
             return Ok(None);
@@ -218,10 +182,13 @@ mod tests {
     #[test]
     fn an_event_for_other_content_is_not_covered() {
         let offer = hash_of_document(b"300");
-        let snapshot = Snapshot::deserialize(json!({
+        let snapshot = Approval::deserialize(json!({
             "id": Uuid::nil(), "version": 3, "data": { "amount": 300 }, "status": "PENDING_APPROVAL",
             "documents": { "offer": { "sha256": offer, "bytes": 3 } },
             "availableTransitions": [], "currentState": null, "workflowHash": Hash::ZERO,
+            "title": "", "workflowId": Uuid::nil(), "workflowName": "", "workflowVersion": 1, "isLate": false,
+            "requester": { "id": Uuid::nil(), "name": "" }, "assignees": [], "assignedRoles": [], "votes": [],
+            "createdAt": "2030-01-01T00:00:00Z", "updatedAt": "2030-01-01T00:00:00Z",
         }))
         .unwrap();
         let data = Some(hash_of_document(br#"{"amount":300}"#));
@@ -233,7 +200,7 @@ mod tests {
             head: None,
             data,
         };
-        assert!(snapshot.is_covered_by(&seen()));
+        assert!(is_covered_by(&snapshot, &seen()));
         for other in [
             ReviewedState { version: 4, ..seen() },
             ReviewedState { workflow: offer, ..seen() },
@@ -241,7 +208,7 @@ mod tests {
             ReviewedState { data: Some(offer), ..seen() },
             ReviewedState { data: None, ..seen() },
         ] {
-            assert!(!snapshot.is_covered_by(&other), "{other:?}");
+            assert!(!is_covered_by(&snapshot, &other), "{other:?}");
         }
     }
 }

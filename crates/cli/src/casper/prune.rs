@@ -2,11 +2,11 @@
 //!
 //! It counts them first and asks. The events stay on the line with all that proves them; nothing here removes an event.
 
+use bowline_casper::responses::Pruned;
 use bowline_client::Call;
 use bowline_runtime::duration_with_unit;
 use clap::Args;
 use indicatif::DecimalBytes;
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::terminal::confirm::agreed;
@@ -30,16 +30,6 @@ pub(crate) struct Options {
     /// Do not ask before removing
     #[arg(long, short)]
     yes: bool,
-}
-
-/// The result of one request.
-#[derive(Debug, Deserialize)]
-struct Pruned {
-    events: u64,
-    bytes: u64,
-    after: u64,
-    is_done: bool,
-    held_by: Option<String>,
 }
 
 /// The sum of all results.

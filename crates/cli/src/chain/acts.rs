@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bowline_chain::limits::CODE_BYTES_MAX;
-use bowline_chain::responses::{EventAnswer, Found, Simulated};
+use bowline_chain::responses::{EventAnswer, Found, Simulated, Submitted};
 use bowline_chain::{Account, Action, Address, Binding};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::answers::{Submitted, readable};
+use super::answers::readable;
 use super::keys::{self, AccountRef};
 use super::rpc::Rpc;
 use super::sending::{SendArgs, perform, receipt_of, told};

@@ -1,28 +1,10 @@
-//! What the chain's JSON-RPC answers, as far as commands make use of it. Fields that they only pass on are not named here.
+//! Formats the chain's receipts, events and bytes for display.
 //!
 //! It refuses to judge an answer: a proof is verified where it is used.
 
 use bowline_chain::responses::{EventAnswer, ReceiptAnswer};
-use bowline_chain::{ChainId, TxId};
-use serde::Deserialize;
 
 use crate::terminal::response::Verbatim;
-
-/// `accumen.status`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ChainFacts {
-    pub(crate) chain_id: ChainId,
-    /// The lowest price of a unit of gas.
-    pub(crate) price_min: u64,
-}
-
-/// `accumen.submitTx` and `accumen.faucet`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Submitted {
-    pub(crate) tx_hash: TxId,
-}
 
 /// A receipt, with the node's document for JSON output.
 pub(crate) type ReceiptFacts = Verbatim<ReceiptAnswer>;

@@ -2,10 +2,10 @@
 //!
 //! It asks for confirmation, because contracts act on block time.
 
+use bowline_chain::responses::HeaderAnswer;
 use bowline_client::{Call, answers};
 use bowline_types::Timestamp;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::terminal::confirm::agreed;
@@ -19,13 +19,6 @@ pub(crate) struct Options {
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
-}
-
-#[derive(Deserialize)]
-struct Header {
-    height: u64,
-    /// Nanoseconds since 1970.
-    time: i64,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
@@ -42,7 +35,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         if context.is_json() {
             output::line(&text)?;
         } else {
-            let Header { height, time } = answers::parse(&text)?;
+            let HeaderAnswer { height, time, .. } = answers::parse(&text)?;
             output::fields([
                 ("block", height.to_string()),
                 ("time", Timestamp::from_micros(time / 1_000).to_string()),

@@ -5,15 +5,14 @@
 
 use std::time::Duration;
 
-use bowline_chain::responses::{EventAnswer, Log, Logs};
+use bowline_chain::responses::{EventAnswer, HeaderAnswer, Log, Logs, ReceiptAnswer, StreamMessage};
 use bowline_chain::{Account, Address, Height};
 use bowline_client::{ApiError, Call, Client, answers};
 use clap::Args;
 use futures_util::StreamExt as _;
-use serde::Deserialize;
 use serde_json::json;
 
-use super::answers::{ReceiptFacts, event_line};
+use super::answers::event_line;
 use super::keys::AccountRef;
 use super::rpc::Rpc;
 use crate::terminal::context::{Context, interrupt};
@@ -56,26 +55,6 @@ struct Wish {
     json: bool,
     /// The last printed receipt's place.
     printed: Option<(Height, u32)>,
-}
-
-/// A message of the stream.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Message {
-    Receipt(Box<ReceiptFacts>),
-    Block(ResumePoint),
-    Reverted(ResumePoint),
-}
-
-#[derive(Deserialize)]
-struct ResumePoint {
-    height: Height,
-}
-
-/// The server's last message before it ends a connection.
-#[derive(Deserialize)]
-struct Farewell {
-    message: String,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
@@ -136,7 +115,7 @@ impl Wish {
     async fn follow(&mut self, client: &Client) -> Outcome {
         if self.from.is_none() {
             // So that a connection that breaks before its first block leaves nothing out.
-            let last: ResumePoint = Rpc::of_client(client.clone()).call("getBlockHeader", json!({})).await?;
+            let last: HeaderAnswer = Rpc::of_client(client.clone()).call("getBlockHeader", json!({})).await?;
             self.from = Some(last.height + 1);
         }
         let mut pause = PAUSE_FIRST;
@@ -158,13 +137,13 @@ impl Wish {
         while let Some(message) = messages.next().await {
             let message = message?;
             if message.kind == "error" {
-                let Farewell { message } = answers::parse(&message.data)?;
+                let answers::Message { message } = answers::parse(&message.data)?;
                 return Err(End::Broke(output::shown(&message, 1_000)));
             }
-            match answers::parse::<Message>(&message.data)? {
-                Message::Receipt(receipt) => self.receive(&receipt)?,
-                Message::Block(ResumePoint { height }) => self.from = Some(height + 1),
-                Message::Reverted(ResumePoint { height }) => {
+            match answers::parse::<StreamMessage>(&message.data)? {
+                StreamMessage::Receipt(receipt) => self.receive(&receipt)?,
+                StreamMessage::Block(header) => self.from = Some(header.height + 1),
+                StreamMessage::Reverted { height } => {
                     output::talk(&format!(
                         "the chain rolled back to block {height}; later events are no longer valid"
                     ));
@@ -175,7 +154,7 @@ impl Wish {
         Ok(())
     }
 
-    fn receive(&mut self, receipt: &ReceiptFacts) -> Result<(), Failure> {
+    fn receive(&mut self, receipt: &ReceiptAnswer) -> Result<(), Failure> {
         let place = (receipt.height, receipt.index);
         if self.printed.is_some_and(|printed| printed >= place) {
             return Ok(());

@@ -3,9 +3,9 @@
 //! The present sequencer is asked to yield, so that no block is lost. Only `--force` gives up one that does not answer, and a person is
 //! asked first: blocks that it made and no follower has are lost then.
 
+use bowline_chain::Promotion;
 use bowline_client::Call;
 use clap::Args;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::terminal::confirm::agreed;
@@ -22,14 +22,6 @@ pub(crate) struct Options {
     /// Do not ask before forcing
     #[arg(long, short)]
     yes: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Promotion {
-    epoch: u64,
-    height: u64,
-    has_yielded: bool,
-    transactions: u64,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {

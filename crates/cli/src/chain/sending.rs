@@ -8,7 +8,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_chain::execution::base_gas;
-use bowline_chain::responses::{Holder, OperationAnswer, Received};
+use bowline_chain::responses::{Holder, OperationAnswer, Received, Status, Submitted};
 use bowline_chain::{Account, Action, ChainCode, ChainId, SignedTransaction, Transaction, TxId};
 use bowline_runtime::Backoff;
 use bowline_ves::SecretKey;
@@ -16,7 +16,7 @@ use bowline_wasm::Schedule;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::answers::{ChainFacts, ReceiptFacts, Submitted, event_line, readable};
+use super::answers::{ReceiptFacts, event_line, readable};
 use super::keys::{self, DEFAULT_NAME, account_of};
 use super::rpc::{CallError, MESSAGE_CHARS_MAX, Rpc, refused};
 use crate::terminal::context::{Context, until_interrupted};
@@ -74,8 +74,8 @@ pub(crate) struct Price {
 impl Sender {
     /// An account at the chain that this node has.
     pub(crate) async fn new(rpc: Rpc, key: SecretKey) -> Result<Self, Failure> {
-        let ChainFacts { chain_id, price_min } = rpc.call("status", json!({})).await?;
-        Ok(Self { rpc, key, chain: chain_id, price_min })
+        let Status { chain_id, price_min, .. } = rpc.call("status", json!({})).await?;
+        Ok(Self { rpc, key, chain: response::read(&Value::String(chain_id))?, price_min })
     }
 
     pub(crate) fn account(&self) -> Account {

@@ -4,13 +4,12 @@
 //! proof, and `bowline chain replay` the blocks.
 
 use bowline_chain::responses::{
-    Block, Blocks, Contracts, HeaderAnswer, Holder, Sent, TransactionAnswer, Versions,
+    Block, Blocks, Contracts, HeaderAnswer, Holder, Life, Overview, Sent, TransactionAnswer, Versions,
 };
-use bowline_chain::{Address, Height, TxId};
+use bowline_chain::{Address, Height, Mode, PeerStatus, SetAside, TxId};
 use bowline_client::{Call, answers};
-use bowline_types::{StoreId, TenantId, Timestamp};
+use bowline_types::Timestamp;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::answers::ReceiptFacts;
@@ -20,7 +19,7 @@ use super::sending::told;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
-use crate::terminal::response::read;
+use crate::terminal::response::{plain, read};
 
 /// Blocks that are listed if no number is given, and at most.
 const BLOCKS_DEFAULT: u64 = 10;
@@ -86,72 +85,6 @@ pub(crate) struct ProofOptions {
     account: Option<AccountRef>,
 }
 
-#[derive(Deserialize)]
-struct Overview {
-    chain_id: String,
-    mode: String,
-    running: bool,
-    is_leading: bool,
-    height: Height,
-    target: Height,
-    epoch: u64,
-    last_block_age_secs: u64,
-    problem: Option<String>,
-    tenant_id: TenantId,
-    store_id: StoreId,
-    mempool: Pool,
-    peers: Vec<Peer>,
-    set_aside: Vec<SetAside>,
-    rules_version: Option<u32>,
-    finality: Option<Finality>,
-    clock: Option<Clock>,
-}
-
-#[derive(Deserialize)]
-struct Finality {
-    height: Height,
-}
-
-#[derive(Deserialize)]
-struct Clock {
-    problem: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Pool {
-    size: u64,
-    accounts: u64,
-}
-
-/// A transaction that this node could not execute.
-#[derive(Deserialize)]
-struct SetAside {
-    transaction: String,
-    problem: String,
-    height: Height,
-}
-
-#[derive(Deserialize)]
-struct Peer {
-    url: String,
-    height: Option<Height>,
-    problem: Option<String>,
-}
-
-/// A transaction's life.
-#[derive(Deserialize)]
-struct Life {
-    chapters: Vec<TransactionStage>,
-}
-
-#[derive(Deserialize)]
-struct TransactionStage {
-    name: String,
-    status: String,
-    at: Option<Timestamp>,
-    told: String,
-}
-
 /// What a transaction does, in a few words.
 fn summary(one: &TransactionAnswer) -> String {
     let amount = one.amount.map(|amount| amount.to_string());
@@ -171,10 +104,12 @@ pub(super) async fn status(context: &Context) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let status: Overview = answers::parse(&text)?;
-    let work = match (status.mode.as_str(), status.running, status.is_leading) {
-        ("sequencer", true, _) => "produces blocks",
-        ("follower", true, _) => "follows",
+    let overview: Overview = answers::parse(&text)?;
+    let problem = overview.problem.as_deref().or(overview.clock_problem()).unwrap_or("none").to_owned();
+    let (final_height, status) = (overview.final_height(), overview.status);
+    let work = match (status.mode, status.running, status.is_leading) {
+        (Mode::Sequencer, true, _) => "produces blocks",
+        (Mode::Follower, true, _) => "follows",
         (_, false, false) => "on standby",
         _ => "halted",
     };
@@ -182,29 +117,26 @@ pub(super) async fn status(context: &Context) -> Outcome {
         ("chain", status.chain_id),
         ("this node", work.to_owned()),
         ("height", format!("{} of {}", status.height, status.target)),
-        ("last block", format!("{} s ago", status.last_block_age_secs)),
-        ("final block", status.finality.map_or(status.height, |finality| finality.height).to_string()),
+        ("last block", format!("{} s ago", overview.last_block_age_secs)),
+        ("final block", final_height.to_string()),
         ("epoch", status.epoch.to_string()),
-        ("rules version", status.rules_version.map_or_else(|| "-".to_owned(), |version| version.to_string())),
+        (
+            "rules version",
+            overview.rules_version.map_or_else(|| "-".to_owned(), |version| version.to_string()),
+        ),
         (
             "pool",
             format!(
                 "{} of {}",
-                output::counted(status.mempool.size, "transaction", "transactions"),
-                output::counted(status.mempool.accounts, "account", "accounts")
+                output::counted(overview.mempool.size as u64, "transaction", "transactions"),
+                output::counted(overview.mempool.accounts as u64, "account", "accounts")
             ),
         ),
-        ("stream", format!("--tenant {} --store {}", status.tenant_id, status.store_id)),
-        (
-            "problem",
-            status
-                .problem
-                .or(status.clock.and_then(|clock| clock.problem))
-                .unwrap_or_else(|| "none".to_owned()),
-        ),
+        ("stream", format!("--tenant {} --store {}", overview.tenant_id, overview.store_id)),
+        ("problem", problem),
     ])?;
     if !status.peers.is_empty() {
-        let row = |peer: Peer| {
+        let row = |peer: PeerStatus| {
             let height = peer.height.map_or_else(|| "-".to_owned(), |height| height.to_string());
             [peer.url, height, peer.problem.unwrap_or_default()]
         };
@@ -249,12 +181,12 @@ pub(crate) async fn explain_transaction(context: &Context, hash: &str) -> Outcom
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let Life { chapters } = answers::parse(&text)?;
+    let Life { chapters, .. } = answers::parse(&text)?;
     output::table(
         ["when", "step", "state", "what"],
         chapters.into_iter().map(|step| {
             let at = step.at.map_or_else(|| "-".to_owned(), |at| at.to_string());
-            [at, step.name, step.status, step.told]
+            [at, step.name, plain(&step.status), step.told]
         }),
     )?;
     Ok(Exit::Done)

@@ -9,17 +9,19 @@ use std::time::Duration;
 
 use bowline_client::answers::Event;
 use bowline_client::{ApiError, Call, Client, answers};
+use bowline_consumers::responses::ConsumerBatch;
 use bowline_types::Code;
 use clap::Args;
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use uuid::Uuid;
 
-use super::{Batch, BatchArgs, ConsumerArgs, Data};
+use super::{BatchArgs, ConsumerArgs};
 use crate::operate::serve::stop_signal;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// Seconds that one request waits for an event; the server may wait for less.
 const WAIT_SECS: u64 = 20;
@@ -73,7 +75,7 @@ impl Follower<'_> {
     async fn work_on_batch(&mut self) -> Result<(), Failure> {
         let Options { consumer, batch, .. } = &self.options;
         let text = self.answer(&batch.call(self.context, consumer, WAIT_SECS)?).await?;
-        let Data { data: batch } = answers::parse::<Data<Batch>>(&text)?;
+        let batch: ConsumerBatch = response::data(&text)?;
         let Some(token) = batch.token else { return Ok(()) };
         self.token = Some(token);
         for raw in &batch.events {

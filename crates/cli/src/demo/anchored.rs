@@ -8,11 +8,11 @@ use std::time::Duration;
 use bowline_anchor::deploy::{Deployed, Deployment, deploy};
 use bowline_anchor::verify::{Comparison, Source};
 use bowline_anchor::{Config, Wallet};
-use bowline_client::{Call, Client};
+use bowline_client::{Call, Client, answers};
 use bowline_evm::Rpc;
+use bowline_gateway::responses::CommitmentAnswer;
 use bowline_types::{Secret, StreamId};
 use bowline_ves::ExportReport;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::dev_node::{DEV_CHAIN, DevNode};
@@ -110,20 +110,13 @@ impl DevChain {
 
     /// The transaction of the stream's last commitment, once that is final.
     async fn until_final(&self, client: &Client, stream: StreamId) -> Result<Option<String>, Failure> {
-        #[derive(Deserialize)]
-        struct Commitments {
-            commitments: Vec<Commitment>,
-        }
-        #[derive(Deserialize)]
-        struct Commitment {
-            is_anchored: bool,
-            chain_tx_hash: Option<String>,
-        }
         let call = Call::get(&["api", "v1", "ves", "commitments"]).stream(stream).query("all", Some(true));
         loop {
-            let mut answer: Commitments = client.json(&call).await?;
-            if answer.commitments.iter().all(|commitment| commitment.is_anchored) {
-                return Ok(answer.commitments.pop().and_then(|last| last.chain_tx_hash));
+            let page: answers::Commitments = client.json(&call).await?;
+            let listed = page.commitments.iter().map(|raw| answers::parse::<CommitmentAnswer>(raw.get()));
+            let mut listed = listed.collect::<Result<Vec<_>, _>>()?;
+            if listed.iter().all(|commitment| commitment.is_anchored) {
+                return Ok(listed.pop().and_then(|last| last.chain_tx_hash));
             }
             self.mine().await;
             tokio::time::sleep(POLL).await;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bowline_approvals::proof::{Proven, Trusted, hash_of_document, page, verify};
-use bowline_approvals::responses::{Approval, Details, Published};
+use bowline_approvals::responses::{Approval, Details, Published, Session};
 use bowline_client::answers::SequencerKeys;
 use bowline_client::{ApiKey, Call, Client};
 use bowline_node::Config;
@@ -117,8 +117,7 @@ impl Office {
     async fn person(&self, login: &str) -> Result<Visitor, Failure> {
         let given = json!({ "organizationId": self.organization, "login": login, "password": PASSWORD });
         let call = Call::post(&["api", "v1", "auth", "login"], &given)?;
-        let signed_in: Value = Client::new(self.url.clone(), None)?.json(&call).await?;
-        let token = signed_in["data"]["token"].as_str().unwrap_or_default().to_owned();
+        let Session { token, .. } = Visitor(Client::new(self.url.clone(), None)?).asks(&call).await?;
         Ok(Visitor(Client::new(self.url.clone(), Some(ApiKey::new(token)))?))
     }
 

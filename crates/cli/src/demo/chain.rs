@@ -7,18 +7,16 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use bowline_chain::responses::{Holder, Status};
-use bowline_chain::{Account, Action, Address, SignedHeader, StateProof, keys};
+use bowline_chain::responses::{self, HeaderAnswer, Holder, Status, Submitted};
+use bowline_chain::{Account, Action, Address, Stall, StallCause, keys};
 use bowline_ves::SecretKey;
 use redb::{Database, TableDefinition};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node_process::{NodeProcess, NodeSettings};
 use super::{Options, called, data_folder, unless_stopped};
 use crate::chain::accustress::COUNTER;
-use crate::chain::answers::Submitted;
 use crate::chain::rpc::{CallError, Rpc};
 use crate::chain::sending::{Price, Sender, account, params, receipt_of};
 use crate::operate::serve::stop_signal;
@@ -51,7 +49,7 @@ struct Nodes {
 /// The demo's result.
 struct Shown {
     /// The last block that all three nodes were compared at.
-    head: Head,
+    head: HeaderAnswer,
     /// Seconds that the calls took.
     secs: f64,
     /// What the tampered follower says.
@@ -66,19 +64,6 @@ struct Proof {
     file: String,
     /// What the check said of a changed one.
     caught: String,
-}
-
-#[derive(Deserialize)]
-struct Proven {
-    header: SignedHeader,
-    proof: StateProof,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Head {
-    height: u64,
-    state_root: String,
 }
 
 pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
@@ -204,7 +189,7 @@ async fn call(context: &Context, rpc: &Rpc, sender: &Sender, contract: &Address)
 }
 
 /// The header of a block, or of the last one, once the node has it.
-async fn header(rpc: &Rpc, height: Option<u64>) -> Result<Head, Failure> {
+async fn header(rpc: &Rpc, height: Option<u64>) -> Result<HeaderAnswer, Failure> {
     loop {
         match rpc.try_call("getBlockHeader", json!({ "height": height })).await {
             Ok(header) => return Ok(header),
@@ -215,8 +200,8 @@ async fn header(rpc: &Rpc, height: Option<u64>) -> Result<Head, Failure> {
 }
 
 /// The last block, once the followers have it with the same root.
-async fn equal_roots(rpc: &Rpc, followers: &[&NodeProcess]) -> Result<Head, Failure> {
-    let head: Head = rpc.call("getBlockHeader", json!({})).await?;
+async fn equal_roots(rpc: &Rpc, followers: &[&NodeProcess]) -> Result<HeaderAnswer, Failure> {
+    let head: HeaderAnswer = rpc.call("getBlockHeader", json!({})).await?;
     for follower in followers {
         let own = follower.rpc()?;
         let theirs = within("a follower has not caught up", header(&own, Some(head.height))).await?;
@@ -244,9 +229,9 @@ fn tamper(data: &Path, contract: &Address) -> Result<(), Failure> {
 /// What a follower says once it has stopped.
 async fn stopped(follower: &NodeProcess) -> Result<String, Failure> {
     loop {
-        let stall = follower.status().await?["stall"].take();
-        if stall["cause"] == "stopped" {
-            return Ok(stall["problem"].as_str().unwrap_or_default().to_owned());
+        let stall = follower.status().await?.stall;
+        if let Some(Stall { cause: StallCause::Stopped, problem, .. }) = stall {
+            return Ok(problem);
         }
         sleep(POLL).await;
     }
@@ -262,7 +247,7 @@ async fn prove(
     let wish = json!({ "contract": contract, "key": COUNT_KEY });
     let text: Value = follower.rpc()?.call("getProof", wish).await?;
     let not_one = |error: serde_json::Error| Failure::no(format!("malformed proof: {error}"));
-    let Proven { header, mut proof } = serde_json::from_value(text.clone()).map_err(not_one)?;
+    let responses::Proof { header, mut proof, .. } = serde_json::from_value(text.clone()).map_err(not_one)?;
     let root = header.header.state_root;
     if !header.verify() || header.header.sequencer != sequencer {
         return Err(Failure::no("the proof's header is not the sequencer's, which is a bug"));
@@ -284,7 +269,7 @@ async fn prove(
 
 impl Shown {
     fn print(&self, context: &Context, nodes: &Nodes, stays: bool) -> Result<(), Failure> {
-        let Self { head: Head { height, state_root }, secs, stopped, proof, sequencer } = self;
+        let Self { head: HeaderAnswer { height, state_root, .. }, secs, stopped, proof, sequencer } = self;
         let Proof { count, file, caught } = proof;
         if context.is_json() {
             return output::line(

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use bowline_chain::ChainStatus;
 use bowline_client::{ApiKey, Call, Client, Url};
 use serde_json::Value;
 use tokio::process::{Child, Command};
@@ -106,7 +107,7 @@ impl NodeProcess {
     }
 
     /// The chain as this node sees it.
-    pub(super) async fn status(&self) -> Result<Value, Failure> {
+    pub(super) async fn status(&self) -> Result<ChainStatus, Failure> {
         Ok(self.client()?.json(&Call::get(&["api", "v1", "chain", "status"])).await?)
     }
 

@@ -10,10 +10,10 @@ use std::path::PathBuf;
 
 use bowline_client::answers::{Commitments, Head, Proof};
 use bowline_client::{ApiError, Call, answers};
-use bowline_types::{BatchId, EvmHash};
+use bowline_gateway::responses::CommitmentAnswer;
+use bowline_types::BatchId;
 use bowline_ves::Commitment;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::terminal::args::StreamArgs;
@@ -132,11 +132,11 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     let rows = found.iter().map(|(commitment, state)| {
         [
             commitment.batch_id.to_string(),
-            state.word(commitment).to_owned(),
+            status_word(state).to_owned(),
             range(commitment),
             commitment.leaf_count.to_string(),
             commitment.committed_at.to_string(),
-            state.anchor_cell(),
+            anchor_cell(state),
             commitment.merkle_root.to_string(),
         ]
     });
@@ -185,17 +185,16 @@ async fn one(context: &Context, call: Call) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let id = |id: Option<BatchId>| id.map(|id| id.to_string());
     let marks = [
-        ("corrects", id(commitment.corrects)),
-        ("corrected by", id(state.corrected_by)),
+        ("corrects", commitment.corrects.map(|id| id.to_string())),
+        ("corrected by", state.corrected_by.map(|id| id.to_string())),
         ("reason", state.correction_reason.clone()),
-        ("anchored", Some(state.anchor_line(&commitment))),
+        ("anchored", Some(anchor_line(&state))),
     ];
     let marks = marks.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let fields = [
         ("batch", commitment.batch_id.to_string()),
-        ("status", state.word(&commitment).to_owned()),
+        ("status", status_word(&state).to_owned()),
         ("stream", commitment.stream.to_string()),
         ("events", range(&commitment)),
         ("count", commitment.leaf_count.to_string()),
@@ -237,63 +236,42 @@ async fn proof(context: &Context, options: ProofOptions) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// The server's further fields of a commitment, which nothing here proves.
-#[derive(Debug, Default, Deserialize)]
-struct CommitmentState {
-    #[serde(default)]
-    corrected_by: Option<BatchId>,
-    #[serde(default)]
-    correction_reason: Option<String>,
-    #[serde(default)]
-    is_anchored: bool,
-    #[serde(default)]
-    chain_id: Option<u64>,
-    #[serde(default)]
-    chain_tx_hash: Option<EvmHash>,
-    #[serde(default)]
-    chain_block_number: Option<u64>,
-    #[serde(default)]
-    anchored_at: Option<String>,
+fn status_word(commitment: &CommitmentAnswer) -> &'static str {
+    match (commitment.corrected_by, commitment.corrects) {
+        (Some(_), _) => "corrected",
+        (None, Some(_)) => "correction",
+        (None, None) => "valid",
+    }
 }
 
-impl CommitmentState {
-    fn word(&self, commitment: &Commitment) -> &'static str {
-        match (self.corrected_by, commitment.corrects) {
-            (Some(_), _) => "corrected",
-            (None, Some(_)) => "correction",
-            (None, None) => "valid",
-        }
+/// A commitment's anchor on an outside chain, for a table.
+fn anchor_cell(commitment: &CommitmentAnswer) -> String {
+    match (commitment.is_anchored, commitment.chain_block_number) {
+        (false, _) => "-".to_owned(),
+        (true, Some(number)) => format!("block {number}"),
+        (true, None) => "yes".to_owned(),
     }
+}
 
-    /// Its anchor on an outside chain, for a table.
-    fn anchor_cell(&self) -> String {
-        match (self.is_anchored, self.chain_block_number) {
-            (false, _) => "-".to_owned(),
-            (true, Some(number)) => format!("block {number}"),
-            (true, None) => "yes".to_owned(),
-        }
+/// A commitment's anchor with all details.
+fn anchor_line(commitment: &CommitmentAnswer) -> String {
+    if !commitment.is_anchored {
+        return format!("no; see `bowline anchors show {}`", commitment.batch_id);
     }
-
-    /// Its anchor with all details.
-    fn anchor_line(&self, commitment: &Commitment) -> String {
-        if !self.is_anchored {
-            return format!("no; see `bowline anchors show {}`", commitment.batch_id);
-        }
-        let parts = [
-            self.chain_id.map(|id| format!("chain {id}")),
-            self.chain_block_number.map(|number| format!("block {number}")),
-            self.chain_tx_hash.map(|hash| hash.to_string()),
-            self.anchored_at.as_ref().map(|at| format!("final at {at}")),
-        ];
-        parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
-    }
+    let parts = [
+        commitment.chain_id.map(|id| format!("chain {id}")),
+        commitment.chain_block_number.map(|number| format!("block {number}")),
+        commitment.chain_tx_hash.clone(),
+        commitment.anchored_at.as_ref().map(|at| format!("final at {at}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// A commitment whose fields fit together, or one that a correction replaces.
-fn parsed(text: &str) -> Result<(Commitment, CommitmentState), Failure> {
+fn parsed(text: &str) -> Result<(Commitment, CommitmentAnswer), Failure> {
     let commitment =
         Commitment::from_json(text).map_err(|error| ApiError::Unexpected { problem: error.to_string() })?;
-    let state: CommitmentState = answers::parse(text)?;
+    let state: CommitmentAnswer = answers::parse(text)?;
     let inconsistent = commitment.check().err().filter(|_| state.corrected_by.is_none());
     match inconsistent {
         None => Ok((commitment, state)),

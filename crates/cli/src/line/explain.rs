@@ -3,9 +3,9 @@
 //! The server verifies it from the stored bytes; `export` and `verify` check it without trusting the server.
 
 use bowline_client::{Call, answers};
-use bowline_types::{EventId, StoreId, TenantId};
+use bowline_gateway::responses::{EventChapter, Explanation};
+use bowline_types::EventId;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::story;
@@ -72,37 +72,6 @@ impl EventRef {
     }
 }
 
-/// A page of events, as far as it names them.
-#[derive(Deserialize)]
-struct Named {
-    events: Vec<Name>,
-}
-
-#[derive(Deserialize)]
-struct Name {
-    event_id: EventId,
-}
-
-#[derive(Debug, Deserialize)]
-struct Explanation {
-    event_id: EventId,
-    state: String,
-    tenant_id: TenantId,
-    store_id: StoreId,
-    sequence_number: Option<u64>,
-    chapters: Vec<Chapter>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Chapter {
-    name: String,
-    status: String,
-    at: Option<String>,
-    told: String,
-    #[serde(default)]
-    details: Map<String, Value>,
-}
-
 /// The event's id, or its beginning as it was given; none if the call for it was printed.
 async fn id_of(context: &Context, event: EventRef, stream: StreamArgs) -> Result<Option<String>, Failure> {
     let number = match event {
@@ -112,7 +81,7 @@ async fn id_of(context: &Context, event: EventRef, stream: StreamArgs) -> Result
     let call = Call::get(&["api", "v1", "ves", "events"]).stream(context.stream(stream)?);
     let call = call.query("from", Some(number)).query("limit", Some(1));
     let Some(text) = context.call(&call).await? else { return Ok(None) };
-    let Some(found) = answers::parse::<Named>(&text)?.events.pop() else {
+    let Some(found) = answers::parse::<answers::Page>(&text)?.events.pop() else {
         let problem = format!("the stream has no event {number}");
         return Err(Failure::no(problem).next("`bowline head` shows the last number of each stream"));
     };
@@ -131,7 +100,7 @@ pub(crate) async fn whole_id_of(
     }
     let call = Call::get(&["api", "v1", "ves", "events", &id, "explain"]).stream(context.stream(stream)?);
     let Some(text) = context.call(&call).await? else { return Ok(None) };
-    Ok(Some(answers::parse::<Name>(&text)?.event_id.to_string()))
+    Ok(Some(answers::parse::<Explanation>(&text)?.event_id.to_string()))
 }
 
 /// Like [`whole_id_of`], but a prefix is searched in all streams unless one is named.
@@ -145,7 +114,7 @@ pub(super) async fn whole_id_in_any_stream(
         return Ok(Some(id));
     }
     let Some(text) = context.call(&explanation_call(&id, stream)).await? else { return Ok(None) };
-    Ok(Some(answers::parse::<Name>(&text)?.event_id.to_string()))
+    Ok(Some(answers::parse::<Explanation>(&text)?.event_id.to_string()))
 }
 
 fn explanation_call(id: &str, stream: StreamArgs) -> Call {
@@ -213,7 +182,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         explanation.tenant_id,
         explanation.store_id
     ))?;
-    let row = |chapter: &Chapter| {
+    let row = |chapter: &EventChapter| {
         let at = chapter.at.clone().unwrap_or_else(|| "-".to_owned());
         [at, chapter.name.clone(), chapter.status.clone(), chapter.told.clone()]
     };

@@ -2,33 +2,21 @@
 //!
 //! The numbers are the server's word; `verify export` checks the events behind them.
 
-use bowline_client::answers::Head;
 use bowline_client::{Call, answers};
+use bowline_gateway::responses::StreamHead;
 use clap::Args;
-use serde::Deserialize;
 
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// `bowline head`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
-}
-
-#[derive(Deserialize)]
-struct NamedHead {
-    #[serde(flatten)]
-    head: Head,
-    name: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Streams {
-    data: Vec<NamedHead>,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
@@ -43,8 +31,8 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         return Ok(Exit::Done);
     }
     let heads = match all {
-        true => answers::parse::<Streams>(&text)?.data,
-        false => vec![answers::parse::<NamedHead>(&text)?],
+        true => response::data::<Vec<StreamHead>>(&text)?,
+        false => vec![answers::parse::<StreamHead>(&text)?],
     };
     if heads.is_empty() {
         output::talk("there are no streams yet; `bowline append` creates one");
@@ -54,14 +42,13 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn row(NamedHead { head, name }: &NamedHead) -> [String; 6] {
-    let stream = head.stream();
+fn row(head: &StreamHead) -> [String; 6] {
     [
-        stream.store_id.to_string(),
-        stream.tenant_id.to_string(),
+        head.store_id.to_string(),
+        head.tenant_id.to_string(),
         head.head_sequence.to_string(),
         head.committed_sequence.to_string(),
         head.updated_at.clone().unwrap_or_default(),
-        name.as_deref().unwrap_or("-").to_owned(),
+        head.name.as_deref().unwrap_or("-").to_owned(),
     ]
 }

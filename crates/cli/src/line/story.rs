@@ -18,6 +18,7 @@ use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response;
 
 /// `bowline prove`.
 #[derive(Debug, Args)]
@@ -32,11 +33,7 @@ pub(crate) struct ProveOptions {
     stream: StreamArgs,
 }
 
-#[derive(Deserialize)]
-struct Hops {
-    data: Vec<Hop>,
-}
-
+/// Part of a traced message. Builds without the `agents` feature read it too, and lack the server's type.
 #[derive(Deserialize)]
 struct Hop {
     message_id: String,
@@ -114,7 +111,7 @@ pub(super) async fn conversation_of(
 /// A message with its causes and effects, as far as the agents' host still has them.
 async fn trace(context: &Context, tenant: Option<TenantId>, id: &str) -> Result<Vec<Hop>, Failure> {
     let text = optional(context, within(tenant, Call::get(&["api", "v1", "messages", id]))).await?;
-    Ok(text.map(|text| answers::parse::<Hops>(&text)).transpose()?.map_or_else(Vec::new, |hops| hops.data))
+    Ok(text.map(|text| response::data::<Vec<Hop>>(&text)).transpose()?.unwrap_or_default())
 }
 
 /// Prints the steps as a tree that is indented only where it branches.

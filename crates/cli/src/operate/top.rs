@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use bowline_client::{Call, Client};
+use bowline_gateway::responses::ProcessStatus;
 use bowline_line::checks::{Figures, NodeFacts};
 use clap::Args;
 use serde_json::{Value, json};
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use crate::terminal::context::{Context, interrupt, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::response::Verbatim;
 use frame::frame;
 
 /// `bowline top`.
@@ -38,7 +40,7 @@ pub(crate) struct Options {
 #[derive(Debug)]
 struct Sample {
     at: Instant,
-    status: Value,
+    status: Verbatim<ProcessStatus>,
     figures: Figures,
     /// None if the key may not see it.
     node: Option<NodeFacts>,
@@ -50,7 +52,7 @@ impl Sample {
         let calls = ["status", "health/figures", "health/detailed"]
             .map(|path| Call::get(&path.split('/').collect::<Vec<_>>()));
         let (status, figures, node) = tokio::join!(
-            client.json::<Value>(&calls[0]),
+            client.json::<Verbatim<ProcessStatus>>(&calls[0]),
             client.json::<Figures>(&calls[1]),
             client.json::<NodeFacts>(&calls[2])
         );

@@ -15,72 +15,72 @@ use crate::figures::secs_since;
 use crate::tables::ConsumerRecord;
 
 /// A consumer: a named cursor in a stream.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct Consumer {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Consumer {
     /// Its name.
-    name: String,
+    pub name: String,
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
-    store_id: StoreId,
+    pub store_id: StoreId,
     /// The event type filter, if there is exactly one type; see `event_types` for several.
-    event_type: Option<String>,
+    pub event_type: Option<String>,
     /// The event type filter; empty for all types.
-    event_types: Vec<String>,
+    pub event_types: Vec<String>,
     /// The entity type filter.
-    entity_type: Option<String>,
+    pub entity_type: Option<String>,
     /// The entity filter.
-    entity_id: Option<String>,
+    pub entity_id: Option<String>,
     /// The sequence number up to which every event has been acknowledged or filtered out.
-    acknowledged: u64,
+    pub acknowledged: u64,
     /// The stream's latest sequence number.
-    head_sequence: u64,
+    pub head_sequence: u64,
     /// The number of events after the cursor, whether or not they match the filters.
-    lag_events: u64,
+    pub lag_events: u64,
     /// Seconds since the first event after the cursor was sequenced; 0 if there is none.
-    lag_secs: u64,
+    pub lag_secs: u64,
     /// The number of unacknowledged deliveries of the next event.
-    deliveries: u32,
+    pub deliveries: u32,
     /// The currently leased batch.
-    batch: Option<BatchUnderWay>,
+    pub batch: Option<BatchUnderWay>,
     /// When the consumer was created.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// When its cursor last moved.
     #[schema(value_type = String, format = "date-time")]
-    moved_at: Timestamp,
+    pub moved_at: Timestamp,
 }
 
 /// A batch that is not acknowledged yet.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct BatchUnderWay {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct BatchUnderWay {
     /// The last sequence number in the batch.
-    last_sequence: u64,
+    pub last_sequence: u64,
     /// When the lease expires and another reader may take over the batch.
     #[schema(value_type = String, format = "date-time")]
-    lease_until: Timestamp,
+    pub lease_until: Timestamp,
 }
 
 /// A batch of events for one reader.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub(super) struct ConsumerBatch {
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ConsumerBatch {
     /// The token for acknowledgements; null if there are no events.
-    pub(super) token: Option<Uuid>,
+    pub token: Option<Uuid>,
     /// The events, in sequence order; empty if none arrived in time or another reader holds the lease.
     #[schema(value_type = Vec<schemas::SequencedEvent>)]
-    pub(super) events: Vec<Box<RawValue>>,
+    pub events: Vec<Box<RawValue>>,
     /// The last sequence number in the batch; acknowledging it acknowledges the whole batch.
-    pub(super) last_sequence: Option<u64>,
+    pub last_sequence: Option<u64>,
     /// When the lease expires and another reader may take over the batch.
     #[schema(value_type = Option<String>, format = "date-time")]
-    pub(super) lease_until: Option<Timestamp>,
+    pub lease_until: Option<Timestamp>,
     /// The number of unacknowledged deliveries of the first event, including this one; 2 or more indicates that an earlier reader
     /// stopped.
-    pub(super) deliveries: u32,
+    pub deliveries: u32,
     /// The stream's latest sequence number.
-    pub(super) head_sequence: u64,
+    pub head_sequence: u64,
 }
 
 /// A consumer's starting position.

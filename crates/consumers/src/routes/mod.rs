@@ -3,7 +3,7 @@
 //! A consumer belongs to the tenant of the credential that made it. A principal that may not read its stream does not learn that
 //! it exists.
 
-mod answers;
+pub(crate) mod answers;
 mod manage;
 mod read;
 

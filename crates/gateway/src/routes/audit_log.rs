@@ -31,30 +31,30 @@ pub(super) struct AuditLogQuery {
 }
 
 /// An action in the audit log.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct RecordedAction {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RecordedAction {
     /// The time of the action.
     #[schema(value_type = String, format = "date-time")]
-    acted_at: Timestamp,
+    pub acted_at: Timestamp,
     /// The tenant of the subject; the nil UUID for the whole node.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// The actor: an API key's hash prefix, an agent, a tenant, or the node's `administrator`.
-    actor: String,
+    pub actor: String,
     /// The kind of the subject and a verb, such as `trigger.deleted`.
-    action: String,
+    pub action: String,
     /// The subject's id.
-    subject: String,
+    pub subject: String,
 }
 
 /// A page of the audit log, the newest action first.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct AuditLogPage {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AuditLogPage {
     /// The actions.
-    data: Vec<RecordedAction>,
+    pub data: Vec<RecordedAction>,
     /// The `cursor` of the next page; null on the last one.
     #[schema(value_type = Option<String>, format = "uuid")]
-    next: Option<Uuid>,
+    pub next: Option<Uuid>,
 }
 
 impl From<AuditEntry> for RecordedAction {

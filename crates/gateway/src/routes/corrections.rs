@@ -27,35 +27,35 @@ pub(super) struct CorrectRequest {
 }
 
 /// A commitment compared with the stored events.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct CommitmentCheck {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CommitmentCheck {
     /// The commitment.
     #[schema(value_type = String, format = "uuid")]
-    batch_id: BatchId,
+    pub batch_id: BatchId,
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
-    store_id: StoreId,
+    pub store_id: StoreId,
     /// The first sequence number.
-    sequence_start: u64,
+    pub sequence_start: u64,
     /// The last sequence number.
-    sequence_end: u64,
+    pub sequence_end: u64,
     /// Whether the commitment is valid.
-    valid: bool,
+    pub valid: bool,
     /// Descriptions of the problems found.
-    problems: Vec<String>,
+    pub problems: Vec<String>,
     /// Its root, in unprefixed hex.
-    merkle_root: String,
+    pub merkle_root: String,
     /// The root of the stored events; null if some are missing.
-    computed_root: Option<String>,
+    pub computed_root: Option<String>,
     /// The commitment that it replaces.
     #[schema(value_type = Option<String>, format = "uuid")]
-    corrects: Option<BatchId>,
+    pub corrects: Option<BatchId>,
     /// The commitment that replaces it.
     #[schema(value_type = Option<String>, format = "uuid")]
-    corrected_by: Option<BatchId>,
+    pub corrected_by: Option<BatchId>,
 }
 
 /// Recompute a commitment from the stored events' leaves, and compare its state root and its link to its predecessor.

@@ -75,70 +75,72 @@ pub(super) struct RetryRequest {
 }
 
 /// A rejected event that was kept, or an event that a follower set aside.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct DeadLetterAnswer {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct DeadLetterAnswer {
     /// The dead letter.
     #[schema(value_type = String, format = "uuid")]
-    id: LetterId,
+    pub id: LetterId,
     /// Its event.
     #[schema(value_type = String, format = "uuid")]
-    event_id: EventId,
+    pub event_id: EventId,
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
-    store_id: StoreId,
+    pub store_id: StoreId,
     /// The event's type.
-    event_type: String,
+    pub event_type: String,
     /// The reason, such as `schema_validation`.
-    reason: &'static str,
+    pub reason: String,
     /// `pending`, `retrying`, `failed` or `resolved`.
-    status: &'static str,
+    pub status: String,
     /// A human-readable error message.
-    error_message: String,
+    pub error_message: String,
     /// The follower that set the event aside.
-    follower: Option<String>,
+    pub follower: Option<String>,
     /// The event's sequence number, if it is on the line.
-    sequence_number: Option<u64>,
+    pub sequence_number: Option<u64>,
     /// Retries so far.
-    retry_count: u32,
+    pub retry_count: u32,
     /// The maximum number of retries.
-    max_retries: u32,
+    pub max_retries: u32,
     /// The time of the last retry.
     #[schema(value_type = Option<String>, format = "date-time")]
-    last_retry_at: Option<Timestamp>,
+    pub last_retry_at: Option<Timestamp>,
     /// The time at which the event was first rejected.
     #[schema(value_type = String, format = "date-time")]
-    created_at: Timestamp,
+    pub created_at: Timestamp,
     /// The number of times it was sent and rejected.
-    seen_count: u32,
+    pub seen_count: u32,
     /// The time of the last rejection.
     #[schema(value_type = String, format = "date-time")]
-    last_seen_at: Timestamp,
+    pub last_seen_at: Timestamp,
     /// Details of the reason.
-    metadata: Value,
+    pub metadata: Value,
     /// The event as it was sent; absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schemas::Envelope>)]
-    payload: Option<Box<RawValue>>,
+    pub payload: Option<Box<RawValue>>,
 }
 
 /// A page of dead letters, newest first.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct DeadLetterPage {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct DeadLetterPage {
     /// The dead letters.
-    data: Vec<DeadLetterAnswer>,
+    pub data: Vec<DeadLetterAnswer>,
     /// Deprecated: use `data`, which has the same items.
-    #[schema(deprecated)]
+    #[serde(default)]
+    #[schema(deprecated, required = true)]
     dead_letters: Vec<DeadLetterAnswer>,
     /// Deprecated: use the length of `data`.
-    #[schema(deprecated)]
+    #[serde(default)]
+    #[schema(deprecated, required = true)]
     count: usize,
     /// The `cursor` for the next page; null on the last page.
-    next: Option<String>,
+    pub next: Option<String>,
     /// The total number of matches.
-    total: u64,
+    pub total: u64,
 }
 
 /// The result of retrying a dead letter.
@@ -167,12 +169,12 @@ pub struct RetriedLetter {
 }
 
 /// The results of retrying dead letters.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct RetriedLetters {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RetriedLetters {
     /// One entry per dead letter.
-    results: Vec<RetriedLetter>,
+    pub results: Vec<RetriedLetter>,
     /// `cursor` of the next request; null if none is left.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// The result of deleting dead letters.
@@ -389,8 +391,8 @@ fn shown(letter: &DeadLetter) -> DeadLetterAnswer {
         tenant_id: kept.stream.tenant_id,
         store_id: kept.stream.store_id,
         event_type: kept.event_type.clone(),
-        reason: kept.reason.as_str(),
-        status: letter.status.as_str(),
+        reason: kept.reason.as_str().to_owned(),
+        status: letter.status.as_str().to_owned(),
         error_message: kept.error_message.clone(),
         follower: Some(kept.follower.clone()).filter(|follower| !follower.is_empty()),
         sequence_number: kept.sequence_number,

@@ -6,7 +6,7 @@
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal};
-use bowline_line::explain::{Chapter, Subject};
+use bowline_line::explain::{Chapter, ChapterStatus, Subject};
 use bowline_store::{DeadLetterFacts, Permission};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId, public_tenant};
 use serde::{Deserialize, Serialize};
@@ -73,24 +73,23 @@ impl TryFrom<String> for Ids {
 }
 
 /// An event's history.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct Explanation {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Explanation {
     /// The event.
     #[schema(value_type = String, format = "uuid")]
-    event_id: EventId,
+    pub event_id: EventId,
     /// `sequenced`, or `refused` if it was rejected and kept as a dead letter.
-    state: &'static str,
+    pub state: String,
     /// The stream's tenant.
     #[schema(value_type = String, format = "uuid")]
-    tenant_id: TenantId,
+    pub tenant_id: TenantId,
     /// The stream's store.
     #[schema(value_type = String, format = "uuid")]
-    store_id: StoreId,
+    pub store_id: StoreId,
     /// The event's sequence number; null if it was rejected.
-    sequence_number: Option<u64>,
+    pub sequence_number: Option<u64>,
     /// The steps, in order.
-    #[schema(value_type = Vec<EventChapter>)]
-    chapters: Vec<Chapter>,
+    pub chapters: Vec<EventChapter>,
 }
 
 /// Retrieve an event's history: created, sequenced, verified, committed, proven, and any later steps.
@@ -128,13 +127,13 @@ pub(super) async fn explain(
         let subject = Subject { event, viewer };
         let mut chapters = Vec::new();
         for source in api.chapters.iter() {
-            chapters.extend(source.tell(&subject).await?);
+            chapters.extend(source.tell(&subject).await?.into_iter().map(shown));
         }
         let StreamId { tenant_id, store_id } = *stream;
         let sequence_number = Some(sequence_number);
         return Ok(Json(Explanation {
             event_id,
-            state: "sequenced",
+            state: "sequenced".to_owned(),
             tenant_id,
             store_id,
             sequence_number,
@@ -178,6 +177,16 @@ async fn the_one(
     }
 }
 
+fn shown(Chapter { name, status, at, told, details }: Chapter) -> EventChapter {
+    let status = match status {
+        ChapterStatus::Done => "done",
+        ChapterStatus::Pending => "pending",
+        ChapterStatus::Wrong => "wrong",
+    };
+    let at = at.map(|at| at.to_string());
+    EventChapter { name: name.to_owned(), status: status.to_owned(), at, told, details }
+}
+
 fn several(event_id: EventId, streams: &[StreamId]) -> ApiError {
     let message =
         format!("event {event_id} is in {} streams: select one with tenant_id and store_id", streams.len());
@@ -193,10 +202,10 @@ fn refused(letter: DeadLetterFacts) -> Explanation {
         .with("kept_as", "dead letter")
         .with("status", &letter.status)
         .with("retries", letter.retries);
-    let chapters = vec![chapter];
+    let chapters = vec![shown(chapter)];
     Explanation {
         event_id: letter.event_id,
-        state: "refused",
+        state: "refused".to_owned(),
         tenant_id,
         store_id,
         sequence_number: None,

@@ -14,7 +14,7 @@ use bowline_http::ApiError;
 use bowline_store::{LineStore, Room, StoreError, WriteGate};
 use bowline_types::{Code, Timestamp};
 use metrics::gauge;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 use utoipa::ToSchema;
@@ -217,12 +217,12 @@ pub(super) async fn status(
         parts.extend(figures.into_iter().map(|(key, figures)| (key.to_owned(), figures)));
     }
     Json(ProcessStatus {
-        service: SERVICE,
-        version: env!("CARGO_PKG_VERSION"),
-        commit: bowline_runtime::build_commit(),
-        roles: api.roles.clone(),
-        subsystems: facts::public_keys(&api.facts),
-        engine: api.line.store.engine().name(),
+        service: SERVICE.to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        commit: bowline_runtime::build_commit().map(str::to_owned),
+        roles: api.roles.iter().copied().map(str::to_owned).collect(),
+        subsystems: facts::public_keys(&api.facts).into_iter().map(str::to_owned).collect(),
+        engine: api.line.store.engine().name().to_owned(),
         uptime_secs: api.started.elapsed().as_secs(),
         draining: api.drain.has_begun(),
         parts,
@@ -230,22 +230,25 @@ pub(super) async fn status(
 }
 
 /// A process's status, with the public metrics of its subsystems.
-#[derive(Serialize, ToSchema)]
-pub(super) struct ProcessStatus {
-    service: &'static str,
-    version: &'static str,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ProcessStatus {
+    service: String,
+    /// The release version.
+    pub version: String,
     /// The Git commit of this build; null if it is unknown.
-    commit: Option<&'static str>,
+    pub commit: Option<String>,
     /// The roles of this process.
-    roles: Vec<&'static str>,
+    pub roles: Vec<String>,
     /// The subsystems running in this process, such as `agents`. Routes of other subsystems may return `SUBSYSTEM_DISABLED`.
-    subsystems: Vec<&'static str>,
-    engine: &'static str,
-    uptime_secs: u64,
+    pub subsystems: Vec<String>,
+    /// The database engine.
+    pub engine: String,
+    /// Seconds since the process started.
+    pub uptime_secs: u64,
     draining: bool,
     /// Each subsystem's metrics, under its own key.
     #[serde(flatten)]
-    parts: Map<String, Value>,
+    pub parts: Map<String, Value>,
 }
 
 /// Metrics in the Prometheus text format.

@@ -45,13 +45,13 @@ pub(super) struct RegisterSchemaRequest {
 }
 
 /// A list of schemas.
-#[cfg(test)]
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct SchemaList {
-    schemas: Vec<SchemaAnswer>,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct SchemaList {
+    /// The schemas.
+    pub schemas: Vec<SchemaAnswer>,
     count: usize,
     /// `cursor` of the next page, which may be empty; null on the last one.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// A schema as it is shown.
@@ -390,25 +390,26 @@ pub(super) struct ValidateRequest {
 }
 
 /// The result of validating a payload.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct ValidateAnswer {
+pub struct ValidateAnswer {
     /// Whether the payload is valid; also true if no schema is active.
-    valid: bool,
+    pub valid: bool,
     #[schema(value_type = Option<String>, format = "uuid")]
     schema_id: Option<SchemaId>,
-    schema_version: Option<u32>,
+    /// The version that was used; null if no schema is active.
+    pub schema_version: Option<u32>,
     /// Up to 50 validation errors.
-    errors: Vec<ValidateError>,
+    pub errors: Vec<ValidateError>,
 }
 
 /// A validation error.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct ValidateError {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ValidateError {
     /// A JSON pointer into the payload.
-    path: String,
+    pub path: String,
     /// A human-readable message that includes the violated rule.
-    message: String,
+    pub message: String,
 }
 
 /// Validate a payload against its event type's schema, without appending anything.

@@ -4,10 +4,10 @@
 
 use std::io::{self, BufRead as _};
 
-use bowline_client::answers;
-use serde_json::{Value, json};
+use bowline_approvals::responses::Session;
+use serde_json::json;
 
-use crate::approvals::Listener;
+use crate::approvals::{Listener, data_of};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -34,8 +34,7 @@ pub(super) async fn run(
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let signed_in: Value = answers::parse(&text)?;
-    output::line(signed_in["data"]["token"].as_str().unwrap_or_default())?;
+    output::line(&data_of::<Session>(&text)?.token)?;
     output::talk("use it as the API key: `export BOWLINE_API_KEY=TOKEN`");
     Ok(Exit::Done)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_chain::execution::check_module;
-use bowline_chain::responses::{Found, Proof, Versions};
+use bowline_chain::responses::{Found, Proof, Submitted, Versions};
 use bowline_chain::{Action, Address, Config, TxId};
 use bowline_client::ApiError;
 use bowline_types::json_value;
@@ -19,13 +19,12 @@ use serde_json::{Map, Value, json};
 
 use super::print;
 use crate::chain::acts::read_code;
-use crate::chain::answers::Submitted;
 use crate::chain::answers::text_of;
 use crate::chain::keys;
 use crate::chain::rpc::Rpc;
 use crate::chain::sending::{Price, Sender, receipt_of};
 use crate::terminal::exit::{Exit, Failure, Outcome};
-use crate::terminal::response;
+use crate::terminal::response::{self, Verbatim};
 
 /// Signing options.
 #[derive(Debug, Args)]
@@ -268,8 +267,8 @@ pub(super) async fn scope(rpc: Rpc, command: ScopeCommand) -> Result<Value, Fail
 /// The binding of a contract, read from the state with its proof.
 async fn shown_scope(rpc: &Rpc, contract: &Address, versions: &Versions) -> Result<Value, Failure> {
     let key = hex::encode(bowline_chain::keys::binding(contract));
-    let proven: Proof = rpc.call("getProof", json!({ "stateKey": key })).await?;
-    let binding = proven.proof.value.map(|record| bowline_chain::Binding::decode(&record)).transpose();
+    let proven: Verbatim<Proof> = rpc.call("getProof", json!({ "stateKey": key })).await?;
+    let binding = proven.proof.value.as_deref().map(bowline_chain::Binding::decode).transpose();
     let binding = binding.map_err(|error| ApiError::Unexpected { problem: error.to_string() })?;
     Ok(
         json!({ "contract": contract, "owner": versions.owner, "paused": versions.paused, "binding": binding }),

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bowline_chain::responses::Holder;
+use bowline_chain::responses::{HeaderAnswer, Holder, StreamMessage, Submitted};
 use bowline_chain::{Action, Address, TxId};
 use bowline_client::{ApiError, Call, Client, answers};
 use bowline_types::Secret;
@@ -15,7 +15,6 @@ use bowline_ves::SecretKey;
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use reqwest::Url;
-use serde::Deserialize;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -23,10 +22,10 @@ use uuid::Uuid;
 
 use super::report::Figures;
 use super::{COUNTER, Plan};
-use crate::chain::answers::Submitted;
 use crate::chain::rpc::{CallError, Rpc};
 use crate::chain::sending::{Price, Sender, account, receipt_of};
 use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::response;
 
 /// Gas of a call: about five times what it uses.
 const CALL_GAS: u64 = 500_000;
@@ -83,7 +82,7 @@ pub(super) async fn run(
     talk(&format!("deploying {} contracts", plan.contracts));
     let contracts: Arc<[Address]> = deploy(&senders, plan.contracts).await?.into();
     let ledger = Arc::new(Ledger::default());
-    let Block { height } = node.rpc.call("getBlockHeader", json!({})).await?;
+    let HeaderAnswer { height, .. } = node.rpc.call("getBlockHeader", json!({})).await?;
     let (client, api_key) = (node.client()?, node.api_key.clone());
     let reader = tokio::spawn(read_receipts(client, api_key, Arc::clone(&ledger), height + 1));
     talk(&format!("sending {} transactions, one every {:?}", plan.total, plan.interval));
@@ -222,26 +221,6 @@ async fn send(
     Ok(())
 }
 
-/// A message of the chain's stream.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Message {
-    Receipt(Receipt),
-    Block(Block),
-    Reverted(Block),
-}
-
-#[derive(Deserialize)]
-struct Receipt {
-    hash: TxId,
-    success: bool,
-}
-
-#[derive(Deserialize)]
-struct Block {
-    height: u64,
-}
-
 /// Notes each receipt as it arrives. A stream that breaks is opened again behind the last whole block.
 async fn read_receipts(client: Client, api_key: Option<Secret>, ledger: Arc<Ledger>, mut next: u64) {
     loop {
@@ -262,14 +241,16 @@ async fn read_stream(
     }
     let mut messages = client.open(&call).await?.messages();
     while let Some(message) = messages.next().await {
-        match answers::parse::<Message>(&message?.data)? {
-            Message::Block(Block { height }) | Message::Reverted(Block { height }) => *next = height + 1,
-            Message::Receipt(Receipt { hash, success }) => {
+        match answers::parse::<StreamMessage>(&message?.data)? {
+            StreamMessage::Block(header) => *next = header.height + 1,
+            StreamMessage::Reverted { height } => *next = height + 1,
+            StreamMessage::Receipt(receipt) => {
+                let hash: TxId = response::read(&json!(receipt.hash))?;
                 let now = Instant::now();
                 let mut counted = ledger.lock();
                 let Some(due) = counted.open.remove(&hash) else { continue };
                 counted.last_receipt = Some(now);
-                match success {
+                match receipt.success {
                     true => counted.figures.latencies.push(now - due),
                     false => counted.figures.failed += 1,
                 }

@@ -5,9 +5,9 @@
 
 use bowline_client::answers::{Commitments, Streams};
 use bowline_client::{Call, Client, answers};
+use bowline_gateway::responses::{CommitmentAnswer, CommitmentCheck};
 use bowline_types::{BatchId, StreamId};
 use clap::Args;
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::terminal::args::StreamArgs;
@@ -46,17 +46,6 @@ pub(crate) struct CorrectOptions {
     force: bool,
 }
 
-/// The server's check of one commitment.
-#[derive(Debug, Deserialize)]
-struct Checked {
-    batch_id: BatchId,
-    sequence_start: u64,
-    sequence_end: u64,
-    valid: bool,
-    problems: Vec<String>,
-    corrected_by: Option<BatchId>,
-}
-
 pub(super) async fn check(context: &Context, options: CheckOptions) -> Outcome {
     context.refuse_curl()?;
     let client = context.client()?;
@@ -73,7 +62,7 @@ pub(super) async fn check(context: &Context, options: CheckOptions) -> Outcome {
     let (mut wrong, mut corrected, count) = (Vec::new(), 0_u64, ids.len());
     for id in ids {
         let call = Call::get(&["api", "v1", "ves", "commitments", &id.to_string(), "check"]);
-        let checked: Checked = client.json(&call).await?;
+        let checked: CommitmentCheck = client.json(&call).await?;
         match (checked.valid, checked.corrected_by) {
             (true, _) => {}
             (false, Some(_)) => corrected += 1,
@@ -87,7 +76,7 @@ pub(super) async fn check(context: &Context, options: CheckOptions) -> Outcome {
     Ok(if wrong.is_empty() { Exit::Done } else { Exit::No })
 }
 
-fn report(context: &Context, wrong: &[Checked], corrected: u64, count: usize) -> Result<(), Failure> {
+fn report(context: &Context, wrong: &[CommitmentCheck], corrected: u64, count: usize) -> Result<(), Failure> {
     if context.is_json() {
         let found: Vec<_> = wrong
             .iter()
@@ -120,10 +109,6 @@ fn report(context: &Context, wrong: &[Checked], corrected: u64, count: usize) ->
 
 /// The ids of a stream's commitments and corrections.
 async fn ids_of(client: &Client, stream: StreamId) -> Result<Vec<BatchId>, Failure> {
-    #[derive(Deserialize)]
-    struct Listed {
-        batch_id: BatchId,
-    }
     let (mut ids, mut cursor) = (Vec::new(), None);
     loop {
         let call = Call::get(&["api", "v1", "ves", "commitments"])
@@ -133,7 +118,8 @@ async fn ids_of(client: &Client, stream: StreamId) -> Result<Vec<BatchId>, Failu
             .query("limit", Some(PAGE));
         let page: Commitments = client.json(&call).await?;
         for raw in &page.commitments {
-            ids.push(answers::parse::<Listed>(raw.get())?.batch_id);
+            let listed: CommitmentAnswer = answers::parse(raw.get())?;
+            ids.push(BatchId::from_bytes(listed.batch_id.into_bytes()));
         }
         cursor = page.next;
         if cursor.is_none() {

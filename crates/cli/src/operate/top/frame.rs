@@ -35,10 +35,9 @@ pub(super) fn frame(server: &str, earlier: &Sample, now: &Sample) -> Vec<String>
 }
 
 fn title(server: &str, now: &Sample) -> String {
-    let text = |name: &str| now.status[name].as_str().unwrap_or("?").to_owned();
     let state = now.node.as_ref().map_or("", |node| node.status.as_str());
-    let up = duration(now.status["uptime_secs"].as_u64().unwrap_or(0));
-    format!("bowline {} on {server} ({}), up {up}  {state}", text("version"), text("engine"))
+    let up = duration(now.status.uptime_secs);
+    format!("bowline {} on {server} ({}), up {up}  {state}", now.status.version, now.status.engine)
 }
 
 fn figures(figures: &Figures, secs: f64) -> [String; 2] {
@@ -112,7 +111,7 @@ fn stream_lines(streams: &StreamsFacts, before: Option<&StreamsFacts>, secs: f64
 fn part_lines(now: &Sample) -> Vec<String> {
     let number = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |number| number.to_string());
     let mut lines = vec![String::new()];
-    for chain in now.status["chains"].as_array().into_iter().flatten().take(CHAINS_MAX) {
+    for chain in now.status.document["chains"].as_array().into_iter().flatten().take(CHAINS_MAX) {
         let text = |name: &str| chain[name].as_str().unwrap_or_default();
         let (block, lag) = (number(&chain["block"]), number(&chain["lag_blocks"]));
         lines.push(format!(
@@ -122,7 +121,7 @@ fn part_lines(now: &Sample) -> Vec<String> {
             text("stopped")
         ));
     }
-    let jobs = &now.status["deliveries"];
+    let jobs = &now.status.document["deliveries"];
     if jobs.is_object() {
         let [waiting, running, dead, open] =
             ["waiting", "running", "dead", "breakers_open"].map(|name| number(&jobs[name]));
@@ -178,12 +177,13 @@ mod tests {
         let at = Instant::now();
         let chain = json!({ "name": "base-sepolia", "state": "follows", "block": 7, "lag_blocks": 2, "stopped": null });
         let status = json!({
+            "service": "bowline", "roles": [], "subsystems": [], "draining": false,
             "version": "0.1.1", "engine": "sqlite", "uptime_secs": 3_700, "chains": vec![chain; 9],
             "deliveries": { "waiting": 3, "running": 1, "dead": 0, "breakers_open": 0 },
         });
         let sample = |secs, events_received| Sample {
             at: at + Duration::from_secs(secs),
-            status: status.clone(),
+            status: crate::terminal::response::read(&status).unwrap(),
             figures: Figures { events_received, ..Figures::default() },
             node: None,
         };

@@ -1,0 +1,9 @@
+//! The response bodies of the anchor routes, for clients to deserialize.
+//!
+//! A member that an earlier release does not send needs a serde default.
+
+pub use crate::routes::operate::{AnchorContract, UnblockedStreams};
+pub use crate::routes::rows::{
+    AnchorAttempt, AnchorHistory, AnchorPage, CommitmentAnchor, SignedTransaction,
+};
+pub use crate::routes::wishes::{AnchorAnswer, AnchorCheck};
