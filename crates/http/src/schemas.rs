@@ -3,7 +3,7 @@
 //! The types describe, and no answer is made of them: `bowline-ves`, `bowline-line` and [`crate::ApiError`] write the bytes, and a
 //! test of a live node holds its answers against these schemas.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -83,7 +83,7 @@ pub struct Stream {
 }
 
 /// A chain's RPC endpoint.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Endpoint {
     /// Its name.
     pub name: String,
@@ -254,7 +254,7 @@ pub struct Attestation {
 }
 
 /// A Merkle root over a range of a stream, chained to the previous commitment. Roots are unprefixed hex.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Commitment {
     /// Its id.
     pub batch_id: Uuid,

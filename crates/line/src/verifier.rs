@@ -12,7 +12,7 @@ use std::time::Duration;
 use bowline_runtime::{Clock, FairSemaphore, RecentTenants};
 use bowline_store::StoreError;
 use bowline_store::key_bundles::{self, MlDsaSignatures, SignatureRecord};
-use bowline_types::Timestamp;
+use bowline_types::{TenantId, Timestamp};
 use bowline_ves::{
     Envelope, KeyObjection, MlDsaSignature, Rejected, Rejection, VerifiedEvent, event_signing_hash,
     verify_all,

@@ -109,7 +109,8 @@ const LAYERS: &[Row] = &[
         name: APPROVALS,
         layer: 3,
         may_use: &[
-            TYPES, WIRE,
+            TYPES,
+            WIRE,
             FILES,
             VES,
             RUNTIME,
@@ -142,7 +143,8 @@ const LAYERS: &[Row] = &[
         name: CHAIN,
         layer: 3,
         may_use: &[
-            TYPES, WIRE,
+            TYPES,
+            WIRE,
             VES,
             RUNTIME,
             STORE,
@@ -215,7 +217,8 @@ const LAYERS: &[Row] = &[
         name: CLI,
         layer: 6,
         may_use: &[
-            TYPES, WIRE,
+            TYPES,
+            WIRE,
             FILES,
             VES,
             RUNTIME,

@@ -19,6 +19,8 @@ use crate::model::{
 };
 use crate::router::Router;
 
+const FULL_MAILBOX_WAIT: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(crate) struct SendToAgent {
     pub(crate) host: Host,

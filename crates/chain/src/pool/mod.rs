@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
@@ -120,7 +120,7 @@ pub enum Submitted {
 }
 
 /// The pool's current size, counters since startup, and limits.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = ChainPoolStats)]
 pub struct PoolStats {
     /// Transactions in the pool.

@@ -114,8 +114,8 @@ async fn show(
 
 /// The data of each event in a recording.
 fn frames(recording: &str) -> Vec<String> {
-    let frames = recording.split("\n\n").filter_map(|frame| frame.strip_prefix("data:")?.split_once("\nid:"));
-    frames.map(|(data, _)| data.to_owned()).collect()
+    let events = bowline_wire::sse::Parser::new(recording.len()).push(recording.as_bytes());
+    events.into_iter().flatten().filter(|event| event.id.is_some()).map(|event| event.data).collect()
 }
 
 fn client_of(address: SocketAddr) -> Result<Client, Failure> {
