@@ -176,7 +176,14 @@ impl ChainHandle {
     pub async fn submit(&self, transaction: SignedTransaction) -> Result<Submitted, Refused> {
         let (sender, height) = self.judge(&transaction).await?;
         let Some(shared_pool) = &self.0.shared_pool else {
-            return self.0.pool.submit(transaction, sender, height).await;
+            let from = transaction.sender();
+            let current = || match self.state().view() {
+                view if view.height() == height => Ok((sender, height)),
+                view => account(&view, &from)
+                    .map(|sender| (sender, view.height()))
+                    .map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() }),
+            };
+            return self.0.pool.submit_with(transaction, current).await;
         };
         self.0.pool.judge(&transaction, sender, height)?;
         Box::pin(shared_pool.submit(&self.0, transaction)).await

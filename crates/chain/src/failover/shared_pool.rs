@@ -221,15 +221,15 @@ impl Shared {
 
     /// Adds a stored transaction to this process's pool. Its sender could pay when it was accepted, and blocks check again.
     async fn import(&self, transaction: SignedTransaction) -> Result<Submitted, Refused> {
-        let view = self.state().view();
-        let account = execution::account(&view, &transaction.sender())
-            .map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() })?;
+        let sender = transaction.sender();
         let cost = u64::try_from(execution::cost_max(transaction.transaction())).unwrap_or(u64::MAX);
-        let height = view.height();
-        drop(view);
-        self.pool
-            .submit(transaction, AccountState { balance: account.balance.max(cost), ..account }, height)
-            .await
+        let current = || {
+            let view = self.state().view();
+            let account = execution::account(&view, &sender)
+                .map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() })?;
+            Ok((AccountState { balance: account.balance.max(cost), ..account }, view.height()))
+        };
+        self.pool.submit_with(transaction, current).await
     }
 }
 

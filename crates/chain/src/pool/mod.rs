@@ -205,6 +205,16 @@ impl Pool {
         account: AccountState,
         height: Height,
     ) -> Result<Submitted, Refused> {
+        self.submit_with(transaction, || Ok((account, height))).await
+    }
+
+    /// Like [`Self::submit`], but reads the sender's account and the height under the pool's lock. A block changes the state before
+    /// it leaves the pool, so a used nonce is then always visible in one of the two.
+    pub(crate) async fn submit_with(
+        &self,
+        transaction: SignedTransaction,
+        current: impl FnOnce() -> Result<(AccountState, Height), Refused>,
+    ) -> Result<Submitted, Refused> {
         // The entry is made before the lock, since a large one takes a while.
         let entry = Entry::new(transaction, 0, SystemClock.now());
         let id = entry.id;
@@ -218,6 +228,7 @@ impl Pool {
             let admitted = match known {
                 Some(_) => None,
                 None => {
+                    let (account, height) = current()?;
                     let entry = entry.arrived(pending.next_sequence());
                     let refused_before = pending.counts.refused_full;
                     let admitted = pending.admit(entry, account, height);

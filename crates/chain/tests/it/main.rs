@@ -43,6 +43,7 @@ bowline_conformance::conformance! {
         of_two_sequencers_on_a_store_one_makes_a_block_of_a_height,
         another_process_takes_over_when_the_lease_is_free,
         a_blocks_time_never_goes_back,
+        a_nonce_used_during_validation_is_rejected,
         a_module_of_two_mebibytes_is_in_a_block,
         a_transaction_that_breaks_execution_is_set_aside_and_named,
         what_breaks_a_rule_is_refused_at_once,

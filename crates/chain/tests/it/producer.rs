@@ -219,6 +219,26 @@ pub(crate) async fn a_module_of_two_mebibytes_is_in_a_block(database: Arc<TestDa
     assert_eq!(handle.block(height).await.unwrap().unwrap().transactions, [deploy]);
 }
 
+pub(crate) async fn a_nonce_used_during_validation_is_rejected(database: Arc<TestDatabase>) {
+    let site = Site::new(database.open().await, 1);
+    let (_node, handle) = site.open(&config(json!({}))).await;
+    let mut maker = begun(&handle).await;
+    let functions = "(func)".repeat(100);
+    let code = wat::parse_str(format!(
+        r#"(module (memory (export "memory") 1) (func (export "main")) {functions})"#
+    ));
+    let deploy = Action::Deploy {
+        contract: "acc://slow.acme".parse().unwrap(),
+        code: code.unwrap().into(),
+        init: None,
+    };
+    let mut compiling = Box::pin(handle.submit(signed(0, 50_000_000, deploy)));
+    assert!(futures_util::poll!(&mut compiling).is_pending());
+    handle.submit(transfer(0, 1)).await.unwrap();
+    settle(&mut maker, &handle, 1).await;
+    assert_eq!(compiling.await.map_err(|refused| refused.code), Err(ChainCode::Nonce));
+}
+
 /// The contract's record in the state is damaged, so execution breaks on each transaction that names it.
 pub(crate) async fn a_transaction_that_breaks_execution_is_set_aside_and_named(database: Arc<TestDatabase>) {
     const ENTRIES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries");
