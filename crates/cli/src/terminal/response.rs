@@ -119,20 +119,27 @@ fn remove_unknown(
             }
             Value::Object(members) => {
                 pointers.extend(members.keys().rev().map(|key| format!("{pointer}{}", step(key))));
-                let Some(value) = members.remove(name) else { continue };
-                members.insert(marker.clone(), value);
+                if !members.contains_key(name) {
+                    continue;
+                }
+                rename(members, name, &marker);
                 let is_rejected = error_of(document).is_some_and(|error| error.to_string() == marked_message);
                 let members = document.pointer_mut(&pointer)?.as_object_mut()?;
-                let value = members.remove(&marker)?;
                 if is_rejected {
-                    return Some(());
+                    return members.remove(&marker).map(drop);
                 }
-                members.insert(name.to_owned(), value);
+                rename(members, &marker, name);
             }
             _ => {}
         }
     }
     None
+}
+
+/// Keeps the member's position, because only the first unknown member is reported.
+fn rename(members: &mut serde_json::Map<String, Value>, from: &str, to: &str) {
+    let renamed = |(key, value): (String, Value)| (if key == from { to.to_owned() } else { key }, value);
+    *members = std::mem::take(members).into_iter().map(renamed).collect();
 }
 
 /// A value as the API spells it, with strings unquoted and null empty.
