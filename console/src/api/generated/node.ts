@@ -1903,6 +1903,36 @@ export interface paths {
     post: operations["begin_session"];
     delete: operations["end_session"];
   };
+  "/sso": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["show_sso"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/sso-attempt": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["begin_sso"];
+    delete?: never;
+  };
+  "/sso-session": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["finish_sso"];
+    delete?: never;
+  };
   "/stats": {
     parameters: {
       query?: never;
@@ -4485,6 +4515,17 @@ export interface components {
       signed_at: string;
       tip_wei: string;
       tx_hash: string;
+    };
+    SsoAttempt: {
+      state: string;
+      url: string;
+    };
+    SsoCallback: {
+      code?: string | null;
+      error?: string | null;
+    };
+    SsoStatus: {
+      enabled: boolean;
     };
     Stall: {
       cause: components["schemas"]["StallCause"];
@@ -8817,6 +8858,56 @@ export interface operations {
     responses: {
       204: {
         content?: never;
+      };
+    };
+  };
+  show_sso: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["SsoStatus"];
+        };
+      };
+    };
+  };
+  begin_sso: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["SsoAttempt"];
+        };
+      };
+    };
+  };
+  finish_sso: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["SsoCallback"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["PageSession"];
+        };
       };
     };
   };
