@@ -88,6 +88,10 @@ impl OpenIdAccount {
         }
     }
 
+    pub(super) fn lacks(&self, claim: &str) -> bool {
+        self.claims_with(claim)[claim].is_null()
+    }
+
     fn claims_with(&self, claim: &str) -> &Value {
         if self.id_token[claim].is_null() { &self.user_info } else { &self.id_token }
     }

@@ -4,7 +4,8 @@
 
 use bowline_store::Permission;
 use bowline_types::{Secret, TenantId};
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::auth::openid::{OpenIdClient, OpenIdRegistration};
 use crate::config::AuthMode;
@@ -42,7 +43,14 @@ pub struct SsoGrant {
     /// `read`, `write` or `admin`. Each includes the previous ones.
     pub permission: String,
     /// The tenant to which access is restricted; all tenants if omitted.
+    #[serde(default, deserialize_with = "not_blank", skip_serializing_if = "Option::is_none")]
     pub tenant_id: Option<TenantId>,
+}
+
+/// An unset template variable leaves a blank value, which must not widen a grant to all tenants.
+fn not_blank<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TenantId>, D::Error> {
+    let blank = || D::Error::custom("tenant_id is blank; omit it to grant access to all tenants");
+    Option::<TenantId>::deserialize(deserializer)?.map(Some).ok_or_else(blank)
 }
 
 impl Default for SsoConfig {
@@ -72,7 +80,12 @@ impl SsoConfig {
             }
         };
         require(mode == AuthMode::Required, "issuer", "needs api.auth.mode `required`");
-        for (name, url) in [("issuer", &self.issuer), ("public_url", &self.public_url)] {
+        for (name, url, suffix) in [
+            ("issuer", &self.issuer, "/.well-known/openid-configuration"),
+            ("public_url", &self.public_url, "/console"),
+        ] {
+            let has_suffix = url.as_deref().is_some_and(|url| url.trim_end_matches('/').ends_with(suffix));
+            require(!has_suffix, name, &format!("must not end with {suffix}, which is appended"));
             let is_valid = url
                 .as_deref()
                 .is_some_and(|url| OpenIdClient::is_secure_url(url) && !url.contains(['?', '#']));
@@ -89,12 +102,18 @@ impl SsoConfig {
                 "is required for single sign-on",
             );
         }
-        require(!self.grants.is_empty(), "grants", "is empty: nobody could sign in");
+        require(!self.grants.is_empty(), "grants", "has no valid grant: nobody could sign in");
         for (index, grant) in self.grants.iter().enumerate() {
             let name = format!("grants[{index}]");
             let selectors: Vec<&String> =
                 grant.email.iter().chain(&grant.subject).chain(&grant.group).collect();
             let has_one = matches!(selectors[..], [only] if !only.trim().is_empty());
+            let has_wildcard = grant.email.as_deref().is_some_and(|email| email.starts_with(['*', '@']));
+            require(
+                !has_wildcard,
+                &name,
+                "must have a complete email address; use `group` for several people",
+            );
             require(has_one, &name, "must have exactly one of `email`, `subject` and `group`");
             require(
                 grant.permissions().is_some(),
@@ -137,6 +156,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_omitted_tenant_means_all_tenants() {
+        let mut grant = json!({ "group": "ops", "permission": "read" });
+        let all = SsoGrant::deserialize(&grant).unwrap();
+        assert_eq!(SsoGrant::deserialize(json!(all)).unwrap().tenant_id, None);
+        for blank in [Value::Null, json!("")] {
+            grant["tenant_id"] = blank;
+            assert!(SsoGrant::deserialize(&grant).is_err(), "{grant}");
+        }
+    }
+
+    #[test]
     fn incomplete_settings_are_rejected() {
         let problems = |settings: &Value, mode| SsoConfig::deserialize(settings).unwrap().problems(mode);
         let complete = json!({
@@ -151,6 +181,9 @@ mod tests {
             ("client_id", json!("")),
             ("client_secret", Value::Null),
             ("public_url", json!("http://ops.example")),
+            ("public_url", json!("https://ops.example/console/")),
+            ("issuer", json!("https://id.example/.well-known/openid-configuration")),
+            ("grants", json!([{ "email": "*@example.com", "permission": "read" }])),
             ("grants", json!([])),
             ("grants", json!([{ "permission": "read" }])),
             ("grants", json!([{ "group": "ops", "subject": "ann", "permission": "read" }])),

@@ -153,6 +153,14 @@ impl SingleSignOn {
         }
         let (client, _permit) = self.client().await?;
         let account = Box::pin(client.account(code, verifier, clock.now())).await.map_err(failure)?;
+        if config.grants.iter().any(|grant| grant.group.is_some()) && account.lacks(&config.groups_claim) {
+            let claim = &config.groups_claim;
+            tracing::warn!(
+                component = "api",
+                claim,
+                "The provider sent no groups; check api.auth.sso.scopes"
+            );
+        }
         let identity = Identity {
             verified_email: account.verified_email().map(str::to_owned),
             groups: config
