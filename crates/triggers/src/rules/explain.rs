@@ -108,7 +108,13 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
             (None, _) => format!("the event has no {}", test.field),
             (Some(_), Operator::Exists) => format!("the event has a {}", test.field),
             (Some(actual), operator) => {
-                let is = if holds { "true" } else { "false" };
+                let is = match holds {
+                    true => "true",
+                    false if actual.is_number() && is_text(&asked) => {
+                        "false (the field is a number, and the condition's value is text)"
+                    }
+                    false => "false",
+                };
                 format!("{} {} {}: {is}", shown(actual), operator.as_str(), shown(&test.expected.to_json()))
             }
         };
@@ -213,6 +219,14 @@ fn shortened(value: &Value) -> Value {
     match serde_json::to_writer(&mut begin[..], value) {
         Ok(()) => value.clone(),
         Err(_) => format!("{}…", begin.utf8_chunks().next().map_or("", |chunk| chunk.valid())).into(),
+    }
+}
+
+fn is_text(asked: &Asked<'_>) -> bool {
+    match asked {
+        Asked::Text(_) => true,
+        Asked::List(items) => items.clone().any(|item| is_text(&item)),
+        Asked::Number(_) | Asked::Flag(_) | Asked::Nothing => false,
     }
 }
 

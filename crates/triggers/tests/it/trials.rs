@@ -33,6 +33,12 @@ pub(crate) async fn a_dry_run_says_why(place: Arc<TestStore>) {
     let elsewhere = EventRef::Given(payload(1, json!({"value": "1", "registry": "identity"})));
     let said = handle.dry_run(tenant, given.clone(), elsewhere).await.unwrap();
     assert!(said.scope.iter().any(|check| check.name == "registry" && !check.holds) && !said.would_fire);
+    let mut quoted =
+        input(json!([{"condition_type": "comparison", "field": "kg", "operator": "in", "value": ["7"]}]));
+    (quoted.registry, quoted.chain_id) = (Some("line".to_owned()), None);
+    let event = EventRef::Given(payload(1, json!({"kg": 7, "registry": "line"})));
+    let said = handle.dry_run(tenant, Rule::Given(Box::new(quoted)), event).await.unwrap();
+    assert!(said.conditions[0].told.contains("the condition's value is text"), "{said:?}");
 
     let stored = append(&process.store, vec![feedback(1, json!({"value": "1"}))]).await;
     let event = EventRef::Stored { stream: None, event_id: stored[0].envelope.event_id };

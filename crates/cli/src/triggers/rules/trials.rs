@@ -37,7 +37,7 @@ struct WhichEvent {
     /// The event's id
     #[arg(long, value_name = "UUID")]
     event: Option<EventId>,
-    /// A JSON or YAML file with the payload of a test event
+    /// A JSON or YAML file with a test event: `registry`, `event_type` and its other fields
     #[arg(long, value_name = "FILE")]
     event_file: Option<PathBuf>,
 }
@@ -85,7 +85,7 @@ pub(crate) struct TestOptions {
     /// Run only this action
     #[arg(long, value_name = "UUID")]
     action: Option<Uuid>,
-    /// A JSON or YAML file with the payload of a test event
+    /// A JSON or YAML file with a test event: `registry`, `event_type` and its other fields
     #[arg(long, value_name = "FILE")]
     event_file: Option<PathBuf>,
 }
