@@ -27,7 +27,7 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
     <>
       <Heading text="Sign in" />
       {error !== undefined && (organizationChoice(error, toProvider) ?? <Problem error={error} />)}
-      <SingleSignOn />
+      <SingleSignOn wasDenied={error instanceof ApiError && error.code === "SSO_NOT_GRANTED"} />
       <Form stacked label="With an API key" actions={{ "Sign in": withKey }}>
         <Field label="API key" name="key" id="key" type="password" aria-describedby="key-hint" />
         <p id="key-hint" class="quiet">
@@ -46,7 +46,7 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
 }
 
 /** The operators' single sign-on button, if the node has a provider. */
-function SingleSignOn() {
+function SingleSignOn({ wasDenied }: { wasDenied: boolean }) {
   const [isEnabled, setEnabled] = useState(false);
   const lost = useStore(lostSince);
   useEffect(() => {
@@ -58,10 +58,17 @@ function SingleSignOn() {
   }, [lost]);
   const begin = async () => {
     const { url, state } = await post("/sso-attempt", {});
+    const provider = new URL(url);
+    const callback = new URL(provider.searchParams.get("redirect_uri") ?? location.href);
+    if (callback.origin !== location.origin) throw new Error(`Open the console at ${callback} to use single sign-on.`);
+    // The provider would otherwise reuse the session of the denied account.
+    if (wasDenied) provider.searchParams.set("prompt", "login");
     sessionStorage.setItem(PROVIDER, JSON.stringify({ state, hash: location.hash || "#/home", isOperator: true }));
-    location.assign(url);
+    location.assign(provider);
   };
-  return isEnabled ? <Action text="Sign in with single sign-on" run={begin} /> : null;
+  return isEnabled ? (
+    <Action text={wasDenied ? "Sign in with another account" : "Sign in with single sign-on"} run={begin} />
+  ) : null;
 }
 
 /** An organization's name or ID. A link may carry it; otherwise the node finds it from the credentials. */
