@@ -19,9 +19,11 @@ import {
   unhex,
   verifyEvent,
 } from "./signing.js";
+import { type KeySuccession, followSuccessions } from "./succession.js";
 
 const members = (names: string): ReadonlySet<string> => new Set(names.split(" "));
 const HEADER = members("bowline_export tenant_id store_id sequence_start sequence_end event_count exported_at sequencer_keys");
+const HEADER_3: ReadonlySet<string> = new Set([...HEADER, "key_successions"]);
 const EVENT = members(
   "ves_version event_id tenant_id store_id source_agent_id agent_key_id entity_type entity_id event_type created_at " +
     "payload_kind payload payload_encrypted payload_plain_hash payload_cipher_hash agent_signature agent_signature_scheme " +
@@ -79,6 +81,8 @@ export interface ExportReport {
 export interface KnownKeys {
   /** The only ones that may have signed receipts. */
   readonly sequencerKeys?: readonly Bytes[];
+  /** Whether their successors may have signed too; true by default. Set it to false if a key has leaked. */
+  readonly trustSuccessors?: boolean;
   /** Agents' keys, by `AGENT:KEYID`. */
   readonly agentKeys?: ReadonlyMap<string, Bytes>;
 }
@@ -89,6 +93,7 @@ interface Header extends Stream {
   readonly sequence_end: number;
   readonly event_count: number;
   readonly sequencer_keys: readonly { key_version: number; sequencer_id: string; public_key: string }[];
+  readonly key_successions?: readonly KeySuccession[];
 }
 
 interface End {
@@ -133,6 +138,7 @@ export async function verifyExport(
       if (warnings[0] !== undefined) verifier?.noteAmbiguous(value as Line, warnings[0]);
       if (verifier === undefined) {
         verifier = new Verifier(value as Header, known);
+        await verifier.acceptSequencers();
       } else if ((value as Line).end && Object.keys(value as Line).length === 1) {
         report = verifier.close((value as Line).end as End, new Uint8Array(content.clone().digest()));
       } else {
@@ -212,25 +218,34 @@ class Verifier {
   next: number;
 
   constructor(header: Header, known: KnownKeys) {
-    checkFormat("export", header.bowline_export, 2);
-    if (![1, 2].includes(header.bowline_export) || stranger(header, HEADER) !== undefined) {
-      throw new VerificationError("not the header of an export of version 1 or 2");
+    checkFormat("export", header.bowline_export, 3);
+    const allowed = header.bowline_export === 3 ? HEADER_3 : HEADER;
+    if (![1, 2, 3].includes(header.bowline_export) || stranger(header, allowed) !== undefined) {
+      throw new VerificationError("not the header of an export of version 1 to 3");
     }
     const { sequence_start: start, sequence_end: end, event_count: count } = header;
     if (!(start >= 1 && count >= 0 && end - start + 1 === count)) {
       throw new VerificationError("the number of events does not fit the range");
     }
-    const pinned = (known.sequencerKeys ?? []).map(hex);
-    for (const record of header.sequencer_keys) {
+    this.#header = header;
+    this.#known = known;
+    this.next = start;
+  }
+
+  async acceptSequencers(): Promise<void> {
+    const { sequencerKeys = [], trustSuccessors = true } = this.#known;
+    const successions = this.#header.key_successions ?? [];
+    const followed = await followSuccessions(sequencerKeys, successions);
+    const trusted = (trustSuccessors ? followed : sequencerKeys).map(hex);
+    for (const record of this.#header.sequencer_keys) {
       const key = unhex(record.public_key, 32);
-      if (pinned.length > 0 && !pinned.includes(hex(key))) {
+      if (trusted.length > 0 && !trusted.includes(hex(key))) {
+        // After a rotation, an untrusted key is an error only where it signed.
+        if (successions.length > 0) continue;
         throw new VerificationError(`sequencer key version ${record.key_version} is not one of the given keys`);
       }
       this.#sequencers.set(`${record.sequencer_id}:${record.key_version}`, key);
     }
-    this.#header = header;
-    this.#known = known;
-    this.next = start;
   }
 
   async take(line: Line, number: number): Promise<void> {

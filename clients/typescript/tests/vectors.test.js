@@ -178,3 +178,26 @@ test("a UTF-16 export names its encoding", async () => {
     await assert.rejects(ves.verifyExport([content.swap16()]), /saved as UTF-16/);
   }
 });
+
+test("trust moves from a pinned key to its successor", async () => {
+  const valid = {
+    previous_key: "0x8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
+    next_key: "0xfd1724385aa0c75b64fb78cd602fa1d991fdebf76b13c58ed702eac835e9f618",
+    previous_signature:
+      "0x7f3321519fa3d86b4db6e1603aa3d017832608760e6a1ec5376c58abca0c7e1ff6106e2533e95a3e170ba1ddc27fda60188a61d913d8efe87d5690c3c15fd50b",
+    next_signature:
+      "0xf445a46e4a1e81fae96944b587bc979fa92710e51fe00d4a37d73730e9fff04f49239780d12f17d8d955088f57283a8ae1751a911623beb4bd5a475faa5f4c0d",
+  };
+  const verify = (key_successions, options) => {
+    const [header, ...body] = vectors.exports.valid.trimEnd().split("\n");
+    const { end } = JSON.parse(body.pop());
+    const content = [JSON.stringify({ ...JSON.parse(header), bowline_export: 3, key_successions }), ...body, ""].join("\n");
+    end.content_hash = createHash("sha256").update(content).digest("hex");
+    const sequencerKeys = [bytes(valid.previous_key.slice(2))];
+    return ves.verifyExport([Buffer.from(content + JSON.stringify({ end }))], { sequencerKeys, ...options });
+  };
+  assert.ok((await verify([valid])).sequencerKeysPinned);
+  await assert.rejects(verify([valid], { trustSuccessors: false }), ves.ExportError);
+  await assert.rejects(verify([{ ...valid, previous_signature: valid.next_signature }]), /invalid signature/);
+  await assert.rejects(verify([valid, valid]), /already has a successor/);
+});

@@ -10,7 +10,7 @@ import { some } from "../ui/format";
 import { Action, DropZone, TextArea, valuesOf } from "../ui/forms";
 import { CommandLine, Heading, Id } from "../ui/values";
 import { checkFiles } from "../verify/evidence";
-import { hashesOf, pin, pinnedKeys, trustedWith } from "../verify/pins";
+import { hashesOf, pin, pinnedKeys, trustedWith, withSuccessors } from "../verify/pins";
 
 export const check = page({
   title: "Verify files",
@@ -31,6 +31,15 @@ export const check = page({
       pin(keys);
       if (keys.length === 0) return "Saved keys and checkpoints were cleared.";
       return `This browser remembers ${some(keys.length, "key", "keys")} and will save the last verified commitment of each stream.`;
+    };
+    const follow = async () => {
+      const keys = hashesOf(given().keys);
+      const followed = await withSuccessors({ signal }, keys);
+      const added = followed.length - new Set(keys).size;
+      if (added === 0) return "The node lists no successor of these keys.";
+      const field = form.current?.elements.namedItem("keys");
+      if (field instanceof HTMLTextAreaElement) field.value = followed.join("\n");
+      return `Added ${some(added, "signed successor", "signed successors")}. If a key has leaked, get its successor from the operator instead.`;
     };
     const stream = parameters.store_id === undefined ? undefined : streamOf(parameters);
     const name = `${parameters.store_id}.bowline.ndjson`;
@@ -73,6 +82,7 @@ export const check = page({
             <div class="actions">
               {files.length > 0 && <Action text="Verify again" run={() => verify(files)} />}
               <Action text="Remember these keys" run={remember} />
+              <Action text="Follow key rotations" run={follow} />
             </div>
           </div>
           <div>{report}</div>

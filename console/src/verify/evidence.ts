@@ -109,7 +109,7 @@ async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<voi
   await steps.take(
     "The file is complete, and all sequence numbers, payload hashes, signatures and receipts are valid",
     async () => {
-      report = await verifyExport(pieces(file, steps), { sequencerKeys });
+      report = await verifyExport(pieces(file, steps), { sequencerKeys, trustSuccessors: false });
       return `events ${report.sequenceStart} to ${report.sequenceEnd} of store ${report.stream.store_id}, tenant ${report.stream.tenant_id}`;
     },
   );

@@ -2,7 +2,8 @@
 // Both are public. Nothing is stored before the person asks for it.
 
 import type { Bytes, Stream } from "bowline-ves";
-import { unhex } from "bowline-ves/signing";
+import { hex, unhex } from "bowline-ves/signing";
+import { followSuccessions } from "bowline-ves/succession";
 import { get, type Options } from "../api/client";
 import { base } from "../api/connection";
 import type { Checkpoint } from "./checkpoints";
@@ -61,6 +62,13 @@ export async function trustedWith(options: Options, keys = pinnedKeys(), roots: 
     nodeKeys: keys.length > 0 ? new Map() : await keysOfNode(options),
     checkpoints: isRemembered ? checkpoints : undefined,
   };
+}
+
+/** These keys and their signed successors. A person must ask for them, because a leaked key can sign a successor too. */
+export async function withSuccessors(options: Options, keys: string[]): Promise<string[]> {
+  const { key_successions = [] } = await get("sequencer/keys", {}, options);
+  const pinned = keys.map((key) => unhex(key, 32));
+  return (await followSuccessions(pinned, key_successions)).map(hex);
 }
 
 async function keysOfNode(options: Options): Promise<Map<string, Bytes>> {

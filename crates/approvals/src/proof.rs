@@ -105,8 +105,8 @@ pub struct ProvenEvent {
 /// Keys and roots that the verifier knows from another source than the file.
 #[derive(Debug, Clone, Default)]
 pub struct Trusted {
-    /// The sequencer's key; the file's own are used without it.
-    pub sequencer_key: Option<AgentPublicKey>,
+    /// The sequencer's keys; the file's own are used if there are none.
+    pub sequencer_keys: Vec<AgentPublicKey>,
     /// Merkle roots of commitments; the file's own are used if there are none.
     pub roots: Vec<Hash>,
 }
@@ -313,7 +313,9 @@ impl ProvenEvent {
         }
         let receipt = receipt_of(text, &envelope, &record)?;
         let of_file = proof.sequencer_keys.get(&receipt.key_version);
-        let key = trusted.sequencer_key.as_ref().or(of_file).ok_or("the sequencer's key is missing")?;
+        let pinned = of_file.filter(|key| trusted.sequencer_keys.contains(key));
+        let key =
+            pinned.or(trusted.sequencer_keys.first()).or(of_file).ok_or("the sequencer's key is missing")?;
         receipt.verify(Some(&signing_hash), key).map_err(|error| error.to_string())?;
         if of_file.is_some_and(|of_file| of_file != key) {
             return Err("the sequencer key in the file differs from the key that signed".to_owned());

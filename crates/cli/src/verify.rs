@@ -7,6 +7,7 @@
 pub(crate) mod anchor;
 pub(crate) mod bundle;
 pub(crate) mod export;
+pub(crate) mod pins;
 mod proof;
 mod receipt;
 #[cfg(feature = "chain")]

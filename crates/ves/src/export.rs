@@ -11,6 +11,7 @@
 //! 5. `{"end":{event_count, head_sequence, content_hash}}`, the hash being SHA-256 over all bytes before
 //!
 //! Version 2 is for hybrid signatures: a key may have `ml_dsa_65_public_key`, and its events have `agent_signature_bundle`.
+//! Version 3 is a superset of version 2, whose header may have `key_successions`.
 //!
 //! The writer refuses lines that would make the file unverifiable: a gap, a repeated number, a commitment out
 //! of place, an end before the last event.
@@ -28,11 +29,14 @@ use crate::hash::Hash;
 use crate::hybrid::{MlDsaPublicKey, MlDsaSignature};
 use crate::keys::AgentPublicKey;
 use crate::receipt::Receipt;
+use crate::succession::KeySuccession;
 
 /// The version of a file without hybrid signatures.
 pub const EXPORT_VERSION: u32 = 1;
 
 pub(crate) const HYBRID_EXPORT_VERSION: u32 = 2;
+
+pub(crate) const EXPORT_VERSION_3: u32 = 3;
 
 /// One of the sequencer's public keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +112,8 @@ pub(crate) struct WireHeader {
     pub(crate) event_count: u64,
     pub(crate) exported_at: Timestamp,
     pub(crate) sequencer_keys: Vec<SequencerKeyRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key_successions: Option<Vec<KeySuccession>>,
 }
 
 /// The last line's object.
@@ -137,15 +143,25 @@ pub struct ExportWriter<W> {
 impl<W: Write> ExportWriter<W> {
     /// Starts a file: writes the header.
     pub fn new(sink: W, header: &ExportHeader) -> io::Result<Self> {
-        Self::start(sink, header, EXPORT_VERSION)
+        Self::start(sink, header, EXPORT_VERSION, None)
     }
 
     /// Starts a file of version 2, which can contain hybrid signatures.
     pub fn new_hybrid(sink: W, header: &ExportHeader) -> io::Result<Self> {
-        Self::start(sink, header, HYBRID_EXPORT_VERSION)
+        Self::start(sink, header, HYBRID_EXPORT_VERSION, None)
     }
 
-    fn start(sink: W, header: &ExportHeader, version: u32) -> io::Result<Self> {
+    /// Starts a file of version 3, which can also contain the successions of the sequencer's keys.
+    pub fn new_v3(sink: W, header: &ExportHeader, successions: &[KeySuccession]) -> io::Result<Self> {
+        Self::start(sink, header, EXPORT_VERSION_3, Some(successions.to_vec()))
+    }
+
+    fn start(
+        sink: W,
+        header: &ExportHeader,
+        version: u32,
+        key_successions: Option<Vec<KeySuccession>>,
+    ) -> io::Result<Self> {
         let event_count = header.event_count().ok_or_else(|| misuse("the header's range is invalid"))?;
         let mut writer = Self {
             sink,
@@ -169,6 +185,7 @@ impl<W: Write> ExportWriter<W> {
                 event_count,
                 exported_at: header.exported_at,
                 sequencer_keys: header.sequencer_keys.clone(),
+                key_successions,
             },
         )?;
         writer.write_line()?;

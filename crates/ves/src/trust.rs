@@ -29,34 +29,46 @@ const TABLES_MAX: usize = 1024;
 /// Keys that the verifier pins.
 #[derive(Debug, Clone, Default)]
 pub struct TrustedKeys {
-    /// The sequencer's keys. If there are any, a key of the file that is not among them is an error.
+    /// The sequencer's keys. If there are any, only they and their successors may have signed receipts.
     pub sequencer_keys: Vec<AgentPublicKey>,
     /// Agents' keys. One that the file gives differently is an error; one that the file lacks is used.
     pub agent_keys: HashMap<(AgentId, u32), AgentPublicKey>,
 }
 
-/// The sequencer keys of a file's header, accepted.
-pub(crate) struct SequencerKeys(HashMap<(Uuid, u32), PreparedKey>);
+/// The sequencer keys of a file's header: each prepared, or the reason why it must not sign.
+pub(crate) struct SequencerKeys(HashMap<(Uuid, u32), Result<PreparedKey, String>>);
 
 impl SequencerKeys {
-    /// Takes the keys of a header, or says which of them is not acceptable.
-    pub(crate) fn accept(records: &[SequencerKeyRecord], pinned: &TrustedKeys) -> Result<Self, String> {
+    /// Takes the keys of a header, or says which of them is not acceptable. After a rotation, an untrusted key is an error only
+    /// where it signed, so that the new key alone verifies the events since then.
+    pub(crate) fn accept(
+        records: &[SequencerKeyRecord],
+        trusted: &[AgentPublicKey],
+        is_rotated: bool,
+    ) -> Result<Self, String> {
         let mut keys = HashMap::new();
         for record in records {
             let named = format!("sequencer key version {}", record.key_version);
             let key = record.public_key;
-            if !pinned.sequencer_keys.is_empty() && !pinned.sequencer_keys.contains(&key) {
-                return Err(format!("{named} ({key}) is not one of the pinned keys"));
+            let entry = match trusted.is_empty() || trusted.contains(&key) {
+                true => Ok(PreparedKey::new(key)),
+                false => Err(format!("{named} ({key}) is not one of the pinned keys")),
+            };
+            if !is_rotated && let Err(problem) = &entry {
+                return Err(problem.clone());
             }
-            if keys.insert((record.sequencer_id, record.key_version), PreparedKey::new(key)).is_some() {
+            if keys.insert((record.sequencer_id, record.key_version), entry).is_some() {
                 return Err(format!("{named} is given twice"));
             }
         }
         Ok(Self(keys))
     }
 
-    pub(crate) fn get(&self, sequencer_id: Uuid, key_version: u32) -> Option<&PreparedKey> {
-        self.0.get(&(sequencer_id, key_version))
+    pub(crate) fn get(&self, sequencer_id: Uuid, version: u32) -> Result<&PreparedKey, String> {
+        match self.0.get(&(sequencer_id, version)) {
+            Some(entry) => entry.as_ref().map_err(String::clone),
+            None => Err(format!("the header has no key version {version} of sequencer {sequencer_id}")),
+        }
     }
 }
 

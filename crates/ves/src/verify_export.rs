@@ -18,7 +18,9 @@ use sha2::Digest;
 use crate::chain::{Chain, ReadPosition, bad};
 use crate::commitment::{Commitment, MEMBERS};
 use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, Payload, UNPROVEN_MEMBERS};
-use crate::export::{EXPORT_VERSION, ExportHeader, ExportedKey, HYBRID_EXPORT_VERSION, WireEnd, WireHeader};
+use crate::export::{
+    EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, ExportedKey, HYBRID_EXPORT_VERSION, WireEnd, WireHeader,
+};
 use crate::export_error::ExportError;
 use crate::export_lines::{Line, Lines};
 use crate::export_report::{AMBIGUOUS_PAYLOAD, ExportReport};
@@ -29,27 +31,41 @@ use crate::hybrid::BUNDLE_MEMBER;
 use crate::preimage::{event_signing_hash, leaf_hash};
 use crate::receipt::{LastAttestation, Receipt};
 use crate::rejection::{KeyObjection, Rejection};
+use crate::succession::{KeySuccession, follow_successions};
 use crate::trust::{AgentKeys, SequencerKeys, TrustedKeys};
 
 /// Bytes that one line of an export may have; a longer one is an error.
 pub const EXPORT_LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Verifies a whole export. `progress` is called after every event with its sequence number.
+///
+/// The successors that the file proves for a pinned sequencer key are trusted too.
 pub fn verify_export<R: BufRead>(
     reader: R,
     pinned: &TrustedKeys,
     progress: impl FnMut(u64),
 ) -> Result<ExportReport, ExportError> {
     let mut lines = Lines::new(reader);
-    verify_lines(&mut lines, pinned, progress).map_err(|error| lines.classify(error))
+    verify_lines(&mut lines, pinned, true, progress).map_err(|error| lines.classify(error))
+}
+
+/// [`verify_export`] that trusts only the pinned keys themselves. Use it if one of them has leaked.
+pub fn verify_export_without_successions<R: BufRead>(
+    reader: R,
+    pinned: &TrustedKeys,
+    progress: impl FnMut(u64),
+) -> Result<ExportReport, ExportError> {
+    let mut lines = Lines::new(reader);
+    verify_lines(&mut lines, pinned, false, progress).map_err(|error| lines.classify(error))
 }
 
 fn verify_lines<R: BufRead>(
     lines: &mut Lines<R>,
     pinned: &TrustedKeys,
+    trusts_successors: bool,
     mut progress: impl FnMut(u64),
 ) -> Result<ExportReport, ExportError> {
-    let mut verifier = Verifier::open(lines, pinned)?;
+    let mut verifier = Verifier::open(lines, pinned, trusts_successors)?;
     loop {
         // The content hash excludes the end line.
         let content = lines.content.clone();
@@ -113,12 +129,20 @@ struct Verifier<'p> {
 }
 
 impl<'p> Verifier<'p> {
-    fn open<R: BufRead>(lines: &mut Lines<R>, pinned: &'p TrustedKeys) -> Result<Self, ExportError> {
+    fn open<R: BufRead>(
+        lines: &mut Lines<R>,
+        pinned: &'p TrustedKeys,
+        trusts_successors: bool,
+    ) -> Result<Self, ExportError> {
         let bad = |problem: String| ExportError::BadHeader { problem };
         let line = lines.next()?.ok_or_else(|| bad("the file has no complete line".to_owned()))?;
-        let (version, header) = parse_header(line.text).map_err(bad)?;
-        let sequencer_keys = SequencerKeys::accept(&header.sequencer_keys, pinned)
-            .map_err(|problem| ExportError::BadKey { line: line.number, problem })?;
+        let (version, header, successions) = parse_header(line.text).map_err(bad)?;
+        let bad_key = |problem: String| ExportError::BadKey { line: line.number, problem };
+        let followed = follow_successions(&pinned.sequencer_keys, &successions)
+            .map_err(|error| bad_key(error.to_string()))?;
+        let trusted = if trusts_successors { &followed } else { &pinned.sequencer_keys };
+        let sequencer_keys = SequencerKeys::accept(&header.sequencer_keys, trusted, !successions.is_empty())
+            .map_err(bad_key)?;
         Ok(Self {
             sequencer_keys,
             pinned,
@@ -232,11 +256,7 @@ impl<'p> Verifier<'p> {
         if receipt.sequenced_at != sequenced.sequenced_at {
             return Err("event and receipt differ in sequenced_at".to_owned());
         }
-        let (sequencer_id, version) = (receipt.sequencer_id, receipt.key_version);
-        let key = self
-            .sequencer_keys
-            .get(sequencer_id, version)
-            .ok_or_else(|| format!("the header has no key version {version} of sequencer {sequencer_id}"))?;
+        let key = self.sequencer_keys.get(receipt.sequencer_id, receipt.key_version)?;
         self.attested.verify(&receipt, &signing_hash, key).map_err(|e| e.to_string())?;
         let number = sequenced.sequence_number;
         Ok(leaf_hash(envelope.stream, number, &signing_hash, &envelope.agent_signature))
@@ -363,17 +383,20 @@ fn in_line(error: impl fmt::Display) -> String {
     error.to_string().replace(" at line 1 column ", " at column ")
 }
 
-fn parse_header(text: &str) -> Result<(u32, ExportHeader), String> {
+fn parse_header(text: &str) -> Result<(u32, ExportHeader, Vec<KeySuccession>), String> {
     /// The version alone, so that a later format is reported as such, whatever else it changes.
     #[derive(Deserialize)]
     struct Version {
         bowline_export: u32,
     }
     let Version { bowline_export } = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    if !(EXPORT_VERSION..=HYBRID_EXPORT_VERSION).contains(&bowline_export) {
-        return Err(format!("format version {bowline_export}; this verifier supports 1 and 2"));
+    if !(EXPORT_VERSION..=EXPORT_VERSION_3).contains(&bowline_export) {
+        return Err(format!("format version {bowline_export}; this verifier supports 1 to 3"));
     }
     let wire: WireHeader = serde_json::from_str(text).map_err(|e| e.to_string())?;
+    if wire.key_successions.is_some() && bowline_export < EXPORT_VERSION_3 {
+        return Err("key successions require format version 3".to_owned());
+    }
     let header = ExportHeader {
         stream: StreamId::new(wire.tenant_id, wire.store_id),
         sequence_start: wire.sequence_start,
@@ -387,5 +410,5 @@ fn parse_header(text: &str) -> Result<(u32, ExportHeader), String> {
             wire.event_count, wire.sequence_start, wire.sequence_end
         ));
     }
-    Ok((bowline_export, header))
+    Ok((bowline_export, header, wire.key_successions.unwrap_or_default()))
 }

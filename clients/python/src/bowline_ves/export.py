@@ -26,6 +26,7 @@ from .signing import (
     unhex,
     verify_event,
 )
+from .succession import follow_successions
 
 _EVENT_MEMBERS = frozenset(
     "ves_version event_id tenant_id store_id source_agent_id agent_key_id entity_type entity_id event_type created_at "
@@ -83,10 +84,12 @@ def verify_export(
     *,
     sequencer_keys: Collection[bytes] = (),
     agent_keys: Mapping[tuple[str, int], bytes] | None = None,
+    trust_successors: bool = True,
 ) -> ExportReport:
     """Verifies an export, such as an open file in binary mode. Raises `ExportError` with the first fault.
 
     `sequencer_keys` are the only ones that may have signed receipts; `agent_keys` are known keys by agent and key id.
+    Their successors may have signed too, unless `trust_successors` is false, as it must be for a leaked key.
     """
     verifier: _Verifier | None = None
     content, number = hashlib.sha256(), 0
@@ -103,7 +106,7 @@ def verify_export(
                     raise VerificationError(warnings[0])
                 verifier.unproven["event.ambiguous_payload"] += 1
             if verifier is None:
-                verifier = _Verifier(value, sequencer_keys, agent_keys or {})
+                verifier = _Verifier(value, sequencer_keys, agent_keys or {}, trust_successors)
             elif set(value) == {"end"}:
                 report = verifier.close(value["end"], content.digest())
                 if next(read, None) is not None:
@@ -147,20 +150,29 @@ class _Verifier:
     """The state between two lines."""
 
     def __init__(
-        self, header: Any, sequencer_keys: Collection[bytes], agent_keys: Mapping[tuple[str, int], bytes]
+        self,
+        header: Any,
+        sequencer_keys: Collection[bytes],
+        agent_keys: Mapping[tuple[str, int], bytes],
+        trust_successors: bool,
     ) -> None:
-        check_format("export", header["bowline_export"], 2)
-        if header["bowline_export"] not in (1, 2) or set(header) != _HEADER_MEMBERS:
-            raise VerificationError("not the header of an export of version 1 or 2")
+        check_format("export", header["bowline_export"], 3)
+        successions = header.pop("key_successions", []) if header["bowline_export"] == 3 else []
+        if header["bowline_export"] not in (1, 2, 3) or set(header) != _HEADER_MEMBERS:
+            raise VerificationError("not the header of an export of version 1 to 3")
         self.stream = Stream(header["tenant_id"], header["store_id"])
         self.start, self.end = header["sequence_start"], header["sequence_end"]
         if self.start < 1 or self.end - self.start + 1 != header["event_count"] or header["event_count"] < 0:
             raise VerificationError("the number of events does not fit the range")
         self.sequencers: dict[tuple[str, int], bytes] = {}
         self.is_pinned = bool(sequencer_keys)
+        followed = follow_successions(sequencer_keys, successions)
+        trusted = followed if trust_successors else sequencer_keys
         for record in header["sequencer_keys"]:
             key = unhex(record["public_key"], 32)
-            if self.is_pinned and key not in sequencer_keys:
+            if self.is_pinned and key not in trusted:
+                if successions:
+                    continue  # After a rotation, an untrusted key is an error only where it signed.
                 raise VerificationError(f"sequencer key version {record['key_version']} is not one of the given keys")
             self.sequencers[record["sequencer_id"], record["key_version"]] = key
         self.pinned_agents = agent_keys

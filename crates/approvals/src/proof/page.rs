@@ -133,9 +133,10 @@ pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
             "<h2>On external chains</h2>\n<table><tr><th>Chain</th><th>Transaction</th><th>Root to compare</th></tr>{chains}</table>\n"
         ),
     };
-    let sequencer = match &trusted.sequencer_key {
-        Some(key) => format!("This page was generated using the sequencer's key {}.", code(key)),
-        None => "This page was generated using the sequencer's key from the proof file. Compare it with a key that you trust."
+    let keys: Vec<_> = trusted.sequencer_keys.iter().map(code).collect();
+    let sequencer = match keys.is_empty() {
+        false => format!("This page was generated using the sequencer's key {}.", keys.join(" or ")),
+        true => "This page was generated using the sequencer's key from the proof file. Compare it with a key that you trust."
             .to_owned(),
     };
     format!(

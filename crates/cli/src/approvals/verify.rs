@@ -14,6 +14,7 @@ use serde_json::json;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::verify::pins::{SUCCESSIONS_HELP, trusted_keys};
 use crate::verify::read_document;
 
 /// `bowline verify approval`.
@@ -24,9 +25,11 @@ use crate::verify::read_document;
 pub(crate) struct Options {
     /// The proof's JSON; `-` is standard input
     file: PathBuf,
-    /// The sequencer's trusted public key
+    /// The sequencer's trusted public key; may be repeated
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex)]
-    sequencer_key: Option<AgentPublicKey>,
+    sequencer_key: Vec<AgentPublicKey>,
+    #[arg(long, value_name = "FILE", requires = "sequencer_key", help = SUCCESSIONS_HELP)]
+    successions: Option<PathBuf>,
     /// A trusted Merkle root of a commitment; may be repeated
     #[arg(long, value_name = "HEX", value_parser = Hash::parse_hex)]
     root: Vec<Hash>,
@@ -52,7 +55,8 @@ fn anchored(anchors: &[Anchored]) -> String {
 
 pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     let text = read_document(&options.file)?;
-    let trusted = Trusted { sequencer_key: options.sequencer_key, roots: options.root };
+    let sequencer_keys = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
+    let trusted = Trusted { sequencer_keys, roots: options.root };
     let proven = verify(&text, &trusted).map_err(|flaw| match flaw {
         Flaw::Unreadable(_) => Failure::usage(format!("{}: {flaw}", options.file.display()))
             .next("get one with `bowline approvals proof ID --out FILE`"),
@@ -75,7 +79,7 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         fs::write(path, page(&proven, &hash_of_document(text.as_bytes()), &trusted))
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
     }
-    let (key_given, roots_given) = (trusted.sequencer_key.is_some(), !trusted.roots.is_empty());
+    let (key_given, roots_given) = (!trusted.sequencer_keys.is_empty(), !trusted.roots.is_empty());
     if context.is_json() {
         let answer = json!({
             "valid": true, "approval_id": instance.id, "title": instance.title, "status": instance.status(),

@@ -11,6 +11,7 @@ use bowline_ves::AgentPublicKey;
 use clap::Args;
 use serde_json::json;
 
+use super::pins::{SUCCESSIONS_HELP, trusted_keys};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -20,15 +21,22 @@ use crate::terminal::output;
 pub(crate) struct Options {
     /// The bundle, or - for standard input
     file: PathBuf,
-    /// The sequencer's public key, from a source that you trust
+    /// The sequencer's public key, from a source that you trust; may be repeated
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex)]
-    sequencer_key: Option<AgentPublicKey>,
+    sequencer_key: Vec<AgentPublicKey>,
+    #[arg(long, value_name = "FILE", requires = "sequencer_key", help = SUCCESSIONS_HELP)]
+    successions: Option<PathBuf>,
 }
 
 pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let text = super::read_document(&options.file)?;
-    let VerifiedBundle { manifest, sequencer_key, steps } = check(&text, options.sequencer_key.as_ref())?;
-    let (steps, is_key_given) = (steps.iter().zip(&manifest.steps), options.sequencer_key.is_some());
+    let trusted = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
+    let VerifiedBundle { manifest, sequencer_key, steps } =
+        check(&text, trusted.first().filter(|_| trusted.len() == 1))?;
+    if trusted.len() > 1 && !trusted.contains(&sequencer_key) {
+        return Err(Failure::no("the manifest is invalid: it was not signed with a trusted sequencer key"));
+    }
+    let (steps, is_key_given) = (steps.iter().zip(&manifest.steps), !trusted.is_empty());
     if context.is_json() {
         let steps = steps.map(|(step, listed)| json!({
             "event_id": listed.event_id, "event_type": step.envelope.event_type, "at": step.at, "summary": step.summary,

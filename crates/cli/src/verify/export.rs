@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use bowline_files::JsonLines;
 use bowline_types::AgentId;
 use bowline_ves::{
-    AgentPublicKey, ExportError, ExportReport, SequencerKeyRecord, TrustedKeys, verify_export,
+    AgentPublicKey, ExportError, ExportReport, KeySuccession, SequencerKeyRecord, TrustedKeys,
+    follow_successions, verify_export, verify_export_without_successions,
 };
 use clap::Args;
 use serde::Deserialize;
@@ -33,9 +34,12 @@ A sequencer publishes its keys; see `bowline keys sequencer`, and compare them o
 pub(crate) struct Options {
     /// The export; `-` is standard input
     file: PathBuf,
-    /// Accept only receipts signed with this sequencer key; may be repeated
+    /// Accept only receipts signed with this sequencer key or its successors; may be repeated
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex)]
     sequencer_key: Vec<AgentPublicKey>,
+    /// Do not trust the successors of --sequencer-key, for example after it has leaked
+    #[arg(long, requires = "sequencer_key")]
+    no_successions: bool,
     /// A trusted agent key; may be repeated
     #[arg(long, value_name = "AGENT:KEYID:HEX", value_parser = parse_agent_key)]
     agent_key: Vec<AgentKey>,
@@ -66,6 +70,8 @@ impl Options {
 pub(crate) struct Header {
     #[serde(default)]
     sequencer_keys: Vec<SequencerKeyRecord>,
+    #[serde(default)]
+    key_successions: Vec<KeySuccession>,
 }
 
 /// The limit of a report without pinned keys.
@@ -99,14 +105,18 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
         let bar = progress::bytes(context.quiet(), file.metadata().ok().map(|found| found.len()));
         (Box::new(JsonLines::new(bar.wrap_read(file))), bar)
     };
-    let (header, reader) = peek_header(reader).map_err(refuse)?;
+    let (mut header, reader) = peek_header(reader).map_err(refuse)?;
     let mut events: u64 = 0;
-    let result = verify_export(reader, &pinned, |_| {
+    let count = |_: u64| {
         events += 1;
         if events.is_multiple_of(1024) {
             bar.set_message(format!("{events} events verified"));
         }
-    });
+    };
+    let result = match options.no_successions {
+        true => verify_export_without_successions(reader, &pinned, count),
+        false => verify_export(reader, &pinned, count),
+    };
     bar.finish_and_clear();
     match result {
         Ok(report) => {
@@ -117,6 +127,7 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
                     output::counted(count, "payload", "payloads")
                 ));
             }
+            keep_trusted_keys(&mut header, options);
             Ok((report, header))
         }
         Err(error @ ExportError::Io { .. }) => {
@@ -138,6 +149,19 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
             };
             Err(Failure::new(exit, format!("{error}{file}")).next(remedy(&error)))
         }
+    }
+}
+
+/// Omits untrusted keys, which signed nothing in a valid file, and names those that are trusted only as successors.
+fn keep_trusted_keys(header: &mut Header, options: &Options) {
+    let pinned = &options.sequencer_key;
+    if options.no_successions {
+        header.key_successions.clear();
+    }
+    let trusted = follow_successions(pinned, &header.key_successions).unwrap_or_default();
+    header.sequencer_keys.retain(|key| pinned.is_empty() || trusted.contains(&key.public_key));
+    for key in trusted.iter().skip(pinned.len()) {
+        output::talk(&format!("note: 0x{key} is trusted as a successor of your sequencer key"));
     }
 }
 

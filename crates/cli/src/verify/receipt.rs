@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::pins::{SUCCESSIONS_HELP, trusted_keys};
 use super::{EventFile, read_document};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -25,6 +26,8 @@ pub(crate) struct Options {
     /// A trusted public key of the sequencer; may be repeated
     #[arg(long, value_name = "HEX", required = true, value_parser = AgentPublicKey::parse_hex)]
     sequencer_key: Vec<AgentPublicKey>,
+    #[arg(long, value_name = "FILE", requires = "sequencer_key", help = SUCCESSIONS_HELP)]
+    successions: Option<PathBuf>,
     /// The event's JSON: also check that the receipt is this event's
     #[arg(long, value_name = "FILE")]
     event: Option<PathBuf>,
@@ -49,7 +52,8 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         check_event(&receipt, event)?;
     }
     let signing_hash = event.as_ref().map(|event| &event.signing_hash);
-    let mut checks = options.sequencer_key.iter().map(|key| receipt.verify(signing_hash, key).map(|()| key));
+    let trusted = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
+    let mut checks = trusted.iter().map(|key| receipt.verify(signing_hash, key).map(|()| key));
     // One key must have made both signatures; on failure the first key's error is reported.
     let first = checks.next().unwrap_or(Err(ReceiptError::Signature));
     let key = match first {

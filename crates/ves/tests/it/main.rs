@@ -21,4 +21,5 @@ mod samples;
 mod seeds;
 mod shared_vectors;
 mod stateset;
+mod succession;
 mod vectors;
