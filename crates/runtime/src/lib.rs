@@ -25,6 +25,7 @@ mod readings;
 mod recent;
 mod recorder;
 #[cfg(feature = "sealing")]
+mod rotating_key;
 mod sealer;
 #[cfg(feature = "sealing")]
 mod secrets_key;
@@ -50,6 +51,7 @@ pub use rate_limit::{RateLimit, Throttle};
 pub use readings::{Distribution, Reading, Readings};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]
+pub use rotating_key::{KeyGenerations, RotatingKey, SecretsKeys};
 pub use sealer::{SealError, Sealer};
 #[cfg(feature = "sealing")]
 pub use secrets_key::parse_secrets_key;

@@ -110,7 +110,10 @@ pub use tail::{GrownStreams, Listening, Tail};
 pub mod agent_cursors;
 pub mod entities;
 pub mod key_bundles;
+pub mod key_rotations;
+pub mod key_successions;
 pub mod policies;
+pub mod sealed_columns;
 pub mod tables;
 
 /// The maximum number of agent policies, of agent cursors and of encryption keys per tenant. Concurrent requests on PostgreSQL

@@ -94,6 +94,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         79 "0079_key_bundles_min_75",
         80 "0080_agent_policies_min_75",
         81 "0081_agent_cursors_min_75",
+        82 "0082_key_rotations_min_75",
     ],
 };
 

@@ -1,0 +1,135 @@
+//! The secrets key across rotations.
+//!
+//! The node publishes the key's generations in [`SecretsKeys`], and each subsystem derives a [`RotatingKey`] from them.
+//! Stored secrets open under every generation, so a write that races with a rotation is never lost. Tokens come from clients,
+//! and do not open under a retired generation, with which they could be forged.
+
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use zeroize::Zeroizing;
+
+use crate::{SealError, Sealer};
+
+/// A key and its successors.
+#[derive(Clone, Default)]
+pub struct KeyGenerations {
+    /// The keys, oldest first.
+    pub keys: Vec<[u8; 32]>,
+    /// The index of the key in use. A later one is announced.
+    pub current: usize,
+    /// The number of leading keys that are retired.
+    pub retired: usize,
+}
+
+/// The generations that this process knows; clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct SecretsKeys(Arc<RwLock<KeyGenerations>>);
+
+/// One subsystem's key.
+#[derive(Clone)]
+pub struct RotatingKey {
+    configured: [u8; 32],
+    generations: SecretsKeys,
+    derive: fn([u8; 32]) -> [u8; 32],
+}
+
+impl SecretsKeys {
+    /// Replaces the generations for all derived keys.
+    pub fn publish(&self, generations: KeyGenerations) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = generations;
+    }
+
+    /// A key that is `configured` until the first rotation, and then derived from the current generation.
+    pub fn derive(&self, configured: [u8; 32], derive: fn([u8; 32]) -> [u8; 32]) -> RotatingKey {
+        RotatingKey { configured, generations: self.clone(), derive }
+    }
+}
+
+/// A key that never rotates.
+impl From<[u8; 32]> for RotatingKey {
+    fn from(key: [u8; 32]) -> Self {
+        SecretsKeys::default().derive(key, std::convert::identity)
+    }
+}
+
+impl RotatingKey {
+    /// The key in use.
+    pub fn current(&self) -> [u8; 32] {
+        let generations = self.generations.0.read().unwrap_or_else(PoisonError::into_inner);
+        let rotated = generations.keys.get(generations.current).filter(|_| generations.current > 0);
+        rotated.copied().map_or(self.configured, self.derive)
+    }
+
+    /// [`Sealer::seal`] under the current key.
+    pub fn seal(&self, secret: &[u8], place: &[u8]) -> Result<Vec<u8>, SealError> {
+        Sealer::new(&self.current()).seal(secret, place)
+    }
+
+    /// Decrypts a stored secret, under any generation.
+    pub fn open(&self, sealed: &[u8], place: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        self.open_under(true, sealed, place)
+    }
+
+    /// Decrypts a value from a client, under any generation that is not retired.
+    pub fn open_token(&self, sealed: &[u8], place: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        self.open_under(false, sealed, place)
+    }
+
+    /// Encrypts a stored secret under the current key; `None` if it already is.
+    pub fn reseal(&self, sealed: &[u8], place: &[u8]) -> Result<Option<Vec<u8>>, SealError> {
+        if Sealer::new(&self.current()).open(sealed, place).is_ok() {
+            return Ok(None);
+        }
+        self.seal(&self.open(sealed, place)?, place).map(Some)
+    }
+
+    fn open_under(
+        &self,
+        accepts_retired: bool,
+        sealed: &[u8],
+        place: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        let generations = self.generations.0.read().unwrap_or_else(PoisonError::into_inner);
+        let skipped = if accepts_retired { 0 } else { generations.retired };
+        let derived = generations.keys.iter().skip(skipped).rev().copied().map(self.derive);
+        let mut keys = derived.chain((skipped == 0).then_some(self.configured));
+        keys.find_map(|key| Sealer::new(&key).open(sealed, place).ok()).ok_or(SealError::NotOpened)
+    }
+}
+
+impl fmt::Debug for KeyGenerations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyGenerations").field("current", &self.current).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for RotatingKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RotatingKey")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retired_key_opens_stored_secrets_but_no_tokens() {
+        let generations = SecretsKeys::default();
+        let key = generations.derive([1; 32], std::convert::identity);
+        let old = key.seal(b"secret", b"here").unwrap();
+        let publish = |current, retired| {
+            generations.publish(KeyGenerations { keys: vec![[1; 32], [2; 32]], current, retired })
+        };
+        publish(0, 0);
+        assert_eq!(key.reseal(&old, b"here"), Ok(None));
+        publish(1, 0);
+        let new = key.reseal(&old, b"here").unwrap().unwrap();
+        assert!(Sealer::new(&[1; 32]).open(&new, b"here").is_err());
+        assert!(key.open_token(&old, b"here").is_ok());
+        publish(1, 1);
+        assert!(key.open_token(&old, b"here").is_err());
+        assert!(key.open(&old, b"here").is_ok() && key.open_token(&new, b"here").is_ok());
+    }
+}

@@ -1,0 +1,144 @@
+//! Re-encrypts a subsystem's stored secrets after a rotation of the secrets key.
+//!
+//! Each row is replaced in its own transaction, and only if it still has the value that was read. A pass therefore needs no
+//! cursor to resume, never undoes a concurrent change, and cannot deadlock.
+
+use bowline_runtime::{RotatingKey, SealError};
+use uuid::Uuid;
+
+use crate::{Engine, StoreError, reading, writing};
+
+/// A column that contains secrets.
+#[derive(Debug, Clone)]
+pub struct SealedColumn {
+    /// The table, for logs.
+    pub table: &'static str,
+    /// The statements for SQLite.
+    pub sqlite: Statements,
+    /// The statements for PostgreSQL.
+    pub postgres: Statements,
+    /// The key that its values are encrypted with.
+    pub key: RotatingKey,
+    /// Encrypts one row's value under the current key.
+    pub reseal: fn(&RotatingKey, &SealedRow) -> Resealed,
+}
+
+/// The new value, or `None` if the row needs no change.
+pub type Resealed = Result<Option<Vec<u8>>, SealError>;
+
+/// A column's SQL. Parameters 1 and 2 are a row's position: [`SealedRow::owner`] and [`SealedRow::name`].
+#[derive(Debug, Clone, Copy)]
+pub struct Statements {
+    /// Selects the fields of [`SealedRow`] for a limited number of rows after the position, in order.
+    pub page: &'static str,
+    /// Sets the value at the position to parameter 4 if it equals parameter 3.
+    pub replace: &'static str,
+}
+
+/// One stored value.
+#[derive(Debug, Clone)]
+pub struct SealedRow {
+    /// The first part of the row's position.
+    pub owner: Uuid,
+    /// The second part, which is never empty.
+    pub name: Vec<u8>,
+    /// The tenant.
+    pub tenant: Uuid,
+    /// The value.
+    pub value: Vec<u8>,
+}
+
+/// The result of one pass over a column.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Pass {
+    /// Rows that were found under a previous key. Only a pass that finds none proves that none is left.
+    pub stale: u64,
+    /// Rows that no known key decrypts. They are left unchanged.
+    pub unreadable: u64,
+}
+
+type Row = (Uuid, Vec<u8>, Uuid, Vec<u8>);
+
+impl SealedColumn {
+    /// Re-encrypts every row that is under a previous key.
+    pub async fn reencrypt(&self, engine: &Engine) -> Result<Pass, StoreError> {
+        let Statements { page, replace } = match engine {
+            Engine::Sqlite(_) => self.sqlite,
+            Engine::Postgres(_) => self.postgres,
+        };
+        let (mut pass, mut position) = (Pass::default(), (Uuid::nil(), Vec::new()));
+        loop {
+            let after = position;
+            let rows: Vec<Row> = reading!(engine, page(page, after))?;
+            let Some((owner, name, ..)) = rows.last() else { return Ok(pass) };
+            position = (*owner, name.clone());
+            for (owner, name, tenant, value) in rows {
+                let row = SealedRow { owner, name, tenant, value };
+                match (self.reseal)(&self.key, &row) {
+                    Ok(None) => {}
+                    Ok(Some(value)) => {
+                        writing!(engine, replace(replace, row, value))?;
+                        pass.stale += 1;
+                    }
+                    Err(SealError::NotOpened) => {
+                        tracing::warn!(component = "store", table = self.table, %tenant, %owner, "A stored secret cannot be decrypted");
+                        pass.unreadable += 1;
+                    }
+                    Err(error) => return Err(StoreError::Internal(error.to_string())),
+                }
+            }
+        }
+    }
+}
+
+mod sqlite {
+    use rusqlite::{Connection, Result};
+
+    use super::{Row, SealedRow, Uuid};
+
+    pub(super) fn page(
+        connection: &Connection,
+        sql: &str,
+        (owner, name): (Uuid, Vec<u8>),
+    ) -> Result<Vec<Row>> {
+        let mut statement = connection.prepare(sql)?;
+        let rows = statement.query_map((owner.as_bytes(), name), |row| {
+            Ok((Uuid::from_bytes(row.get(0)?), row.get(1)?, Uuid::from_bytes(row.get(2)?), row.get(3)?))
+        })?;
+        rows.collect()
+    }
+
+    pub(super) fn replace(
+        connection: &Connection,
+        sql: &str,
+        row: SealedRow,
+        value: Vec<u8>,
+    ) -> Result<usize> {
+        connection.execute(sql, (row.owner.as_bytes(), row.name, row.value, value))
+    }
+}
+
+mod postgres {
+    use sqlx::{PgConnection, Result};
+
+    use super::{Row, SealedRow, Uuid};
+    use crate::postgres::pool::Pool;
+
+    pub(super) async fn page(
+        pool: &Pool,
+        sql: &'static str,
+        (owner, name): (Uuid, Vec<u8>),
+    ) -> Result<Vec<Row>> {
+        sqlx::query_as(sql).bind(owner).bind(name).fetch_all(pool).await
+    }
+
+    pub(super) async fn replace(
+        connection: &mut PgConnection,
+        sql: &'static str,
+        row: SealedRow,
+        value: Vec<u8>,
+    ) -> Result<usize> {
+        let update = sqlx::query(sql).bind(row.owner).bind(row.name).bind(row.value).bind(value);
+        Ok(update.execute(connection).await?.rows_affected() as usize)
+    }
+}
