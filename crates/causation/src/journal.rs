@@ -10,7 +10,7 @@ use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
 use bowline_runtime::OpaqueArc;
 use bowline_store::{AppendOutcome, EntityFilter, ReadQuery, StoreError, StoredEvent, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId, parse_foreign};
-use bowline_ves::{Draft, Envelope, Rejection, check_stored_hashes, sign_envelope};
+use bowline_ves::{Draft, Envelope, Rejection, SequencerSigner, check_stored_hashes, sign_envelope};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -21,6 +21,9 @@ use crate::{ActionError, CausedBy, names};
 /// Attempts at an append while agent keys change concurrently.
 const ATTEMPTS_MAX: usize = 16;
 
+/// The agent key ID of each signer and version of the sequencer's key.
+type KeyIds = HashMap<((TenantId, AgentId), u32), u32>;
+
 /// The journals of all organizations; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Journal(OpaqueArc<Inner>);
@@ -28,7 +31,7 @@ pub struct Journal(OpaqueArc<Inner>);
 #[derive(Debug)]
 struct Inner {
     line: Handle,
-    key_ids: Mutex<HashMap<(TenantId, AgentId), u32>>,
+    key_ids: Mutex<KeyIds>,
 }
 
 /// An event for the node to sign.
@@ -217,11 +220,12 @@ impl Journal {
             base_version,
             payload,
         } = new;
+        let sequencer = self.line().current_signer();
         let draft = Draft {
             stream,
             event_id,
             source_agent_id: signer,
-            agent_key_id: self.key_id((stream.tenant_id, signer)).await?,
+            agent_key_id: self.key_id((stream.tenant_id, signer), &sequencer).await?,
             entity_type,
             entity_id,
             event_type,
@@ -233,7 +237,7 @@ impl Journal {
         let rejected = |rejection: Rejection| {
             ActionError::Rejected(format!("the event was rejected: {}", rejection.message()))
         };
-        let envelope = sign_envelope(draft, &self.line().signer.key).map_err(rejected)?;
+        let envelope = sign_envelope(draft, &sequencer.key).map_err(rejected)?;
         for _ in 0..ATTEMPTS_MAX {
             return match Box::pin(self.submit(envelope.clone())).await {
                 Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
@@ -272,23 +276,27 @@ impl Journal {
         }
     }
 
-    async fn key_id(&self, signer: (TenantId, AgentId)) -> Result<u32, ActionError> {
-        if let Some(known) = self.key_ids().get(&signer) {
+    async fn key_id(
+        &self,
+        signer: (TenantId, AgentId),
+        sequencer: &SequencerSigner,
+    ) -> Result<u32, ActionError> {
+        if let Some(known) = self.key_ids().get(&(signer, sequencer.key_version)) {
             return Ok(*known);
         }
         let line = self.line();
         let found =
-            own_key_id(line.store.as_ref(), signer, line.signer.key.public().to_bytes(), line.clock.now())
+            own_key_id(line.store.as_ref(), signer, sequencer.key.public().to_bytes(), line.clock.now())
                 .await;
         let key_id = found.map_err(|error| match error {
             OwnKeyError::Store(error) => error.into(),
             other => ActionError::Rejected(format!("the node cannot sign as agent {}: {other}", signer.1)),
         })?;
-        self.key_ids().insert(signer, key_id);
+        self.key_ids().insert((signer, sequencer.key_version), key_id);
         Ok(key_id)
     }
 
-    fn key_ids(&self) -> MutexGuard<'_, HashMap<(TenantId, AgentId), u32>> {
+    fn key_ids(&self) -> MutexGuard<'_, KeyIds> {
         self.0.key_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_evm::{Block, Rpc, RpcError};
+use bowline_line::SharedSigner;
 use bowline_runtime::{Backoff, Clock};
 use bowline_store::{LineStore, SourceAdvance, SourceTime, StoreError, VerifiedBatch};
 use bowline_types::{EvmAddress, block_seconds};
-use bowline_ves::{SecretKey, SequencerSigner};
+use bowline_ves::SecretKey;
 
 use crate::checkpoint::BlockMark;
 use crate::config::ChainConfig;
@@ -54,7 +55,7 @@ pub(crate) struct Chain {
     pub(crate) followed: Arc<Followed>,
     pub(crate) store: Arc<dyn LineStore>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) sequencer: Arc<SequencerSigner>,
+    pub(crate) sequencer: SharedSigner,
     pub(crate) key: Arc<SecretKey>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) range: Arc<RangeSize>,
@@ -369,7 +370,7 @@ impl<'a> ChainIndexer<'a> {
         keys_epoch: u64,
     ) -> Result<u64, Halt> {
         let chain = self.chain;
-        let (batch, sequencer) = (VerifiedBatch { events, keys_epoch }, Arc::clone(&chain.sequencer));
+        let (batch, sequencer) = (VerifiedBatch { events, keys_epoch }, chain.sequencer.current());
         Ok(chain.store.append_from_source(advance, batch, sequencer, chain.clock.now()).await?)
     }
 

@@ -113,7 +113,7 @@ impl Part for IndexerPart {
         let needs = crate::Dependencies {
             store: Arc::clone(&line.store),
             clock: Arc::clone(&line.clock),
-            signer: Arc::clone(&line.signer),
+            signer: line.signer.clone(),
             key: Arc::new(key),
         };
         let (service, indexer) = Service::build(&self.config, needs).map_err(PartError::Setting)?;

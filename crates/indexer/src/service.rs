@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_evm::{Bounds, Rpc, endpoint_addresses};
+use bowline_line::SharedSigner;
 use bowline_projection::{Leader, Term};
 use bowline_runtime::{Clock, Shutdown, Tasks};
 use bowline_store::{Lease, LineStore, StoreError};
-use bowline_ves::{SecretKey, SequencerSigner};
+use bowline_ves::SecretKey;
 use futures_util::future::join_all;
 use uuid::Uuid;
 
@@ -38,7 +39,7 @@ pub struct Dependencies {
     /// The time.
     pub clock: Arc<dyn Clock>,
     /// The sequencer's key, as the line's appender has it.
-    pub signer: Arc<SequencerSigner>,
+    pub signer: SharedSigner,
     /// The key that signs the chains' events; processes may have different ones.
     pub key: Arc<SecretKey>,
 }
@@ -161,7 +162,7 @@ fn build_chain(
         followed,
         store: Arc::clone(store),
         clock: Arc::clone(clock),
-        sequencer: Arc::clone(signer),
+        sequencer: signer.clone(),
         key: Arc::clone(key),
         progress: Arc::new(progress),
         range: Arc::new(RangeSize::new(chain.range_max)),

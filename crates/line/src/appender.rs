@@ -12,7 +12,7 @@ use std::time::Instant;
 use bowline_runtime::{Clock, Shutdown, background};
 use bowline_store::{AppendOutcome, AppendReport, LineStore, PreparedBatch, StoreError, VerifiedBatch};
 use bowline_types::{Code, StreamId};
-use bowline_ves::{SequencerSigner, VerifiedEvent};
+use bowline_ves::VerifiedEvent;
 use metrics::{counter, histogram};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -21,6 +21,7 @@ use crate::metrics::{
     APPEND_WAIT_SECONDS, EVENTS_REPLAYED, EVENTS_SEQUENCED, PENDING_REFUSED, count_rejection,
 };
 use crate::queue::{self, NotQueued, Queue, Turn, Turns};
+use crate::signer::SharedSigner;
 
 /// Events of a large batch that are written at a time while another tenant appends: about a millisecond of the writer, with
 /// their receipts.
@@ -121,7 +122,7 @@ impl std::fmt::Debug for Request {
 
 pub(crate) fn build(
     store: Arc<dyn LineStore>,
-    signer: Arc<SequencerSigner>,
+    signer: SharedSigner,
     clock: Arc<dyn Clock>,
     pending_max: usize,
     group_events_max: usize,
@@ -261,14 +262,14 @@ struct Group {
 #[derive(Debug, Clone)]
 struct GroupWriter {
     store: Arc<dyn LineStore>,
-    signer: Arc<SequencerSigner>,
+    signer: SharedSigner,
     clock: Arc<dyn Clock>,
 }
 
 impl GroupWriter {
     async fn prepare(&self, events: Vec<VerifiedEvent>, keys_epoch: u64) -> PreparedBatch {
         let batch = VerifiedBatch { events, keys_epoch };
-        self.store.prepare(batch, Arc::clone(&self.signer), self.clock.now()).await
+        self.store.prepare(batch, self.signer.current(), self.clock.now()).await
     }
 
     /// The same batch, prepared again if those before it came out otherwise than was expected. The next one is decided while

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::{Clock, Tasks, background, compute};
+use bowline_runtime::{Clock, SecretsKeys, Tasks, background, compute};
 use bowline_store::{LineStore, StoreError, StoredEvent, sign_receipts};
 use bowline_ves::SequencerSigner;
 
@@ -18,6 +18,7 @@ use crate::keys::KeyRing;
 use crate::letters::{self, LetterOffice};
 use crate::reader::LineReader;
 use crate::retries::Letters;
+use crate::signer::SharedSigner;
 use crate::verifier::Verifier;
 
 /// The line's dependencies.
@@ -59,19 +60,33 @@ pub struct Handle {
     /// The store, for access that does not concern order: keys, cursors, health.
     pub store: Arc<dyn LineStore>,
     /// The sequencer's identity and key.
-    pub signer: Arc<SequencerSigner>,
+    pub signer: SharedSigner,
+    /// The generations of the secrets key, for subsystems that store secrets.
+    pub secrets_keys: SecretsKeys,
     /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Handle {
+    /// The signer for one operation. A key rotation may replace it at any time.
+    pub fn current_signer(&self) -> Arc<SequencerSigner> {
+        self.signer.current()
+    }
+
     /// Adds the signatures of the events' receipts, and signs those that are not signed yet, off the threads that
     /// serve connections.
-    pub async fn with_receipts(&self, mut events: Vec<StoredEvent>) -> Result<Vec<StoredEvent>, StoreError> {
+    pub async fn with_receipts(&self, events: Vec<StoredEvent>) -> Result<Vec<StoredEvent>, StoreError> {
+        Self::with_receipts_by(self.current_signer(), events).await
+    }
+
+    /// [`Self::with_receipts`] for a document that lists the sequencer's keys. Take the signer before reading that list.
+    pub async fn with_receipts_by(
+        signer: Arc<SequencerSigner>,
+        mut events: Vec<StoredEvent>,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
         if events.iter().all(|event| event.receipt.signatures.is_some()) {
             return Ok(events);
         }
-        let signer = Arc::clone(&self.signer);
         let signed = compute(move || {
             sign_receipts(&mut events, &signer);
             events
@@ -85,13 +100,14 @@ impl Service {
     pub fn build(config: &Config, dependencies: Dependencies) -> (Self, Handle) {
         crate::metrics::declare();
         let Dependencies { store, signer, clock, payloads } = dependencies;
+        let signer = SharedSigner::from(signer);
         let limits = &config.limits;
         let poll = Duration::from_millis(config.poll_ms.max(10));
         let ttl = Duration::from_secs(config.agent_key_ttl_secs);
         let keys = KeyRing::new(Arc::clone(&store), ttl, config.agent_keys_cached_max.max(1));
         let (appender, sequencer) = appender::build(
             Arc::clone(&store),
-            Arc::clone(&signer),
+            signer.clone(),
             Arc::clone(&clock),
             limits.pending_events_max,
             limits.group_events_max.max(1),
@@ -118,6 +134,7 @@ impl Service {
             commitments,
             store,
             signer,
+            secrets_keys: SecretsKeys::default(),
             clock,
         };
         (Self { sequencer, committer, letter_office }, handle)

@@ -3,6 +3,7 @@
 //! Events that no commitment covers are committed first if the caller may write. A bundle is verified before it is returned.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bowline_http::ApiError;
 use bowline_line::{CommitError, CommitRange, Handle, ProofAnswer, ProveError, event_json};
@@ -26,6 +27,7 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
             format!("has a story of more than {STEPS_MAX} steps or {mib} MiB; prove a later step"),
         ));
     }
+    let signer = line.current_signer();
     let keys = line.store.sequencer_keys().await?.into_iter();
     let keys =
         keys.map(|key| AgentPublicKey::from_bytes(&key.public_key).map(|public| (key.key_version, public)));
@@ -33,7 +35,7 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         tenant_id: story.tenant_id,
         subject: story.subject,
         created_at: line.clock.now(),
-        key_version: line.signer.key_version,
+        key_version: signer.key_version,
         sequencer_keys: keys.collect::<Result<_, _>>().map_err(internal)?,
         steps: Vec::new(),
         commitments: Vec::new(),
@@ -41,7 +43,9 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
     };
     let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
     let (mut events, mut batches) = (Vec::new(), BTreeSet::new());
-    for (mut event, cause) in line.with_receipts(stored).await?.into_iter().zip(causes) {
+    for (mut event, cause) in
+        Handle::with_receipts_by(Arc::clone(&signer), stored).await?.into_iter().zip(causes)
+    {
         let ProofAnswer { commitment, proof, .. } = inclusion_proof(line, &event, may_commit).await?;
         let batch_id = commitment.batch_id;
         if batches.insert(batch_id) {
@@ -71,7 +75,7 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
     }
     let manifest = to_raw_value(&manifest).map_err(internal)?;
-    let signature = line.signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
+    let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
     let text = serde_json::to_string(&Bundle { format: FORMAT.to_owned(), manifest, signature, events })
         .map_err(internal)?;
     bowline_runtime::compute(move || crate::verify(&text, None).map(|_| text))

@@ -22,7 +22,7 @@ use bowline_store::{
     VerifiedBatch,
 };
 use bowline_types::{AgentId, ParseSourceError, SourceName, StreamId, source_agent, source_stream};
-use bowline_ves::{Hash, Rejection, SecretKey, SequencerSigner, VerifiedEvent};
+use bowline_ves::{Hash, Rejection, SecretKey, VerifiedEvent};
 
 use self::events::{Author, BLOCK, BLOCK_ENTITY, GENESIS, PROMOTED, SNAPSHOT, TRANSACTIONS, YIELDED};
 use self::payloads::{BeginningSays, BlockSays, PartSays, read};
@@ -154,7 +154,7 @@ pub enum LineError {
 pub struct BlockLine {
     store: Arc<dyn LineStore>,
     clock: Arc<dyn Clock>,
-    signer: Arc<SequencerSigner>,
+    signer: bowline_line::SharedSigner,
     key: Arc<SecretKey>,
     chain: ChainId,
     source: SourceName,
@@ -182,7 +182,7 @@ impl BlockLine {
         Ok(Self {
             store: Arc::clone(&line.store),
             clock: Arc::clone(&line.clock),
-            signer: Arc::clone(&line.signer),
+            signer: line.signer.clone(),
             key,
             chain,
             stream: source_stream(&source),
@@ -380,7 +380,7 @@ impl BlockLine {
         keys_epoch: u64,
     ) -> Result<u64, LineError> {
         let batch = VerifiedBatch { events, keys_epoch };
-        let (signer, now) = (Arc::clone(&self.signer), self.clock.now());
+        let (signer, now) = (self.signer.current(), self.clock.now());
         let written = self.store.append_from_source(advance, batch, signer, now).await;
         if let Err(StoreError::KeysChanged { .. }) = &written {
             // Our own key may be among those that changed.

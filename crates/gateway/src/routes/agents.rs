@@ -5,7 +5,7 @@
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, ApiKeySecret, JsonBody, PathParams, Principal};
-use bowline_store::{ApiKeyRecord, Permission, SequencerKeyRecord};
+use bowline_store::{ApiKeyRecord, Permission, SequencerKeyRecord, key_successions};
 use bowline_types::{AgentId, Code, StoreId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
@@ -180,6 +180,22 @@ pub(super) struct SequencerKeys {
     current_key_version: u32,
     /// All current and past signing keys.
     keys: Vec<SequencerKey>,
+    /// The signed record of key rotations; absent if there were none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    key_successions: Vec<KeySuccession>,
+}
+
+/// The statement by which a sequencer's key names its successor. All values are `0x` and hex digits.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct KeySuccession {
+    /// The public key that is replaced.
+    previous_key: String,
+    /// Its successor.
+    next_key: String,
+    /// The signature of the previous key.
+    previous_signature: String,
+    /// The signature of the successor.
+    next_signature: String,
 }
 
 /// A public key of a sequencer.
@@ -202,6 +218,7 @@ pub(super) struct SequencerKey {
 #[utoipa::path(get, path = "/api/v1/sequencer/keys", tag = "keys", security(()), responses(
     (status = 200, description = "The keys", body = SequencerKeys)))]
 pub(super) async fn sequencer_keys(State(api): State<Api>) -> Result<Json<SequencerKeys>, ApiError> {
+    let signer = api.line.current_signer();
     let keys = api.line.store.sequencer_keys().await?;
     let shown = |key: SequencerKeyRecord| SequencerKey {
         key_version: key.key_version,
@@ -210,10 +227,17 @@ pub(super) async fn sequencer_keys(State(api): State<Api>) -> Result<Json<Sequen
         algorithm: "ed25519",
         created_at: key.created_at,
     };
-    let signer = &api.line.signer;
+    let successions = key_successions::list(&api.line.store.engine()).await?;
+    let successions = successions.iter().map(|succession| KeySuccession {
+        previous_key: format!("0x{}", succession.previous_key),
+        next_key: format!("0x{}", succession.next_key),
+        previous_signature: succession.previous_signature.prefixed(),
+        next_signature: succession.next_signature.prefixed(),
+    });
     Ok(Json(SequencerKeys {
         sequencer_id: signer.sequencer_id,
         current_key_version: signer.key_version,
         keys: keys.into_iter().map(shown).collect(),
+        key_successions: successions.collect(),
     }))
 }

@@ -224,7 +224,7 @@ fn listen(api: &Api) -> ListenFacts {
 }
 
 fn sequencer(api: &Api) -> SequencerFacts {
-    let signer = &api.line.signer;
+    let signer = api.line.current_signer();
     SequencerFacts {
         sequencer_id: signer.sequencer_id.to_string(),
         key_version: signer.key_version,

@@ -11,9 +11,14 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bowline_http::{AnswerSource, ApiError, PIECE_BYTES, PIECE_ITEMS, Params, Piece, Reader};
-use bowline_store::{AgentKeyName, Permission, ReadQuery, StoreError, StoredEvent, key_bundles};
+use bowline_line::Handle;
+use bowline_store::{
+    AgentKeyName, Permission, ReadQuery, StoreError, StoredEvent, key_bundles, key_successions,
+};
 use bowline_types::{AgentId, Code, StoreId, StreamId, TenantId};
-use bowline_ves::{AgentPublicKey, ExportHeader, ExportWriter, ExportedKey, KeyError, SequencerKeyRecord};
+use bowline_ves::{
+    AgentPublicKey, ExportHeader, ExportWriter, ExportedKey, KeyError, SequencerKeyRecord, SequencerSigner,
+};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -56,6 +61,7 @@ pub(super) async fn export(
         let message = format!("the stream ends with event {head}, but event {wanted} was requested");
         return Err(ApiError::new(Code::SequenceGap, message));
     }
+    let signer = api.line.current_signer();
     let keys = api.line.store.sequencer_keys().await?;
     let sequencer_keys = keys
         .into_iter()
@@ -75,7 +81,7 @@ pub(super) async fn export(
     let name = format!("attachment; filename=\"{}-{start}-{end}.bowline.ndjson\"", stream.store_id);
     let headers =
         [(header::CONTENT_TYPE, "application/x-ndjson".to_owned()), (header::CONTENT_DISPOSITION, name)];
-    let export = Export::begin(api, header, head).await?;
+    let export = Export::begin(api, header, head, signer).await?;
     Ok((headers, reader.answer(export).await?).into_response())
 }
 
@@ -106,6 +112,8 @@ impl From<Broken> for ApiError {
 /// An export under way.
 struct Export {
     api: Api,
+    /// Fixed for the whole file, because the header cannot list a later key.
+    signer: Arc<SequencerSigner>,
     stream: StreamId,
     /// The first event of the next piece.
     next: u64,
@@ -137,16 +145,24 @@ impl AnswerSource for Export {
 }
 
 impl Export {
-    async fn begin(api: Api, header: ExportHeader, head: u64) -> Result<Self, Broken> {
+    async fn begin(
+        api: Api,
+        header: ExportHeader,
+        head: u64,
+        signer: Arc<SequencerSigner>,
+    ) -> Result<Self, Broken> {
         let sink = Sink::default();
-        let writer = match key_bundles::has_signatures(&api.line.store.engine(), header.stream).await? {
+        let engine = api.line.store.engine();
+        let successions = key_successions::list(&engine).await?;
+        let writer = match key_bundles::has_signatures(&engine, header.stream).await? {
+            _ if !successions.is_empty() => ExportWriter::new_v3(sink.clone(), &header, &successions)?,
             true => ExportWriter::new_hybrid(sink.clone(), &header)?,
             false => ExportWriter::new(sink.clone(), &header)?,
         };
         let ExportHeader { stream, sequence_start: next, sequence_end: end, .. } = header;
         let chain = ChainReader::open(Arc::clone(&api.line.store), stream, next..=end).await?;
         let known_keys = HashSet::new();
-        Ok(Self { api, stream, next, end, head, sink, writer: Some(writer), chain, known_keys })
+        Ok(Self { api, signer, stream, next, end, head, sink, writer: Some(writer), chain, known_keys })
     }
 
     /// Writes some events, with the keys and commitments that stand beside them.
@@ -155,7 +171,7 @@ impl Export {
         query.to = Some(self.end);
         query.bytes_max = PIECE_BYTES;
         let events = self.api.line.reader.read(query).await?.events;
-        let events = self.api.line.with_receipts(events).await?;
+        let events = Handle::with_receipts_by(Arc::clone(&self.signer), events).await?;
         let last = events.last().ok_or(Broken::Missing(self.next))?;
         self.next = last.receipt.sequence_number + 1;
         let signatures = key_bundles::signatures(&self.api.line.store.engine(), &events).await?;

@@ -4,17 +4,14 @@
 //! share the events that they hold, however large those are. A connection that takes no bytes for `slow_reader_secs_max`
 //! is cut, and its client resumes with `Last-Event-ID`.
 
-use std::sync::Arc;
-
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use bowline_http::{ApiError, EventSource, LastEventId, Params, Principal, Reader, StreamEnd};
-use bowline_line::SharedReader;
+use bowline_line::{SharedReader, SharedSigner};
 use bowline_store::Permission;
 use bowline_types::{StoreId, StreamId, TenantId};
-use bowline_ves::SequencerSigner;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -61,7 +58,7 @@ pub(super) async fn follow(
     let source = Tail {
         stream,
         tail: api.told.reader(stream, from),
-        signer: query.receipts.unwrap_or(false).then(|| Arc::clone(&api.line.signer)),
+        signer: query.receipts.unwrap_or(false).then(|| api.line.signer.clone()),
     };
     api.streams.open(reader, source)
 }
@@ -71,7 +68,7 @@ struct Tail {
     stream: StreamId,
     tail: SharedReader<Told>,
     /// Signs the receipts, if the events come with theirs.
-    signer: Option<Arc<SequencerSigner>>,
+    signer: Option<SharedSigner>,
 }
 
 impl EventSource for Tail {
@@ -81,7 +78,7 @@ impl EventSource for Tail {
             let message = "the database is unavailable; resume with Last-Event-ID".to_owned();
             StreamEnd { code: error.code(), message }
         })?;
-        Ok(event.frame(self.signer.as_deref()))
+        Ok(event.frame(self.signer.as_ref().map(SharedSigner::current).as_deref()))
     }
 
     fn admits(&self, principal: &Principal) -> Result<(), ApiError> {

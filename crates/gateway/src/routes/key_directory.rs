@@ -114,7 +114,7 @@ pub(super) async fn signing_keys(
     let canonical = canonicalize(&serde_json::json!(directory).to_string())
         .map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
     directory.directory_signature =
-        Some(api.line.signer.key.sign(key_directory_hash(&canonical).as_bytes()).prefixed());
+        Some(api.line.current_signer().key.sign(key_directory_hash(&canonical).as_bytes()).prefixed());
     Ok(Json(directory))
 }
 
