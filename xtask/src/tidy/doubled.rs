@@ -54,6 +54,7 @@ const DOUBLED: &[(&str, &str)] = &[
     ("sec1", "k256 is one version behind the curves of openidconnect"),
     ("serde_derive_internals", "at compile time only"),
     ("sha2", "the PostgreSQL client is still on 0.10"),
+    ("sha3", "the post-quantum libraries are on different versions"),
     ("signature", "the token library is one version behind ed25519-dalek"),
     ("spin", "multer and wasmi are one version behind"),
     ("spki", "k256 is one version behind the curves of openidconnect"),
@@ -64,6 +65,7 @@ const DOUBLED: &[(&str, &str)] = &[
     ("thiserror", "Casper's types are a version behind"),
     ("thiserror-impl", "at compile time only"),
     ("tokio-util", "comes with casper-binary-port"),
+    ("toml", "comes with age, at compile time only"),
     ("untrusted", "comes with casper-types"),
     ("wasmparser", "comes with wasmi, which only the tests use"),
 ];
