@@ -14,6 +14,7 @@ mod data;
 mod disk;
 #[cfg(feature = "approvals")]
 mod documents;
+mod encryption;
 mod figures;
 mod metrics;
 mod node;

@@ -123,6 +123,12 @@ pub(crate) fn refused(error: BackupError) -> Failure {
             Exit::No,
             "use another backup (`bowline backup list`), or restore this one with --accept-findings",
         ),
+        BackupError::Recipients(_) => {
+            (Exit::Usage, "check --recipient and backup.recipients; `age-keygen -y FILE` prints a public key")
+        }
+        BackupError::Identity(_) => {
+            (Exit::Usage, "pass the private key of one of its recipients with --identity FILE")
+        }
         BackupError::Newer(_) => (Exit::No, UPGRADE),
         BackupError::Store(StoreError::NewerSchema { .. }) => (Exit::Usage, UPGRADE),
         BackupError::DamagedStore(_) => (
@@ -187,6 +193,7 @@ fn manifest_json(manifest: &Manifest) -> Value {
         "schema_version": manifest.schema_version, "bowline_version": manifest.bowline_version,
         "streams": manifest.streams.len(), "events": manifest.events(), "size": manifest.size(),
         "files": manifest.files.len(), "has_keys": manifest.has_keys(), "parts": manifest.parts,
+        "encrypted": manifest.is_encrypted(),
     })
 }
 

@@ -4,6 +4,7 @@
 //! A process does one thing at a time. What it leaves half-way when it stops has no manifest, and goes with `prune`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
@@ -28,6 +29,8 @@ const RUNNING: &str = "running";
 #[derive(Debug, Clone)]
 pub(crate) struct BackgroundBackups {
     options: DestinationOptions,
+    recipients: Vec<String>,
+    identity_file: Option<PathBuf>,
     source: BackupSource,
     files: PartFiles,
     clock: Arc<dyn Clock>,
@@ -42,7 +45,15 @@ impl BackgroundBackups {
         files: PartFiles,
         clock: Arc<dyn Clock>,
     ) -> Option<Self> {
-        Some(Self { options: config.destination()?, source, files, clock, work: Arc::default() })
+        Some(Self {
+            options: config.destination()?,
+            recipients: config.recipients.clone(),
+            identity_file: config.identity_file.clone(),
+            source,
+            files,
+            clock,
+            work: Arc::default(),
+        })
     }
 
     fn destination(&self) -> Result<Destination, BackupError> {
@@ -90,6 +101,7 @@ impl BackgroundBackups {
                 let options = CreateOptions {
                     source: self.source.clone(),
                     keys_of: None,
+                    recipients: self.recipients.clone(),
                     files: Some(self.files.clone()),
                     now: self.clock.now(),
                 };
@@ -100,12 +112,13 @@ impl BackgroundBackups {
                 let told = format!("it has {} events{}", made.events(), parts.concat());
                 return Ok((made.id.to_string(), told));
             };
-            // A copy in the system's temporary folder could fill the disk of the node itself.
+            // A copy in the system's temporary folder could fill the disk of the node itself, but decrypted files must not
+            // reach the destination.
             let folder = match &destination {
-                Destination::Folder(folder) => Some(folder.clone()),
-                Destination::Bucket { .. } => None,
+                Destination::Folder(folder) if self.identity_file.is_none() => Some(folder.clone()),
+                Destination::Folder(_) | Destination::Bucket { .. } => None,
             };
-            let scratch = Scratch { folder, database: None };
+            let scratch = Scratch { folder, database: None, identity_file: self.identity_file.clone() };
             let scope = AuditScope::default();
             let read = Box::pin(verify_backup(&destination, Some(&id), &scratch, scope, &mut progress)).await;
             let read = read.map_err(|error| error.to_string())?;

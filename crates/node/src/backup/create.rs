@@ -5,6 +5,8 @@
 //! copy has all events that the parts have written by then. A failed backup is removed, and a killed one has no
 //! manifest.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bowline_store::{PostgresSnapshot, Snapshot, SqliteSnapshot, StoreError, TableLayout, copy_sqlite};
@@ -14,9 +16,10 @@ use futures_util::TryStreamExt;
 use super::destination::sync_folder;
 use super::files::PartFiles;
 use super::manifest::MANIFEST_FILE;
-use super::transfer::FileWriter;
+use super::transfer::{FileWriter, Target};
 use super::{BackupError, BackupFile, BackupId, Destination, FileRole, Manifest, Progress, StreamMark};
 use crate::data::DataFolder;
+use crate::encryption::Recipients;
 use crate::optional;
 use crate::parts::schema;
 
@@ -43,6 +46,8 @@ pub struct CreateOptions {
     pub keys_of: Option<PathBuf>,
     /// The source of the files that parts keep beside the store; without it the backup does not mention them.
     pub files: Option<PartFiles>,
+    /// The age public keys to encrypt to; empty for an unencrypted backup.
+    pub recipients: Vec<String>,
     /// The moment.
     pub now: Timestamp,
 }
@@ -69,11 +74,13 @@ pub async fn create_backup_until(
     progress: Progress<'_>,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Manifest, BackupError> {
+    let recipients = Recipients::parse(&options.recipients).map_err(BackupError::Recipients)?;
+    let target = Target { destination, recipients };
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| StoreError::Internal(error.to_string()))?;
     let id = BackupId::new(options.now, random);
     let made = tokio::select! {
-        made = Box::pin(write(destination, options, id.clone(), progress)) => made,
+        made = Box::pin(write(&target, options, id.clone(), progress)) => made,
         () = interrupt => Err(BackupError::Interrupted),
     };
     if made.is_err() {
@@ -84,44 +91,44 @@ pub async fn create_backup_until(
 }
 
 async fn write(
-    destination: &Destination,
+    target: &Target<'_>,
     options: &CreateOptions,
     id: BackupId,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
     let (mut parts, mut files) = (Vec::new(), Vec::new());
     if let Some(from) = &options.files {
-        let scratch = scratch_folder(destination, &id).await?;
+        let scratch = scratch_folder(target, &id).await?;
         let fetched = Box::pin(from.fetch(scratch.path())).await?;
-        files = fetched.pack(destination, &id, &mut *progress).await?;
+        files = fetched.pack(target, &id, &mut *progress).await?;
         parts = fetched.marks;
     }
     let before: u64 = files.iter().map(|file| file.unpacked_size).sum();
     let mut onward = |done: u64, all: Option<u64>| progress(before + done, all.map(|all| before + all));
     let mut manifest = match &options.source {
-        BackupSource::Sqlite(path) => write_sqlite(destination, path, id, options.now, &mut onward).await?,
-        BackupSource::Postgres(url) => write_postgres(destination, url, id, options.now, &mut onward).await?,
+        BackupSource::Sqlite(path) => write_sqlite(target, path, id, options.now, &mut onward).await?,
+        BackupSource::Postgres(url) => write_postgres(target, url, id, options.now, &mut onward).await?,
     };
     manifest.add_parts(parts, files);
     if let Some(data) = &options.keys_of {
         for name in DataFolder::key_files() {
-            manifest.files.extend(write_key(destination, &manifest.id, data, name).await?);
+            manifest.files.extend(write_key(target, &manifest.id, data, name).await?);
         }
     }
     let text = serde_json::to_vec_pretty(&manifest)
         .map_err(|error| BackupError::Manifest { id: manifest.id.to_string(), problem: error.to_string() })?;
-    destination.put(&manifest.id, MANIFEST_FILE, text).await?;
+    target.destination.put(&manifest.id, MANIFEST_FILE, text).await?;
     Ok(manifest)
 }
 
 async fn write_sqlite(
-    destination: &Destination,
+    target: &Target<'_>,
     source: &Path,
     id: BackupId,
     now: Timestamp,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
-    let scratch = scratch_folder(destination, &id).await?;
+    let scratch = scratch_folder(target, &id).await?;
     let copy = scratch.path().join("bowline.db");
     copy_beside(source, &copy, progress).await?;
     let mut snapshot = SqliteSnapshot::open(&copy, &schema()).await?;
@@ -133,7 +140,7 @@ async fn write_sqlite(
     manifest.streams = marks(&mut snapshot).await?;
     drop(snapshot);
     let all = tokio::fs::metadata(&copy).await.map_err(BackupError::io(&copy))?.len();
-    let mut writer = FileWriter::create(destination, &manifest.id, DATABASE_ENTRY, false).await?;
+    let mut writer = FileWriter::create(target, &manifest.id, DATABASE_ENTRY, false).await?;
     let mut done = all;
     let mut count = |bytes: u64| {
         done += bytes;
@@ -161,8 +168,8 @@ async fn copy_beside(source: &Path, copy: &Path, progress: Progress<'_>) -> Resu
 }
 
 /// A folder for the copy, on the disk of the backups if that is one of ours; gone when dropped.
-async fn scratch_folder(destination: &Destination, id: &BackupId) -> Result<tempfile::TempDir, BackupError> {
-    let parent = destination.folder(id).and_then(|folder| folder.parent().map(Path::to_owned));
+async fn scratch_folder(target: &Target<'_>, id: &BackupId) -> Result<tempfile::TempDir, BackupError> {
+    let parent = target.destination.folder(id).and_then(|folder| folder.parent().map(Path::to_owned));
     let parent = parent.unwrap_or_else(std::env::temp_dir);
     let parent = std::path::absolute(&parent).map_err(BackupError::io(&parent))?;
     let created: Vec<&Path> = parent.ancestors().take_while(|folder| !folder.exists()).collect();
@@ -170,11 +177,22 @@ async fn scratch_folder(destination: &Destination, id: &BackupId) -> Result<temp
     for folder in created {
         sync_folder(folder.parent()).await?;
     }
-    tempfile::Builder::new().prefix(".copy-").tempdir_in(&parent).map_err(BackupError::io(&parent))
+    // The copy is plaintext, which the destination of an encrypted backup must never hold.
+    private_folder(&if target.recipients.is_empty() { parent } else { std::env::temp_dir() })
+}
+
+/// A temporary folder that only this user can read.
+pub(super) fn private_folder(parent: &Path) -> Result<tempfile::TempDir, BackupError> {
+    let permissions = Permissions::from_mode(0o700);
+    tempfile::Builder::new()
+        .prefix(".copy-")
+        .permissions(permissions)
+        .tempdir_in(parent)
+        .map_err(BackupError::io(parent))
 }
 
 async fn write_postgres(
-    destination: &Destination,
+    target: &Target<'_>,
     url: &Secret,
     id: BackupId,
     now: Timestamp,
@@ -195,20 +213,20 @@ async fn write_postgres(
             done += bytes;
             progress(done, None);
         };
-        let file = write_table(destination, &manifest.id, &mut snapshot, table, &mut count).await?;
+        let file = write_table(target, &manifest.id, &mut snapshot, table, &mut count).await?;
         manifest.files.push(file);
     }
     Ok(manifest)
 }
 
 async fn write_table(
-    destination: &Destination,
+    target: &Target<'_>,
     id: &BackupId,
     snapshot: &mut PostgresSnapshot,
     table: TableLayout,
     count: &mut (dyn FnMut(u64) + Send),
 ) -> Result<BackupFile, BackupError> {
-    let mut writer = FileWriter::create(destination, id, &format!("{}.copy.gz", table.name), false).await?;
+    let mut writer = FileWriter::create(target, id, &format!("{}.copy.gz", table.name), false).await?;
     let mut rows = super::rows::RowCounter::new(table.columns.len());
     let mut pieces = snapshot.copy_out(&table).await?;
     while let Some(piece) = pieces.try_next().await? {
@@ -225,7 +243,7 @@ async fn write_table(
 }
 
 async fn write_key(
-    destination: &Destination,
+    target: &Target<'_>,
     id: &BackupId,
     data: &Path,
     name: &str,
@@ -240,7 +258,7 @@ async fn write_key(
         let cause = std::io::ErrorKind::FileTooLarge.into();
         return Err(BackupError::Io { path, cause });
     }
-    let mut writer = FileWriter::create(destination, id, &format!("{name}.gz"), true).await?;
+    let mut writer = FileWriter::create(target, id, &format!("{name}.gz"), true).await?;
     writer.write(&bytes).await?;
     writer.finish(FileRole::Key).await.map(Some)
 }

@@ -85,6 +85,12 @@ pub enum BackupError {
     /// A newer release wrote the backup.
     #[error("the backup was written by a newer release, so upgrade bowline to read it: {0}")]
     Newer(String),
+    /// The recipients of a new backup are invalid.
+    #[error("the backup cannot be encrypted: {0}")]
+    Recipients(String),
+    /// The identity for an encrypted backup is missing, unreadable or wrong.
+    #[error("the backup is encrypted: {0}")]
+    Identity(String),
     /// The caller cancelled the backup.
     #[error("the backup was interrupted")]
     Interrupted,

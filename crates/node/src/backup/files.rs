@@ -16,7 +16,7 @@ use tokio::net::UnixStream;
 use super::destination::sync_folder;
 use super::staged::{is_pending, settle};
 use super::tolerance::Tolerance;
-use super::transfer::FileWriter;
+use super::transfer::{FileWriter, Target};
 use super::verify::{Meter, unpack_file};
 use super::{
     BackupError, BackupFile, BackupId, Destination, FileRole, Manifest, PartMark, Progress, handover,
@@ -140,7 +140,7 @@ impl Fetched {
     /// Packs all files into a backup.
     pub(super) async fn pack(
         &self,
-        destination: &Destination,
+        target: &Target<'_>,
         id: &BackupId,
         progress: Progress<'_>,
     ) -> Result<Vec<BackupFile>, BackupError> {
@@ -149,7 +149,7 @@ impl Fetched {
             let folder = self.folder.join(part);
             for path in files_below(&folder)? {
                 let name = format!("part.{part}.{}.gz", path.replace('/', "."));
-                let mut writer = FileWriter::create(destination, id, &name, false).await?;
+                let mut writer = FileWriter::create(target, id, &name, false).await?;
                 let mut count = |bytes: u64| {
                     done += bytes;
                     progress(done, None);

@@ -21,6 +21,10 @@ const FORMAT_VERSION: u32 = 1;
 const FORMAT_WITH_FILES: u32 = 2;
 /// The format of a backup with the chain's files, which readers of format 2 do not know.
 const FORMAT_WITH_CHAIN: u32 = 3;
+/// The format of an encrypted backup, which earlier readers would report as damaged.
+const FORMAT_ENCRYPTED: u32 = 4;
+/// Ends the name of an encrypted file.
+pub(super) const AGE_SUFFIX: &str = ".age";
 /// How a moment stands in an id, to the millisecond; it sorts as the moments do.
 const ID_MOMENT: &str = "%Y%m%dT%H%M%S%3fZ";
 
@@ -85,7 +89,7 @@ impl<'de> Deserialize<'de> for BackupId {
 /// The content of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// 1; 2 with the agents' files; 3 with the chain's files.
+    /// 1; 2 with the agents' files; 3 with the chain's files; 4 if it is encrypted.
     pub format_version: u32,
     /// The backup's name.
     pub id: BackupId,
@@ -172,7 +176,7 @@ pub enum FileRole {
     },
 }
 
-/// A file of a backup, compressed with gzip.
+/// A file of a backup, compressed with gzip, and then encrypted if its name ends in `.age`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFile {
     /// Its name beside the manifest.
@@ -186,6 +190,13 @@ pub struct BackupFile {
     pub sha256: Hash,
     /// Bytes when unpacked.
     pub unpacked_size: u64,
+}
+
+impl BackupFile {
+    /// Whether this is the data folder's key file with that name.
+    pub fn is_key(&self, name: &str) -> bool {
+        self.name.trim_end_matches(AGE_SUFFIX).strip_suffix(".gz") == Some(name)
+    }
 }
 
 impl Manifest {
@@ -214,6 +225,9 @@ impl Manifest {
         if self.parts_within().contains("chain") {
             self.format_version = FORMAT_WITH_CHAIN;
         }
+        if self.is_encrypted() {
+            self.format_version = FORMAT_ENCRYPTED;
+        }
     }
 
     /// Parses a manifest that must be the one of that backup.
@@ -225,9 +239,9 @@ impl Manifest {
         }
         let refuse = |problem: String| BackupError::Manifest { id: id.to_string(), problem };
         let Version { format_version } = serde_json::from_slice(bytes).map_err(|e| refuse(e.to_string()))?;
-        if format_version > FORMAT_WITH_CHAIN {
+        if format_version > FORMAT_ENCRYPTED {
             return Err(BackupError::Newer(format!(
-                "{id} has format version {format_version}; this bowline supports up to {FORMAT_WITH_CHAIN}"
+                "{id} has format version {format_version}; this bowline supports up to {FORMAT_ENCRYPTED}"
             )));
         }
         if format_version < FORMAT_VERSION {
@@ -268,6 +282,11 @@ impl Manifest {
             FileRole::Database | FileRole::Table { .. } | FileRole::Key => None,
         });
         parts.collect()
+    }
+
+    /// Whether its files are encrypted. The manifest itself never is.
+    pub fn is_encrypted(&self) -> bool {
+        self.files.iter().any(|file| file.name.ends_with(AGE_SUFFIX))
     }
 
     /// Whether it holds keys.
@@ -328,7 +347,7 @@ mod tests {
         }
         manifest.files = vec![file("../bowline.db", FileRole::Database)];
         assert!(parse(&manifest).unwrap_err().to_string().contains("not a valid file name"));
-        let newer = Manifest::parse(&id, b"{\"format_version\":4}").unwrap_err();
+        let newer = Manifest::parse(&id, b"{\"format_version\":5}").unwrap_err();
         assert!(newer.to_string().contains("upgrade bowline"), "{newer}");
     }
 }

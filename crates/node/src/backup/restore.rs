@@ -59,6 +59,8 @@ pub struct RestoreOptions {
     pub accept_findings: bool,
     /// Whether to migrate the store. If not, the release that made the backup can open it.
     pub migrate: bool,
+    /// The age identity file, which is read only if the backup is encrypted.
+    pub identity_file: Option<PathBuf>,
     /// The moment; the old store's new name has it.
     pub now: Timestamp,
 }
@@ -151,7 +153,7 @@ pub async fn restore_member_backup(
     if manifest.engine != wanted {
         return Err(BackupError::Engine { found: manifest.engine, wanted });
     }
-    let mut meter = Meter { all: manifest.size(), done: 0, progress };
+    let mut meter = Meter::new(&manifest, options.identity_file.as_deref(), progress)?;
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| StoreError::Internal(error.to_string()))?;
     let label = BackupId::new(options.now, random);
@@ -383,7 +385,7 @@ async fn place_keys(
     // All are read first: a key left behind by a rejected backup would take precedence in the next restore.
     let mut intact = Vec::new();
     for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
-        let Some(name) = DataFolder::key_files().find(|name| format!("{name}.gz") == file.name) else {
+        let Some(name) = DataFolder::key_files().find(|name| file.is_key(name)) else {
             continue;
         };
         let mut text = Vec::new();

@@ -1,12 +1,13 @@
-//! A file on its way: compressed and hashed while it is written, hashed and unpacked while it is read.
+//! A file on its way: compressed, optionally encrypted, and hashed while it is written, and the reverse while it is read.
 //!
 //! Neither way holds more of it than some pieces. What is read is judged at its end: until [`read_file`] has
 //! returned, what it handed over is not to be trusted.
 
-use std::io::Write;
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 use bowline_ves::Hash;
+use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::{GzDecoder, GzEncoder};
 use futures_util::TryStreamExt;
@@ -14,8 +15,10 @@ use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
 use super::destination::{Destination, Sink};
+use super::manifest::AGE_SUFFIX;
 use super::verify::Meter;
 use super::{BackupError, BackupFile, BackupId, FileRole};
+use crate::encryption::{Decryption, Encryption, Identities, Recipients};
 
 /// Compressed bytes that are handed on at a time.
 const PIECE_BYTES: usize = 256 << 10;
@@ -24,10 +27,18 @@ const READ_BYTES: usize = 1 << 20;
 /// Compressed bytes that are unpacked at a time: gzip makes at most a thousand times as much of them.
 const UNPACK_BYTES: usize = 16 << 10;
 
+/// Where the files of a new backup go, and who can read them.
+pub(super) struct Target<'d> {
+    pub(super) destination: &'d Destination,
+    /// Empty for an unencrypted backup.
+    pub(super) recipients: Recipients,
+}
+
 /// A file of a backup that is being written.
 pub(super) struct FileWriter {
     name: String,
     encoder: GzEncoder<Vec<u8>>,
+    encryption: Option<Encryption>,
     digest: Sha256,
     size: u64,
     unpacked_size: u64,
@@ -36,18 +47,27 @@ pub(super) struct FileWriter {
 
 impl FileWriter {
     pub(super) async fn create(
-        destination: &Destination,
+        target: &Target<'_>,
         id: &BackupId,
         name: &str,
         secret: bool,
     ) -> Result<Self, BackupError> {
+        let (name, encryption) = match target.recipients.is_empty() {
+            true => (name.to_owned(), None),
+            false => (
+                format!("{name}{AGE_SUFFIX}"),
+                Some(target.recipients.begin().map_err(BackupError::io(name))?),
+            ),
+        };
+        let sink = target.destination.create(id, &name, secret).await?;
         Ok(Self {
-            name: name.to_owned(),
+            name,
+            encryption,
             encoder: GzEncoder::new(Vec::new(), Compression::fast()),
             digest: Sha256::new(),
             size: 0,
             unpacked_size: 0,
-            sink: destination.create(id, name, secret).await?,
+            sink,
         })
     }
 
@@ -56,7 +76,7 @@ impl FileWriter {
         self.encoder.write_all(bytes).map_err(BackupError::io(&self.name))?;
         if self.encoder.get_ref().len() >= PIECE_BYTES {
             let piece = std::mem::take(self.encoder.get_mut());
-            self.hand_on(&piece).await?;
+            self.hand_on(piece).await?;
         }
         Ok(())
     }
@@ -86,7 +106,11 @@ impl FileWriter {
     pub(super) async fn finish(mut self, role: FileRole) -> Result<BackupFile, BackupError> {
         let encoder = std::mem::replace(&mut self.encoder, GzEncoder::new(Vec::new(), Compression::fast()));
         let rest = encoder.finish().map_err(BackupError::io(&self.name))?;
-        self.hand_on(&rest).await?;
+        self.hand_on(rest).await?;
+        if let Some(encryption) = self.encryption.take() {
+            let last_chunk = encryption.finish().map_err(BackupError::io(&self.name))?;
+            self.store(&last_chunk).await?;
+        }
         self.sink.finish().await?;
         Ok(BackupFile {
             name: self.name,
@@ -97,7 +121,14 @@ impl FileWriter {
         })
     }
 
-    async fn hand_on(&mut self, piece: &[u8]) -> Result<(), BackupError> {
+    async fn hand_on(&mut self, mut piece: Vec<u8>) -> Result<(), BackupError> {
+        if let Some(encryption) = &mut self.encryption {
+            piece = encryption.update(&piece).map_err(BackupError::io(&self.name))?;
+        }
+        self.store(&piece).await
+    }
+
+    async fn store(&mut self, piece: &[u8]) -> Result<(), BackupError> {
         self.digest.update(piece);
         self.size += piece.len() as u64;
         self.sink.write(piece).await
@@ -118,14 +149,33 @@ pub(super) async fn read_file(
     let mut pieces = pieces.ok_or_else(|| damaged("it is missing".to_owned()))?;
     let (mut digest, mut size, mut unpacked_size) = (Sha256::new(), 0_u64, 0_u64);
     let mut decoder = GzDecoder::new(Vec::new());
-    while let Some(piece) = pieces.try_next().await? {
-        meter.advance(piece.len());
-        digest.update(&piece);
-        size += piece.len() as u64;
-        if size > file.size {
-            return Err(damaged(format!("expected {} bytes, found more", file.size)));
-        }
-        for part in piece.chunks(UNPACK_BYTES) {
+    let mut decryption = meter.identities.as_ref().map(Identities::begin);
+    let mut is_complete = false;
+    while !is_complete {
+        let compressed = if let Some(piece) = pieces.try_next().await? {
+            meter.advance(piece.len());
+            digest.update(&piece);
+            size += piece.len() as u64;
+            if size > file.size {
+                return Err(damaged(format!("expected {} bytes, found more", file.size)));
+            }
+            match &mut decryption {
+                Some(decryption) => decryption.update(&piece).map(Bytes::from),
+                None => Ok(piece),
+            }
+        } else {
+            let found = Hash::new(digest.finalize_reset().into());
+            if (size, found) != (file.size, file.sha256) {
+                return Err(damaged(format!(
+                    "expected {} bytes of SHA-256 {}, found {size} bytes of {found}",
+                    file.size, file.sha256
+                )));
+            }
+            is_complete = true;
+            decryption.take().map_or(Ok(Vec::new()), Decryption::finish).map(Bytes::from)
+        };
+        let compressed = compressed.map_err(|error| undecryptable(file, &error))?;
+        for part in compressed.chunks(UNPACK_BYTES) {
             decoder
                 .write_all(part)
                 .map_err(|error| damaged(format!("it cannot be decompressed: {error}")))?;
@@ -133,13 +183,6 @@ pub(super) async fn read_file(
             unpacked_size += unpacked.len() as u64;
             each(&unpacked).await?;
         }
-    }
-    let found = Hash::new(digest.finalize().into());
-    if (size, found) != (file.size, file.sha256) {
-        return Err(damaged(format!(
-            "expected {} bytes of SHA-256 {}, found {size} bytes of {found}",
-            file.size, file.sha256
-        )));
     }
     let rest = decoder.finish().map_err(|error| damaged(format!("it cannot be decompressed: {error}")))?;
     unpacked_size += rest.len() as u64;
@@ -150,4 +193,15 @@ pub(super) async fn read_file(
         )));
     }
     each(&rest).await
+}
+
+/// A wrong key is not damage: `restore --accept-findings` would omit the file.
+fn undecryptable(file: &BackupFile, error: &io::Error) -> BackupError {
+    match error.kind() {
+        ErrorKind::PermissionDenied => BackupError::Identity(format!("{}: {error}", file.name)),
+        _ => BackupError::Damaged {
+            file: file.name.clone(),
+            problem: format!("it cannot be decrypted: {error}"),
+        },
+    }
 }

@@ -13,22 +13,25 @@ use bowline_store::{
 use bowline_types::Secret;
 use tokio::io::AsyncWriteExt;
 
-use super::create::marks;
+use super::create::{marks, private_folder};
 use super::files::unpack_parts;
 use super::rows::RowCounter;
 use super::tolerance::Tolerance;
 use super::transfer::read_file;
 use super::{BackupError, BackupFile, BackupId, Destination, FileRole, Manifest, Progress, keep};
 use crate::audit::{AuditReport, AuditScope, Findings, audit};
+use crate::encryption::Identities;
 use crate::parts::{parts, schema};
 
-/// Where a backup may be unpacked to be looked at.
+/// Where a backup is unpacked for verification, and with which key.
 #[derive(Debug, Clone, Default)]
 pub struct Scratch {
     /// A folder with room for an unpacked SQLite file; the system's temporary one if absent.
     pub folder: Option<PathBuf>,
     /// A PostgreSQL database; nothing stays in it.
     pub database: Option<Secret>,
+    /// The age identity file, which is read only if the backup is encrypted.
+    pub identity_file: Option<PathBuf>,
 }
 
 /// The result of a verification.
@@ -66,12 +69,12 @@ pub async fn verify_backup(
     progress: Progress<'_>,
 ) -> Result<VerifiedBackup, BackupError> {
     let manifest = keep::find(destination, id).await?;
-    let mut meter = Meter { all: manifest.size(), done: 0, progress };
+    let mut meter = Meter::new(&manifest, scratch.identity_file.as_deref(), progress)?;
     for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
         read_file(destination, &manifest.id, file, &mut meter, async |_| Ok(())).await?;
     }
     let parent = scratch.folder.clone().unwrap_or_else(std::env::temp_dir);
-    let folder = tempfile::tempdir_in(&parent).map_err(BackupError::io(&parent))?;
+    let folder = private_folder(&parent)?;
     let tolerance = &mut Tolerance::default();
     let files = Box::pin(unpack_parts(destination, &manifest, folder.path(), &mut meter, tolerance)).await?;
     let judged = match (manifest.engine.as_str(), &scratch.database) {
@@ -99,14 +102,28 @@ pub async fn verify_backup(
     Ok(VerifiedBackup { manifest, audit, files, missing: missing.unwrap_or_default() })
 }
 
-/// Counts what is read of a backup.
+/// The state of reading one backup: its progress, and its keys if it is encrypted.
 pub(super) struct Meter<'p> {
     pub(super) all: u64,
     pub(super) done: u64,
     pub(super) progress: Progress<'p>,
+    pub(super) identities: Option<Identities>,
 }
 
-impl Meter<'_> {
+impl<'p> Meter<'p> {
+    pub(super) fn new(
+        manifest: &Manifest,
+        identity_file: Option<&Path>,
+        progress: Progress<'p>,
+    ) -> Result<Self, BackupError> {
+        let identities = match (manifest.is_encrypted(), identity_file) {
+            (false, _) => None,
+            (true, Some(path)) => Some(Identities::read(path).map_err(BackupError::Identity)?),
+            (true, None) => return Err(BackupError::Identity("backup.identity_file is not set".to_owned())),
+        };
+        Ok(Self { all: manifest.size(), done: 0, progress, identities })
+    }
+
     pub(super) fn advance(&mut self, bytes: usize) {
         self.done += bytes as u64;
         (self.progress)(self.done, Some(self.all));

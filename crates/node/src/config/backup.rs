@@ -2,7 +2,9 @@
 //!
 //! A node makes no backups by itself; a timer of the system runs `bowline backup create`.
 
-use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::backup::{DestinationOptions, IDLE_TIMEOUT_SECS};
 
@@ -20,6 +22,11 @@ pub struct BackupConfig {
     pub age_hours_max: u64,
     /// Seconds without progress after which a transfer to or from a bucket is retried; 1 to 3600.
     pub idle_timeout_secs: u64,
+    /// Up to 32 age public keys (`age1…`) that new backups are encrypted to. Without any, backups are not encrypted.
+    #[serde(deserialize_with = "list")]
+    pub recipients: Vec<String>,
+    /// An age identity file, which is required only to verify or restore an encrypted backup.
+    pub identity_file: Option<PathBuf>,
 }
 
 impl Default for BackupConfig {
@@ -31,6 +38,8 @@ impl Default for BackupConfig {
             region: None,
             age_hours_max: 26,
             idle_timeout_secs: IDLE_TIMEOUT_SECS,
+            recipients: Vec::new(),
+            identity_file: None,
         }
     }
 }
@@ -46,4 +55,18 @@ impl BackupConfig {
             idle_timeout_secs: Some(self.idle_timeout_secs),
         })
     }
+}
+
+/// A list, or comma-separated text as in an environment variable.
+fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a list of age public keys")]
+    enum List {
+        Text(String),
+        Items(Vec<String>),
+    }
+    Ok(match List::deserialize(deserializer)? {
+        List::Text(text) => text.split(',').map(|item| item.trim().to_owned()).collect(),
+        List::Items(items) => items,
+    })
 }

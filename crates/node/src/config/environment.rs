@@ -130,6 +130,8 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("OTEL_SDK_DISABLED", "log.otel_disabled"),
     name("LOG_REQUESTS", "api.log_requests"),
     name("BOWLINE_BACKUP_DESTINATION", "backup.destination"),
+    name("BOWLINE_BACKUP_RECIPIENTS", "backup.recipients"),
+    name("BOWLINE_BACKUP_IDENTITY_FILE", "backup.identity_file"),
 ];
 
 /// The variables that this binary reads, each with the setting that it sets. A chain's settings have names of their own, with

@@ -275,6 +275,9 @@ impl Config {
     pub fn problems(&self) -> Vec<String> {
         let mut problems = self.api.problems();
         problems.extend(parts::of(self).iter().flat_map(|part| part.problems()));
+        if let Err(problem) = crate::encryption::Recipients::parse(&self.backup.recipients) {
+            problems.push(format!("backup.recipients: {problem}"));
+        }
         let limits = &self.line.limits;
         if limits.batch_events_max > limits.pending_events_max {
             problems.push(

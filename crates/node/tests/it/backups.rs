@@ -41,7 +41,7 @@ pub(crate) async fn back_up(
         Engine::Sqlite => BackupSource::Sqlite(database.file().path),
         Engine::Postgres => BackupSource::Postgres(Secret::new(database.url())),
     };
-    let options = CreateOptions { source, keys_of, files: None, now: at(second) };
+    let options = CreateOptions { source, keys_of, files: None, recipients: Vec::new(), now: at(second) };
     create_backup(destination, &options, &mut |_, _| ()).await.unwrap()
 }
 
@@ -53,6 +53,7 @@ pub(crate) fn into(database: &TestDatabase, data: &Path, replace: bool) -> Resto
         }
     };
     RestoreOptions {
+        identity_file: None,
         id: None,
         to,
         data: data.to_owned(),
@@ -82,7 +83,11 @@ pub(crate) fn data_of(database: &TestDatabase, spare: &Path) -> PathBuf {
 }
 
 fn scratch(database: Option<&TestDatabase>) -> Scratch {
-    Scratch { folder: None, database: database.map(|database| Secret::new(database.url())) }
+    Scratch {
+        folder: None,
+        identity_file: None,
+        database: database.map(|database| Secret::new(database.url())),
+    }
 }
 
 async fn heads(database: &TestDatabase) -> Vec<(StreamId, u64)> {
@@ -276,7 +281,8 @@ fn a_damaged_file_is_not_backed_up() {
         file[middle..middle + 16_384].fill(0xff);
         std::fs::write(database.file().path, file).unwrap();
         let source = BackupSource::Sqlite(database.file().path);
-        let options = CreateOptions { source, keys_of: None, files: None, now: at(2) };
+        let options =
+            CreateOptions { source, keys_of: None, files: None, recipients: Vec::new(), now: at(2) };
         let refused = create_backup(&destination, &options, &mut |_, _| ()).await.unwrap_err();
         // Damage of the tables' description shows when the copy is opened, other damage when it is checked.
         assert!(refused.to_string().contains("file is damaged"), "{refused}");

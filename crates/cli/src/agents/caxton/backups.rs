@@ -5,7 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
-use bowline_node::{CaxtonOverrides, Config, Destination, DestinationOptions, Manifest, list_backups};
+use bowline_node::{
+    BackupConfig, CaxtonOverrides, Config, Destination, DestinationOptions, Manifest, list_backups,
+};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +62,9 @@ pub(super) struct CreateOptions {
     /// Include the node's secrets, which are required to restore a lost machine
     #[arg(long)]
     include_keys: bool,
+    /// Encrypt to this age public key, in addition to backup.recipients; repeatable
+    #[arg(long = "recipient", value_name = "KEY")]
+    recipients: Vec<String>,
 }
 
 /// One backup.
@@ -68,6 +73,9 @@ pub(super) struct Chosen {
     /// The backup, such as backup-20240115-0200
     #[arg(long, value_name = "ID")]
     id: String,
+    /// The age identity file for an encrypted backup [default: the backup.identity_file setting]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
     #[command(flatten)]
     place: BackupDestination,
 }
@@ -114,6 +122,22 @@ fn place_of_settings() -> Option<BackupDestination> {
     let (config, _) = Config::load_caxton(Some(&settings_file()?), &CaxtonOverrides::default()).ok()?;
     let DestinationOptions { location, endpoint, region, .. } = config.backup.destination()?;
     Some(BackupDestination { destination: Some(location), endpoint, region })
+}
+
+/// The backup settings of this machine's settings file, if it mentions `key`. An unreadable or invalid file is an error, because
+/// ignoring its recipients would produce a plaintext backup.
+fn settings_with(key: &str) -> Result<BackupConfig, Failure> {
+    let mentions = |file: &PathBuf| bowline_files::read_text(file).ok().is_none_or(|text| text.contains(key));
+    let Some(file) = settings_file().filter(mentions) else { return Ok(BackupConfig::default()) };
+    let (config, _) = Config::load_caxton(Some(&file), &CaxtonOverrides::default())
+        .map_err(|error| Failure::usage(format!("cannot read backup.{key}: {error}")))?;
+    Ok(config.backup)
+}
+
+/// The recipients that the environment and this machine's settings file name.
+pub(super) fn recipients() -> Result<Vec<String>, Failure> {
+    let config = Config::load(None).map_err(|error| Failure::usage(error.to_string()))?;
+    Ok([config.backup.recipients, settings_with("recipients")?.recipients].concat())
 }
 
 /// The id that the original would give a backup: the minute in which it was begun.
@@ -169,6 +193,15 @@ impl BackupDestination {
 }
 
 impl Chosen {
+    /// The `--identity` option of the `bowline` command.
+    fn identity_option(&self) -> Result<Option<String>, Failure> {
+        let file = match &self.identity {
+            Some(file) => Some(file.clone()),
+            None => settings_with("identity_file")?.identity_file,
+        };
+        Ok(file.map(|file| format!("--identity={}", file.display())))
+    }
+
     /// The backup's own id and its place.
     async fn find(&self, data: &Path) -> Result<(String, BackupDestination), Failure> {
         for place in self.place.all(data)? {
@@ -214,7 +247,9 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
         }
         Command::Verify(chosen) => {
             let (id, place) = chosen.found(&data)?;
-            common.as_bowline(&data, &place.words(["backup", "verify", &id]))
+            let mut words = place.words(["backup", "verify", &id]);
+            words.extend(chosen.identity_option()?);
+            common.as_bowline(&data, &words)
         }
         Command::Restore(RestoreOptions { chosen, target, node, yes }) => {
             let (id, place) = chosen.found(&data)?;
@@ -224,6 +259,7 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
             block_on(async { agreed_at_terminal(&question, yes).await.map(|()| Exit::Done) })?;
             let mut words = place.words(["backup", "restore", &id, "--replace"]);
             words.extend(node.map(|node| format!("--node={node}")));
+            words.extend(chosen.identity_option()?);
             common.as_bowline(&target, &words)
         }
     }
@@ -233,6 +269,7 @@ fn create(common: &Common, data: &Path, options: &CreateOptions) -> Outcome {
     let place = options.place.all(data)?.remove(0);
     let mut line = place.words(["backup", "create"]);
     line.extend(options.include_keys.then(|| "--include-keys".to_owned()));
+    line.extend(recipients()?.iter().chain(&options.recipients).map(|key| format!("--recipient={key}")));
     common.as_bowline(data, &line)?;
     remember(data, &place)?;
     block_on(async {

@@ -194,6 +194,11 @@ pub(super) async fn emergency(site: &Site<'_>, common: &Common, command: Emergen
     let exit = lifecycle::stop_all(site).await?;
     if let Some(folder) = dump_to {
         process::dump(&data, &folder)?;
+        if super::backups::recipients().is_ok_and(|keys| !keys.is_empty()) {
+            output::talk(
+                "warning: the dump is an unencrypted copy; backup.recipients applies only to backups",
+            );
+        }
         if process::is_member(&data) {
             Box::pin(lifecycle::back_up(&data, &folder)).await?;
         }

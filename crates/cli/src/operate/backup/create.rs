@@ -31,6 +31,9 @@ pub(crate) struct Options {
     /// Include the data folder's secrets: the sequencer's key and the administrator's
     #[arg(long)]
     include_keys: bool,
+    /// Encrypt to this age public key, in addition to backup.recipients; repeatable
+    #[arg(long = "recipient", value_name = "KEY")]
+    recipients: Vec<String>,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
@@ -46,17 +49,19 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         StorePlace::Database(url) => BackupSource::Postgres(url),
     };
     let keys_of = options.include_keys.then(|| config.data.clone());
+    let mut recipients = [options.recipients, config.backup.recipients.clone()].concat();
+    recipients.sort_unstable();
+    recipients.dedup();
     let files = Some(PartFiles::Folder(Box::new(config)));
-    let create = CreateOptions { source, keys_of, files, now: SystemClock.now() };
+    let create = CreateOptions { source, keys_of, files, recipients, now: SystemClock.now() };
     let bar = bar(context, "backed up");
     let made = create_backup_until(&destination, &create, &mut reporter(context, &bar), stop_signal()).await;
     bar.finish_and_clear();
     let manifest = made.map_err(refused)?;
     #[cfg(feature = "agents")]
     warn_of_missing_lines(&manifest);
-    let keys: Vec<_> = DataFolder::key_files()
-        .filter(|key| manifest.files.iter().any(|file| file.name == format!("{key}.gz")))
-        .collect();
+    let keys: Vec<_> =
+        DataFolder::key_files().filter(|key| manifest.files.iter().any(|file| file.is_key(key))).collect();
     if context.is_json() {
         output::line(&manifest_json(&manifest).to_string())?;
         return Ok(Exit::Done);
@@ -68,10 +73,12 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         ("streams", manifest.streams.len().to_string()),
         ("events", manifest.events().to_string()),
         ("bytes", manifest.size().to_string()),
+        ("encrypted", if manifest.is_encrypted() { "yes" } else { "no" }.to_owned()),
         (
             "keys",
             match keys.as_slice() {
                 [] => "not included: --include-keys adds sequencer.key and admin.key".to_owned(),
+                keys if manifest.is_encrypted() => keys.join(", "),
                 keys => format!("{}: keep this backup as secret as the keys", keys.join(", ")),
             },
         ),

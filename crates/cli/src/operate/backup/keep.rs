@@ -48,7 +48,13 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Outcome {
             manifest.streams.len().to_string(),
             manifest.events().to_string(),
             manifest.size().to_string(),
-            if manifest.has_keys() { "with keys".to_owned() } else { String::new() },
+            match (manifest.is_encrypted(), manifest.has_keys()) {
+                (true, true) => "encrypted, with keys",
+                (true, false) => "encrypted",
+                (false, true) => "with keys",
+                (false, false) => "",
+            }
+            .to_owned(),
         ]
     });
     output::table(["id", "when", "engine", "streams", "events", "bytes", ""], rows)?;

@@ -4,6 +4,7 @@
 //! is not possible, the output says so and names the commands that revoke keys.
 
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 
 use bowline_node::{
     BackupError, BackupId, PlacedPart, RestoreOptions, RestoreTo, Restored, restore_member_backup,
@@ -36,6 +37,9 @@ pub(crate) struct Options {
     id: Option<BackupId>,
     #[command(flatten)]
     destination: DestinationArgs,
+    /// The age identity file for an encrypted backup [default: the backup.identity_file setting]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
     /// A PostgreSQL database to use instead of the configured store
     #[arg(long, value_name = "URL")]
     database_url: Option<String>,
@@ -67,6 +71,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         replace: options.replace,
         accept_findings: options.accept_findings,
         migrate: !options.no_migrate,
+        identity_file: options.identity.or_else(|| config.backup.identity_file.clone()),
         now: SystemClock.now(),
     };
     let bar = bar(context, "read");

@@ -27,6 +27,9 @@ pub(crate) struct Options {
     id: Option<BackupId>,
     #[command(flatten)]
     destination: DestinationArgs,
+    /// The age identity file for an encrypted backup [default: the backup.identity_file setting]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
     /// A scratch PostgreSQL database to load the backup into; it is left unchanged
     #[arg(long, value_name = "URL")]
     scratch_database_url: Option<String>,
@@ -39,9 +42,12 @@ pub(crate) struct Options {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
-    let (destination, _) = options.destination.open(context)?;
-    let scratch =
-        Scratch { folder: options.scratch, database: options.scratch_database_url.map(Secret::new) };
+    let (destination, config) = options.destination.open(context)?;
+    let scratch = Scratch {
+        folder: options.scratch,
+        database: options.scratch_database_url.map(Secret::new),
+        identity_file: options.identity.or(config.backup.identity_file),
+    };
     let scope = AuditScope { stream: None, quick: options.quick };
     let bar = bar(context, "read");
     let verified = until_interrupted(async {

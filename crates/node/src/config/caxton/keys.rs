@@ -222,6 +222,14 @@ pub(super) const KEYS: &[Key] = &[
         false => Err("changes to agents are always recorded in the audit log".to_owned()),
     }),
     key("backup.destinations", "backup.destination", destination),
+    key("backup.recipients", "backup.recipients", |draft, value| {
+        texts(value).map(|keys| draft.config.backup.recipients = keys)
+    }),
+    key("backup.identity_file", "backup.identity_file", |draft, value| {
+        let path = value.as_str().ok_or_else(|| refused(value, "a path"))?;
+        draft.config.backup.identity_file = Some(path.into());
+        Ok(())
+    }),
 ];
 
 fn methods(draft: &mut Draft, value: &Value) -> Result<(), String> {

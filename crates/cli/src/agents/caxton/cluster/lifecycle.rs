@@ -14,7 +14,7 @@ use bowline_runtime::{Clock as _, SystemClock};
 use serde_json::json;
 
 use super::{POLL, Site, is_active, listed, operate, report, require};
-use crate::agents::caxton::process;
+use crate::agents::caxton::{backups, process};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 
@@ -140,6 +140,7 @@ pub(in crate::agents::caxton) async fn back_up(data: &Path, folder: &Path) -> Re
     let options = CreateOptions {
         source,
         keys_of: None,
+        recipients: backups::recipients()?,
         files: Some(PartFiles::Folder(Box::new(config))),
         now: SystemClock.now(),
     };
