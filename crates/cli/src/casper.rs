@@ -51,7 +51,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     if let Command::Tail(events) = command {
         let CasperStatus { tenant_id, store_id, .. } = answers::parse(&text)?;
         let stream = StreamArgs { tenant: Some(tenant_id), store: Some(store_id) };
-        return tail::run(context, tail::Options { stream, events }).await;
+        return tail::run(context, tail::Options { stream, events, keys: Default::default() }).await;
     }
     if context.is_json() {
         let mut whole: Value = answers::parse(&text)?;

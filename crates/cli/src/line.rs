@@ -2,6 +2,7 @@
 
 pub(crate) mod append;
 mod commitments;
+mod encryption;
 mod events;
 mod explain;
 mod export;
@@ -28,6 +29,9 @@ pub(crate) enum Command {
     /// Read events
     #[command(subcommand)]
     Events(events::Command),
+    /// Create keys for encrypted payloads, and decrypt files of events
+    #[command(subcommand)]
+    Encryption(encryption::Command),
     /// Write a range of a stream as a file that anyone can verify offline
     Export(export::Options),
     /// Commit events to Merkle roots, and prove that one is included
@@ -46,6 +50,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Tail(options) => block_on(tail::run(context, options)),
         Command::Head(options) => block_on(head::run(context, options)),
         Command::Events(what) => block_on(events::run(context, what)),
+        Command::Encryption(what) => encryption::run(context, what),
         Command::Export(options) => block_on(export::run(context, options)),
         Command::Commitments(what) => block_on(commitments::run(context, what)),
         Command::Prove(options) => block_on(story::prove(context, options)),

@@ -6,6 +6,7 @@
 //! `bowline-ves` signs events and verifies receipts, proofs and exports. [`Client::append`], [`Client::follow`] and
 //! [`Client::consumer`] survive broken connections; a single call is retried if the caller asks [`Client::retried`] for it, or
 //! [`Retries`] for the next pause. A receiver of webhooks checks them with [`Webhook::verify`].
+//! [`encrypt_event`] and [`DecryptionKey`] keep a payload secret from the server.
 //!
 //! ```no_run
 //! use bowline_client::answers::Head;
@@ -27,6 +28,7 @@ mod call;
 mod client;
 mod consumer;
 mod curl;
+mod encryption;
 mod error;
 mod feed;
 mod incoming;
@@ -42,6 +44,7 @@ pub use call::Call;
 pub use client::{ApiKey, Client, is_loopback};
 pub use consumer::{Batch, Consumer};
 pub use curl::quoted;
+pub use encryption::{DecryptionKey, EncryptionError, EncryptionKey, RECIPIENTS_MAX, encrypt_event};
 pub use error::ApiError;
 pub use feed::{Feed, Followed};
 pub use incoming::{Incoming, Message};

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_client::{ApiError, Call, Client, Retries};
+use bowline_client::{ApiError, Call, Client, EncryptionKey, RECIPIENTS_MAX, Retries};
 use bowline_types::StreamId;
 use clap::Args;
 use indicatif::ProgressBar;
@@ -47,7 +47,7 @@ const EVENT_TYPE: &str = "line.appended";
 A line is one JSON value. An object that has event_type, entity_type, entity_id and payload gives those, and
 optionally event_id, created_at, command_id and base_version; its other fields are ignored with a warning. Any other value is the
 payload, with the types of the flags. Lines that carry event_id and created_at can be appended again safely: what is
-on the line already counts as replayed.
+on the line already counts as replayed, or with --encrypt-to is rejected as duplicate_event_id.
 
 Examples:
   echo '{\"a\":1}' | bowline append
@@ -84,10 +84,17 @@ pub(crate) struct Options {
     #[arg(long, value_name = "VERSION", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=2))]
     signing_version: u32,
+    /// Encrypt payloads to this public key from `bowline encryption keygen`; repeatable
+    #[arg(long, value_name = "KEY")]
+    encrypt_to: Vec<EncryptionKey>,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
+    if options.encrypt_to.len() > RECIPIENTS_MAX {
+        return Err(Failure::usage(format!("--encrypt-to accepts at most {RECIPIENTS_MAX} keys")));
+    }
+    let origin = if options.encrypt_to.is_empty() { Origin::Lines } else { Origin::EncryptedLines };
     let source = source(&options)?;
     context.until_started().await?;
     let key_path = options.key_file.clone().unwrap_or_else(|| Agent::path(context.data(), &options.agent));
@@ -115,6 +122,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         stream,
         agent,
         signing_version: options.signing_version,
+        recipients: options.encrypt_to,
         defaults,
         name,
         ignored: std::cell::RefCell::default(),
@@ -123,7 +131,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     };
     reader.start(source)?;
     let sender = Sender { client: &client, batch, bar: &bar };
-    send(context, stream, &sender, received, Origin::Lines).await
+    send(context, stream, &sender, received, origin).await
 }
 
 /// Sends everything that a reader hands over, and reports it.
@@ -226,7 +234,11 @@ fn finish(context: &Context, stream: StreamId, tally: &Tally, outcome: Result<()
     }
     let others = if tally.accepted + tally.replayed > 0 { "; the others are on the line" } else { "" };
     let next = match tally.origin {
-        Origin::Lines => "correct the rejected lines and append them again",
+        Origin::EncryptedLines if tally.rejections.iter().any(|line| line.reason == "duplicate_event_id") => {
+            "encryption is randomized, so lines that an earlier run appended are rejected as duplicate_event_id; \
+             correct only the remaining rejected lines"
+        }
+        Origin::Lines | Origin::EncryptedLines => "correct the rejected lines and append them again",
         Origin::Export { .. } => "fix the cause and import the file again",
     };
     output::talk(&format!("next: {next}{others}"));
@@ -291,7 +303,7 @@ fn print_summary(stream: StreamId, tally: &Tally) -> Result<(), Failure> {
         if unlisted > 0 {
             // The stream of an export is not the remembered one.
             let of_stream = match tally.origin {
-                Origin::Lines => String::new(),
+                Origin::Lines | Origin::EncryptedLines => String::new(),
                 Origin::Export { .. } => {
                     format!(" --tenant {} --store {}", stream.tenant_id, stream.store_id)
                 }

@@ -4,10 +4,11 @@
 
 mod query;
 
-use bowline_client::answers::{Event, Page};
+use bowline_client::answers::{Event, Page, RawPage};
 use bowline_client::{Call, answers};
 use clap::{Args, Subcommand};
 
+use super::encryption::{DecryptArgs, parse_event};
 use super::explain::{EventRef, whole_id_of};
 use crate::terminal::args::StreamArgs;
 use crate::terminal::columns::{cut, short_time};
@@ -44,6 +45,8 @@ pub(crate) struct GetOptions {
     event: EventRef,
     #[command(flatten)]
     stream: StreamArgs,
+    #[command(flatten)]
+    keys: DecryptArgs,
 }
 
 /// `bowline events list`.
@@ -72,6 +75,8 @@ pub(crate) struct ListOptions {
     /// Include receipts; shown with --output json
     #[arg(long)]
     receipts: bool,
+    #[command(flatten)]
+    keys: DecryptArgs,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
@@ -83,14 +88,16 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 }
 
 async fn get(context: &Context, options: GetOptions) -> Outcome {
+    let decryptor = options.keys.load()?;
     let Some(id) = whole_id_of(context, options.event, options.stream).await? else { return Ok(Exit::Done) };
     let call = Call::get(&["api", "v1", "ves", "events", &id]).stream(context.stream(options.stream)?);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    let text = decryptor.event(&text)?;
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let event: Event = answers::parse(&text)?;
+    let event = parse_event(&text)?;
     output::fields([
         ("event", event.event_id.to_string()),
         ("sequence number", event.sequence_number.to_string()),
@@ -104,6 +111,7 @@ async fn get(context: &Context, options: GetOptions) -> Outcome {
 }
 
 async fn list(context: &Context, options: ListOptions) -> Outcome {
+    let decryptor = options.keys.load()?;
     let call = Call::get(&["api", "v1", "ves", "events"])
         .stream(context.stream(options.stream)?)
         .query("from", Some(options.from))
@@ -114,6 +122,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         .query("event_type", options.event_type)
         .query("receipts", options.receipts.then_some(true));
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    let text = decryptor.page(text)?;
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
@@ -123,8 +132,8 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         output::talk(&format!("no matching events; the head is {}", page.head_sequence));
     } else {
         output::line(&header())?;
-        for event in &page.events {
-            output::line(&line(event))?;
+        for event in answers::parse::<RawPage>(&text)?.events {
+            output::line(&line(&parse_event(event.get())?))?;
         }
     }
     if let Some(next) = page.next {

@@ -13,6 +13,7 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use serde::Deserialize;
 
+use crate::line::encryption::{DecryptArgs, Decryptor, parse_event};
 use crate::line::events;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::{Context, interrupt};
@@ -31,6 +32,8 @@ pub(crate) struct Options {
     pub(crate) stream: StreamArgs,
     #[command(flatten)]
     pub(crate) events: EventArgs,
+    #[command(flatten)]
+    pub(crate) keys: DecryptArgs,
 }
 
 /// Which events of the stream are printed.
@@ -53,7 +56,7 @@ pub(crate) struct EventArgs {
     event_type: Option<String>,
 }
 
-pub(crate) async fn run(context: &Context, Options { stream, events: options }: Options) -> Outcome {
+pub(crate) async fn run(context: &Context, Options { stream, events: options, keys }: Options) -> Outcome {
     let client = context.client()?;
     let stream = context.stream(stream)?;
     let mut tail = Tail {
@@ -62,6 +65,7 @@ pub(crate) async fn run(context: &Context, Options { stream, events: options }: 
         next: options.from.unwrap_or(1).max(1),
         event_type: options.event_type,
         json: context.is_json(),
+        decryptor: keys.load()?,
         printed: 0,
     };
     let call = if options.no_follow { tail.page_call() } else { tail.follow_call() };
@@ -132,6 +136,7 @@ struct Tail<'a> {
     next: u64,
     event_type: Option<String>,
     json: bool,
+    decryptor: Decryptor,
     /// Events that were printed.
     printed: u64,
 }
@@ -241,17 +246,15 @@ impl Tail<'_> {
     }
 
     fn print(&self, data: &str) -> Result<(), Failure> {
-        let event = match (&self.event_type, self.json) {
-            // Raw lines need no parsing.
-            (None, true) => return output::line(&one_line(data)),
-            _ => answers::parse::<Event>(data)?,
-        };
-        if self.event_type.as_ref().is_some_and(|wanted| *wanted != event.event_type) {
+        if let Some(wanted) = &self.event_type
+            && *wanted != answers::parse::<Event>(data)?.event_type
+        {
             return Ok(());
         }
+        let data = self.decryptor.event(data)?;
         match self.json {
-            true => output::line(&one_line(data)),
-            false => output::line(&events::line(&event)),
+            true => output::line(&one_line(&data)),
+            false => output::line(&events::line(&parse_event(&data)?)),
         }
     }
 }
@@ -266,7 +269,7 @@ fn farewell(data: &str) -> String {
 }
 
 /// JSON has line breaks only between tokens, where blanks mean the same.
-fn one_line(json: &str) -> std::borrow::Cow<'_, str> {
+pub(super) fn one_line(json: &str) -> std::borrow::Cow<'_, str> {
     if json.contains(['\n', '\r']) { json.replace(['\n', '\r'], " ").into() } else { json.into() }
 }
 
@@ -277,7 +280,15 @@ mod tests {
     fn tail(client: &Client, next: u64) -> Tail<'_> {
         let stream = "64527dd3-a654-4410-9327-e58a1492ce77";
         let stream = StreamId::new(stream.parse().unwrap(), stream.parse().unwrap());
-        Tail { client, stream, next, event_type: Some("none".to_owned()), json: true, printed: 0 }
+        Tail {
+            client,
+            stream,
+            next,
+            event_type: Some("none".to_owned()),
+            json: true,
+            decryptor: Decryptor::default(),
+            printed: 0,
+        }
     }
 
     #[test]

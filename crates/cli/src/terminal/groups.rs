@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Trigger and approval", &["triggers", "endpoints", "deliveries", "queue", "approvals"]),
     ("Blockchain", &["chain", "accumulate-simulator", "chains", "indexer", "census", "casper"]),
     ("Agent", &["agent", "message", "cluster"]),
-    ("Access", &["keys", "api-keys", "audit-log"]),
+    ("Access", &["keys", "api-keys", "encryption", "audit-log"]),
     ("Maintenance", &["doctor", "top", "explain", "backup", "admin", "bench"]),
     ("Shell", &["completions", "man"]),
 ];

@@ -257,7 +257,7 @@ pub(crate) fn make_folder(folder: &Path) -> std::io::Result<()> {
 }
 
 #[cfg(unix)]
-fn warn_if_readable_by_others(path: &Path) {
+pub(crate) fn warn_if_readable_by_others(path: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
     if fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0) {
         output::talk(&format!("warning: others can read the secret key; run `chmod 600 {}`", path.display()));
@@ -265,7 +265,7 @@ fn warn_if_readable_by_others(path: &Path) {
 }
 
 #[cfg(not(unix))]
-fn warn_if_readable_by_others(_path: &Path) {}
+pub(crate) fn warn_if_readable_by_others(_path: &Path) {}
 
 fn refused(what: &str, path: &Path, error: &std::io::Error) -> Failure {
     let option = program::running().data.map(|data| format!(" with {data}")).unwrap_or_default();

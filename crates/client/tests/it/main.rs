@@ -4,6 +4,7 @@
 // Clippy excuses unwraps in test functions only, and the server is shared by them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod encryption;
 mod server;
 
 use std::time::Duration;

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bowline_client::Call;
+use bowline_client::{Call, EncryptionKey, encrypt_event};
 use bowline_files::decoding_reader;
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::{AgentId, CommandId, EventId, StreamId};
@@ -131,6 +131,8 @@ pub(super) struct Reader {
     pub(super) stream: StreamId,
     pub(super) agent: Agent,
     pub(super) signing_version: u32,
+    /// Empty if payloads are not encrypted.
+    pub(super) recipients: Vec<EncryptionKey>,
     pub(super) defaults: Defaults,
     /// The input in error messages.
     pub(super) name: String,
@@ -225,7 +227,7 @@ impl Reader {
         let draft = self.draft(event);
         let event_id = draft.event_id;
         let sign = if self.signing_version == 2 { sign_envelope_v2 } else { sign_envelope };
-        let envelope = match sign(draft, &self.agent.key) {
+        let mut envelope = match sign(draft, &self.agent.key) {
             Ok(envelope) => envelope,
             Err(rejection) => {
                 let (reason, message) = (rejection.reason(), rejection.message());
@@ -233,6 +235,12 @@ impl Reader {
                 return Ok(Some(Item::Rejected(RejectedLine { line, event_id, reason, message })));
             }
         };
+        if !self.recipients.is_empty() {
+            envelope = match encrypt_event(envelope, &self.agent.key, &self.recipients) {
+                Ok(encrypted) => encrypted,
+                Err(error) => return broken(error.to_string()),
+            };
+        }
         SignedLine::reserve(runtime, &self.buffered, (&envelope, None), (line, offset))
             .map(Item::Event)
             .map(Some)

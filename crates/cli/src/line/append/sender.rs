@@ -46,6 +46,8 @@ pub(super) struct AppendedLine {
 pub(super) enum Origin {
     /// Lines that are signed here.
     Lines,
+    /// Lines that are also encrypted here, so that a second run produces different events.
+    EncryptedLines,
     /// An export, which can be imported again safely; its first event has the number `first` there.
     Export { first: u64 },
 }
@@ -95,7 +97,7 @@ impl Tally {
         failure.cause.push_str(&format!("; lines {first} to {last} are not confirmed"));
         let step = failure.next.take().map(|step| format!("{step}; then ")).unwrap_or_default();
         failure.next(match self.origin {
-            Origin::Lines => {
+            Origin::Lines | Origin::EncryptedLines => {
                 format!("{step}compare `bowline tail --no-follow` with line {first} and append the rest")
             }
             Origin::Export { .. } => {

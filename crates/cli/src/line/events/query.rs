@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use bowline_client::answers::{self, Event, RawPage};
+use bowline_client::answers::{Event, RawPage};
 use bowline_client::{Call, Client};
 use bowline_files::csv::{self, Quoting};
 use bowline_types::{
@@ -14,6 +14,7 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
 use super::{header, line};
+use crate::line::encryption::{DecryptArgs, parse_event};
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -68,6 +69,8 @@ pub(crate) struct Options {
     /// Start the CSV with a byte order mark, which Excel needs to recognize UTF-8
     #[arg(long, requires = "csv")]
     bom: bool,
+    #[command(flatten)]
+    keys: DecryptArgs,
 }
 
 /// A time interval, in UTC.
@@ -122,6 +125,7 @@ async fn read(
     options: &Options,
     results: &mut Results<'_>,
 ) -> Result<(), Failure> {
+    let decryptor = options.keys.load()?;
     let mut next = Some(options.from);
     while let Some(from) = next {
         let call = Call::get(&["api", "v1", "ves", "events"])
@@ -131,10 +135,11 @@ async fn read(
             .query("limit", Some(PAGE_EVENTS));
         let page: RawPage = client.json(&call).await?;
         for raw in &page.events {
-            let event: Event = answers::parse(raw.get())?;
+            let raw = decryptor.event(raw.get())?;
+            let event = parse_event(&raw)?;
             let payload = event.payload.as_ref().and_then(|payload| json_value(payload.get()).ok());
             let payload: Value = payload.unwrap_or_default();
-            let found = Found { time: time_of(&event, &payload), raw: raw.get(), event, payload };
+            let found = Found { time: time_of(&event, &payload), raw: &raw, event, payload };
             results.take(found)?;
         }
         next = page.next;
