@@ -13,14 +13,15 @@ use crate::packages;
 use crate::postgres::last_lines;
 
 /// Packages for the tests: the first verifies signed webhooks as a receiver does, the second is a server of tools, the third is what
-/// applications of a Casper network use, and the fourth is a client for WebSockets. The next three build and run the TypeScript client,
+/// applications of a Casper network use, and the fourth is a client for WebSockets. The next four build and run the TypeScript client,
 /// the one behind them makes types of the API's description, and with the next one people sign in. The last three send inbound events.
-const FOR_TESTS: [&str; 12] = [
+const FOR_TESTS: [&str; 13] = [
     "standardwebhooks@1.1.1",
     "@modelcontextprotocol/server-everything@2026.8.31",
     "casper-js-sdk@5.0.12",
     "ws@8.23.0",
     "typescript@5.9.3",
+    "@hpke/core@1.10.1",
     "@noble/ed25519@3.2.0",
     "@noble/hashes@1.8.0",
     "openapi-typescript@7.13.0",

@@ -298,7 +298,7 @@ function isStrong(point: Uint8Array): boolean {
   return isReduced && !SMALL_ORDER.includes(text);
 }
 
-function identity(event: Omit<SignedEvent, "agent_signature">): Bytes[] {
+export function identity(event: Omit<SignedEvent, "agent_signature">): Bytes[] {
   return [
     uuid(event.tenant_id),
     uuid(event.store_id),
@@ -357,7 +357,7 @@ function stateSetCipherHash(event: SignedEvent, encrypted: EncryptedPayload): st
   return hex(hash);
 }
 
-function cipherHash(event: SignedEvent, encrypted: EncryptedPayload): Bytes {
+export function cipherHash(event: SignedEvent, encrypted: EncryptedPayload): Bytes {
   const { enc_version, aead, hpke, recipients } = encrypted;
   const names = [enc_version, aead, hpke.mode, hpke.kem, hpke.kdf, hpke.aead].join();
   const ascend = recipients.every((one, at) => at === 0 || one.recipient_kid > (recipients[at - 1]?.recipient_kid ?? 0));
@@ -381,7 +381,7 @@ function cipherHash(event: SignedEvent, encrypted: EncryptedPayload): Bytes {
   );
 }
 
-function base64url(text: string, length?: number): Bytes {
+export function base64url(text: string, length?: number): Bytes {
   const binary = atob(text.replace(/=+$/, "").replaceAll("-", "+").replaceAll("_", "/"));
   if (length !== undefined && binary.length !== length) {
     throw new VerificationError(`expected ${length} bytes of base64url, found ${binary.length}`);

@@ -17,11 +17,12 @@ use crate::npm;
 
 const INSTALL_FOLDER: &str = "npm-lint";
 /// The tools, followed by the packages that checked files import: tsc needs their types.
-const PACKAGES: [&str; 6] = [
+const PACKAGES: [&str; 7] = [
     "@biomejs/biome@2.6.11",
     "typescript@5.9.3",
     "assemblyscript@0.28.20",
     "@types/node@20.19.43",
+    "@hpke/core@1.10.1",
     "@noble/ed25519@3.2.0",
     "@noble/hashes@1.8.0",
 ];
