@@ -24,6 +24,7 @@ const PROVIDERS: &[(&str, Provider)] = &[
     ("BOWLINE_TEST_PGBOUNCER", |_| text(packages::program("pgbouncer")?)),
     ("BOWLINE_TEST_REDIS", |_| text(packages::redis()?)),
     ("BOWLINE_TEST_NATS", |_| text(packages::program("nats-server")?)),
+    ("BOWLINE_TEST_AGE", |_| text(packages::program("age")?)),
     ("BOWLINE_TEST_STRACE", |_| text(packages::program("strace")?)),
     ("BOWLINE_TEST_IP", |_| text(packages::program_of("iproute2", "ip")?)),
     ("BOWLINE_TEST_NFT", |_| text(packages::program_of("nftables", "nft")?)),

@@ -155,7 +155,7 @@ pub(crate) async fn a_bucket_keeps_backups_as_a_folder_does(site: Arc<TestSite>)
 }
 
 /// Has a node make or verify a backup, and waits until it has done so; the node's list after it.
-async fn worked(api: &Api, path: &str) -> Value {
+pub(crate) async fn worked(api: &Api, path: &str) -> Value {
     let begun = api.post(path, "").await;
     assert_eq!((begun.status, &begun.body()["state"]), (202, &json!("running")), "{}", begun.text);
     let list = async || api.get("/api/v1/backups").await.json();

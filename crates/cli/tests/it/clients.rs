@@ -58,7 +58,12 @@ pub(crate) async fn the_typescript_client_appends_follows_and_verifies(site: Arc
     let in_package = |path: &str| folder.join(path).to_str().unwrap().to_owned();
     let compiler = in_package("node_modules/typescript/bin/tsc");
     run(&site, node_js(&[&compiler, "-p", &in_package("tsconfig.json")]), "").await;
-    run(&site, node_js(&["--test", &in_package("tests/vectors.test.js")]), "").await;
+    run(
+        &site,
+        node_js(&["--test", &in_package("tests/vectors.test.js"), &in_package("tests/encryption.test.js")]),
+        "",
+    )
+    .await;
     let node = start(&site).await;
     let example = example("typescript", "js", &node);
     std::fs::write(folder.join("first.mjs"), example).unwrap();
@@ -136,7 +141,7 @@ fn the_packages_have_the_nodes_version() {
 }
 
 /// A copy of the TypeScript package that finds its dependencies; files in it import the package by its name.
-fn package(site: &TestSite) -> PathBuf {
+pub(crate) fn package(site: &TestSite) -> PathBuf {
     let (from, to) = (Path::new(CLIENTS).join("typescript"), site.path("typescript"));
     for folder in ["src", "tests"] {
         std::fs::create_dir_all(to.join(folder)).unwrap();

@@ -90,6 +90,7 @@ mod deploy_contract;
 mod distant_database;
 mod docs_page;
 mod doctor;
+mod encryption;
 mod endpoints;
 mod evm;
 mod exactly_once;

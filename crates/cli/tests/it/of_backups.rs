@@ -1,8 +1,12 @@
-//! The tests of backups across releases and over poor links, and of the files outside the SQL store.
+//! The tests of backups across releases and over poor links, of encryption, and of the files outside the SQL store.
 //!
-//! Those that need an S3 server or strace, or that wait for a minute, are in `external`.
+//! Those that need an S3 server or another program, or that wait for a minute, are in `external`.
 
 on_both! {
+    encryption {
+        the_cli_encrypts_and_decrypts_payloads,
+        an_encrypted_backup_needs_its_identity,
+    }
     backup_history {
         every_released_backup_verifies_and_restores,
         a_rollback_restores_the_old_schema_and_can_be_upgraded_again,
@@ -27,6 +31,10 @@ tests! { Sqlite:
 
 mod external {
     tests! { Sqlite:
+        encryption {
+            every_client_decrypts_the_events_of_the_others,
+            age_opens_every_file_of_a_caxton_backup,
+        }
         backup_links {
             transfers_survive_a_slow_and_unreliable_link,
             unfinished_uploads_are_aborted,
