@@ -7,8 +7,10 @@ mod permissions;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bowline_types::{AgentId, TenantId};
+use bowline_ves::SecretKey;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -27,8 +29,8 @@ pub(crate) enum Signer {
     Held { sealed: String, key_id: u32 },
     /// The person.
     Own { key_id: u32 },
-    /// The node, with its own key.
-    Node,
+    /// The node, with the key that the actor names, even if a rotation has replaced it since.
+    Node(Arc<SecretKey>),
 }
 
 /// The caller of a request.
@@ -69,7 +71,7 @@ pub struct AllowedTransition {
 
 impl Caller {
     fn is_machine(&self) -> bool {
-        matches!(self.signer, Signer::Node)
+        matches!(self.signer, Signer::Node(_))
     }
 
     pub(crate) fn is_admin(&self) -> bool {

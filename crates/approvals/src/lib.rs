@@ -40,6 +40,7 @@ mod record;
 mod refusal;
 mod registration;
 pub mod responses;
+mod secrets;
 mod spreadsheet;
 pub mod tables;
 mod trail;

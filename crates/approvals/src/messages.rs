@@ -8,7 +8,10 @@ mod owners;
 use std::collections::BTreeSet;
 
 use bowline_deliveries::tables::ActionRecord;
-use bowline_deliveries::{ActionRules, ActionScope, FieldProblem, SealedConfig, TemplateNames};
+use bowline_deliveries::{
+    ActionRules, ActionScope, FieldProblem, SealedConfig, TemplateNames, reseal_action,
+};
+use bowline_runtime::{RotatingKey, SealError};
 use bowline_store::StoredEvent;
 use bowline_types::{AgentId, EventId, TenantId, Timestamp, parse_foreign};
 use serde::{Deserialize, Serialize};
@@ -150,6 +153,13 @@ impl Sender {
             config.remove(TO);
         }
         Ok(Self { action_id, action_type, config, sealed })
+    }
+
+    /// The sender with its secrets under the current key; `None` if they already are.
+    pub(crate) fn resealed(self, key: &RotatingKey, tenant_id: TenantId) -> Result<Option<Self>, SealError> {
+        let Some(sealed) = &self.sealed else { return Ok(None) };
+        let sealed = reseal_action(key, tenant_id, self.action_id, sealed)?;
+        Ok(sealed.map(|sealed| Self { sealed: Some(sealed), ..self }))
     }
 
     /// The action that carries a message to that address.

@@ -1,6 +1,6 @@
 //! Approvals as a part of the node: settings, tables, listener, check and audit.
 //!
-//! It wires and decides nothing. While approvals are disabled, only the audit of documents remains.
+//! It wires and decides nothing. While approvals are disabled, only the audit of documents and the re-encryption of secrets remain.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use bowline_part::{
 };
 use bowline_projection::{Leader, Projector, Settings};
 use bowline_runtime::{Checked, Shutdown};
+use bowline_store::sealed_columns::SealedColumn;
 use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError, is_json};
 use bowline_types::{Limits, Secret, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::Hash;
@@ -28,7 +29,7 @@ use crate::desk::{Deadlines, Desk, Messages, Projecting, Registrations, StartApp
 use crate::entity::{STORE_ID, stream_of};
 use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
 use crate::messages::PeopleOwners;
-use crate::{Approvals, Config, DocumentArchive, FOLLOWER, OpenArchive, metrics, tables};
+use crate::{Approvals, Config, DocumentArchive, FOLLOWER, OpenArchive, metrics, secrets, tables};
 
 const NAME: &str = "approvals";
 
@@ -91,6 +92,21 @@ impl ApprovalsPart {
         };
         let refuse = |problem| PartError::Setting(format!("approvals.documents.location: {problem}"));
         opened.map(Some).map_err(refuse)
+    }
+
+    /// Without a secret, people's keys that are still under `approvals.key` are reported as unreadable.
+    fn sealed_columns(
+        &self,
+        dependencies: &Dependencies<'_>,
+        secret: Option<&Secret>,
+    ) -> Result<Vec<SealedColumn>, PartError> {
+        let Some(deliveries) = &self.deliveries else { return Ok(Vec::new()) };
+        let mut columns = vec![secrets::senders(deliveries.take()?.deliveries.secrets_key())];
+        if self.config.secrets_key.is_none() {
+            let secret = secret.cloned().unwrap_or_else(|| Secret::new(""));
+            columns.push(secrets::people(secrets::sealing_key(&dependencies.line.secrets_keys, &secret)));
+        }
+        Ok(columns)
     }
 
     /// The secret that keys are made of.
@@ -219,7 +235,8 @@ impl Part for ApprovalsPart {
         automation: &Automation,
     ) -> Result<Built, PartError> {
         if !(dependencies.runs_here && (self.config.enabled || self.config.address.is_some())) {
-            return Ok(Built::default());
+            let sealed_columns = self.sealed_columns(dependencies, self.surroundings.secrets_key.as_ref())?;
+            return Ok(Built { sealed_columns, ..Built::default() });
         }
         metrics::declare();
         let line = &dependencies.line;
@@ -259,6 +276,7 @@ impl Part for ApprovalsPart {
         };
         Ok(Built {
             routes: Some(at_gateway),
+            sealed_columns: self.sealed_columns(dependencies, Some(&secret))?,
             chapters: vec![Arc::new(ApprovalChapters(desk.clone()))],
             facts,
             start: Box::new(move |PartTasks { followers, servants }| {

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bowline_causation::ActionKind;
-use bowline_runtime::{Clock, Sealer};
+use bowline_runtime::{Clock, RotatingKey};
 use bowline_store::{Engine, LineStore};
 use bowline_types::{Secret, TenantId, Timestamp, parse_foreign};
 use reqwest::Url;
@@ -39,6 +39,7 @@ use self::secrets::{masks_left, put_back, take_out};
 pub(crate) use self::settings::SettingsReader;
 use self::settings::{DEADLINE, RECORD_OUTCOME, expressions_memory_bytes};
 pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template};
+pub use self::vault::reseal_action;
 use self::vault::{SecretBinding, Secrets, Vault};
 use crate::channels::{
     DeliveryTiming, EmailAction, EmailServer, McpAction, NativeAction, NatsAction, NoticeAction, Programs,
@@ -69,7 +70,7 @@ pub(crate) struct Actions {
 impl Actions {
     pub(crate) fn new(
         config: &Config,
-        secrets_key: &[u8; 32],
+        secrets_key: RotatingKey,
         store: &Arc<dyn LineStore>,
         clock: &Arc<dyn Clock>,
         transport: Option<Arc<dyn Transport>>,
@@ -106,7 +107,7 @@ impl Actions {
     }
 
     /// The sealer with the key of the actions' secrets.
-    pub(crate) fn sealer(&self) -> &Sealer {
+    pub(crate) fn sealer(&self) -> &RotatingKey {
         self.vault.sealer()
     }
 

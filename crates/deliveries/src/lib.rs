@@ -33,7 +33,7 @@ mod workers;
 
 pub use actions::{
     ActionRules, ActionScope, MASK, OrderingRule, RequestView, SealedConfig, SecretRotation, TemplateNames,
-    mask_secrets,
+    mask_secrets, reseal_action,
 };
 pub use channels::{ArrivedWebhook, new_signing_secret};
 pub use chapters::DeliveryChapters;

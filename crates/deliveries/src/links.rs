@@ -36,7 +36,7 @@ impl Deliveries {
     /// The link of a token, whether or not it has ended; none if this store's processes did not make it.
     pub fn open_link(&self, token: &str) -> Option<ReceiverLink> {
         let sealed = URL_SAFE_NO_PAD.decode(token).ok()?;
-        let text = self.0.actions.sealer().open(&sealed, PLACE).ok()?;
+        let text = self.0.actions.sealer().open_token(&sealed, PLACE).ok()?;
         let (owner_id, ends_at) = text.split_first_chunk::<16>()?;
         let ends_at = i64::from_be_bytes(ends_at.try_into().ok()?);
         Some(ReceiverLink { owner_id: Uuid::from_bytes(*owner_id), ends_at: Timestamp::from_micros(ends_at) })

@@ -242,7 +242,9 @@ impl Part for DeliveryPart {
                 clock: Arc::clone(&line.clock),
                 queue: redis.clone(),
                 owners: self.owners.iter().map(|owners| (owners.open)(&line.store)).collect(),
-                secrets_key: self.secrets_key(dependencies)?,
+                secrets_key: line
+                    .secrets_keys
+                    .derive(self.secrets_key(dependencies)?, std::convert::identity),
                 instance: dependencies.instance.clone(),
             },
         )

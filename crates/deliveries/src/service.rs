@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bowline_causation::Automation;
-use bowline_runtime::{Clock, Tasks};
+use bowline_runtime::{Clock, RotatingKey, Tasks};
 use bowline_store::{Engine, LineStore};
 
 use crate::actions::Actions;
@@ -27,7 +27,7 @@ pub struct Dependencies {
     /// The owners of jobs: one entry for each kind.
     pub owners: Vec<Arc<dyn JobOwners>>,
     /// The key that encrypts the secrets of actions; the same in all processes of a store.
-    pub secrets_key: [u8; 32],
+    pub secrets_key: RotatingKey,
     /// This process's name, as operators see it beside its attempts.
     pub instance: String,
 }
@@ -88,7 +88,7 @@ impl Deliveries {
                 return Err(format!("two parts of this node own jobs of the kind {kind}"));
             }
         }
-        let actions = Arc::new(Actions::new(config, &secrets_key, &store, &clock, transport)?);
+        let actions = Arc::new(Actions::new(config, secrets_key, &store, &clock, transport)?);
         let (config, engine) = (config.clone(), store.engine());
         let jobs = tables::open(&engine);
         Ok(Self(Arc::new(DeliveryContext {
@@ -107,6 +107,11 @@ impl Deliveries {
     /// The rules of actions, for subsystems whose users write actions.
     pub fn actions(&self) -> Arc<dyn ActionRules> {
         Arc::clone(&self.0.actions) as Arc<dyn ActionRules>
+    }
+
+    /// The key that encrypts the secrets of actions, for [`crate::reseal_action`].
+    pub fn secrets_key(&self) -> RotatingKey {
+        self.0.actions.sealer().clone()
     }
 
     /// Why the workers of this process let every job wait, for people; none if they deliver, or have had no job yet.

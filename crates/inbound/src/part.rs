@@ -58,8 +58,14 @@ impl Part for InboundPart {
         let key = self.secrets_key.clone().map_or_else(|| dependencies.keys.key(KEY_FILE), Ok)?;
         let key = parse_secrets_key(key.reveal())
             .map_err(|problem| PartError::Setting(format!("triggers.secrets_key {problem}")))?;
+        let key = dependencies.line.secrets_keys.derive(key, std::convert::identity);
+        let sealed_columns = vec![tables::sealed_keys(key.clone())];
         let state = InboundRoutes { line: dependencies.line.clone(), key: Arc::new(NodeKey(key)) };
-        Ok(Built { routes: Some(Router::from(routes()).with_state(state)), ..Built::default() })
+        Ok(Built {
+            routes: Some(Router::from(routes()).with_state(state)),
+            sealed_columns,
+            ..Built::default()
+        })
     }
 }
 

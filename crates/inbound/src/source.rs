@@ -2,7 +2,8 @@
 //!
 //! The sender controls only the payload's `body` and the end of the event type. It cannot name a cause, an agent or another source.
 
-use bowline_runtime::{SealError, Sealer};
+use bowline_runtime::{RotatingKey, SealError};
+use bowline_store::sealed_columns::{Resealed, SealedRow};
 use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp};
 use bowline_ves::{Draft, SecretKey};
 use serde_json::json;
@@ -21,7 +22,7 @@ pub(crate) struct Source {
 }
 
 /// The node's secrets key, which seals shared keys and derives signing keys.
-pub(crate) struct NodeKey(pub(crate) [u8; 32]);
+pub(crate) struct NodeKey(pub(crate) RotatingKey);
 
 /// The agent that signs a source's events.
 pub(crate) fn agent_id(tenant_id: TenantId, name: &str) -> AgentId {
@@ -60,16 +61,23 @@ impl Source {
 
 impl NodeKey {
     pub(crate) fn seal(&self, agent_id: AgentId, shared_key: &[u8]) -> Result<Vec<u8>, SealError> {
-        Sealer::new(&self.0).seal(shared_key, &context(agent_id))
+        self.0.seal(shared_key, &context(agent_id))
     }
 
     /// The shared key and the signing key. The second depends on the first, so a new secret replaces a revoked signing key.
     pub(crate) fn open(&self, source: &Source) -> Option<(impl AsRef<[u8]> + use<>, SecretKey)> {
         let context = context(source.agent_id());
-        let shared_key = Sealer::new(&self.0).open(&source.sealed_key, &context).ok()?;
-        let seed = hmac(&self.0, &context, &shared_key)?;
+        let shared_key = self.0.open(&source.sealed_key, &context).ok()?;
+        // A rotation of the node's key must not replace a revoked signing key.
+        let seed = hmac(&self.0.original(), &context, &shared_key)?;
         Some((shared_key, SecretKey::from_seed(seed)))
     }
+}
+
+/// Encrypts a source's shared key under the current key.
+pub(crate) fn reseal(key: &RotatingKey, row: &SealedRow) -> Resealed {
+    let agent_id = agent_id(TenantId::new(row.tenant), &String::from_utf8_lossy(&row.name));
+    key.reseal(&row.value, &context(agent_id))
 }
 
 fn context(agent_id: AgentId) -> Vec<u8> {

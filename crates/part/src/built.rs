@@ -13,6 +13,7 @@ use bowline_http::KeyRegistry;
 use bowline_line::explain::ChapterSource;
 use bowline_runtime::{MetricsHandle, Tasks, TraceContext};
 use bowline_store::StoreError;
+use bowline_store::sealed_columns::SealedColumn;
 use bowline_types::{EventId, Secret, TenantId};
 use serde_json::Value;
 
@@ -105,6 +106,8 @@ pub struct Built {
     pub traces: Option<Arc<dyn TraceKeeper>>,
     /// Replicates API keys to the other members of a cluster.
     pub key_registry: Option<Arc<dyn KeyRegistry>>,
+    /// The columns that a rotation of the secrets key must re-encrypt.
+    pub sealed_columns: Vec<SealedColumn>,
     /// How long what is under way may take to end.
     pub grace: Duration,
     /// Starts its tasks; the node calls it in a process of the part's role.
@@ -122,6 +125,7 @@ impl Default for Built {
             neighbours: Vec::new(),
             traces: None,
             key_registry: None,
+            sealed_columns: Vec::new(),
             grace: Duration::ZERO,
             start: Box::new(|_| {}),
         }

@@ -61,6 +61,12 @@ impl RotatingKey {
         rotated.copied().map_or(self.configured, self.derive)
     }
 
+    /// The key before all rotations, for what must not change.
+    pub fn original(&self) -> [u8; 32] {
+        let generations = self.generations.0.read().unwrap_or_else(PoisonError::into_inner);
+        generations.keys.first().copied().map_or(self.configured, self.derive)
+    }
+
     /// [`Sealer::seal`] under the current key.
     pub fn seal(&self, secret: &[u8], place: &[u8]) -> Result<Vec<u8>, SealError> {
         Sealer::new(&self.current()).seal(secret, place)

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bowline_deliveries::tables::{BreakerKey, BreakerRecord, JobStore};
 use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
-use bowline_runtime::Shutdown;
+use bowline_runtime::{RotatingKey, Shutdown};
 use bowline_store::{AppendOutcome, Engine, StoreError, VerifiedBatch};
 use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId};
 use bowline_ves::{Draft, Rejection, SecretKey, sign_envelope};
@@ -51,17 +51,22 @@ pub struct Outages {
     line: Line,
     engine: Engine,
     jobs: Arc<dyn JobStore>,
-    key: SecretKey,
+    seed: RotatingKey,
     failing_days_max: u64,
+}
+
+fn signing_seed(secret: &str) -> [u8; 32] {
+    Sha256::digest(format!("bowline endpoint notices\n{}", secret.trim())).into()
 }
 
 impl Outages {
     /// On that line. Events are signed with a key that is made of `secret`. An endpoint may fail for so many days; 0 for ever.
     pub fn new(line: Line, secret: &Secret, failing_days_max: u64) -> Self {
-        let seed = Sha256::digest(format!("bowline endpoint notices\n{}", secret.reveal().trim()));
+        let seed =
+            line.secrets_keys.derive(signing_seed(secret.reveal()), |key| signing_seed(&hex::encode(key)));
         let engine = line.store.engine();
         let jobs = bowline_deliveries::tables::open(&engine);
-        Self { line, engine, jobs, key: SecretKey::from_seed(seed.into()), failing_days_max }
+        Self { line, engine, jobs, seed, failing_days_max }
     }
 
     /// Works until the shutdown begins.
@@ -136,7 +141,8 @@ impl Outages {
     async fn tell(&self, disabled: &DisabledEndpoint) -> Result<(), StoreError> {
         let DisabledEndpoint { endpoint_id, tenant_id, name, reason, disabled_at, failing_since } = disabled;
         let owner = (*tenant_id, AGENT);
-        let public_key = self.key.public().to_bytes();
+        let key = SecretKey::from_seed(self.seed.current());
+        let public_key = key.public().to_bytes();
         let key_id = own_key_id(self.line.store.as_ref(), owner, public_key, self.line.clock.now()).await;
         let key_id = match key_id {
             Ok(key_id) => key_id,
@@ -167,7 +173,7 @@ impl Outages {
             command_id: None,
             base_version: None,
         };
-        match self.append(draft).await? {
+        match self.append(draft, &key).await? {
             // Another process told of it, perhaps under another key.
             Ok(()) | Err(Rejection::DuplicateEventId) => {}
             Err(rejection) => self.not_told(disabled, &rejection.message()),
@@ -176,8 +182,8 @@ impl Outages {
     }
 
     /// Signs an event and appends it. An error says why the line does not take it, and comes again with each try.
-    async fn append(&self, draft: Draft) -> Result<Result<(), Rejection>, StoreError> {
-        let envelope = match sign_envelope(draft, &self.key) {
+    async fn append(&self, draft: Draft, key: &SecretKey) -> Result<Result<(), Rejection>, StoreError> {
+        let envelope = match sign_envelope(draft, key) {
             Ok(envelope) => envelope,
             Err(rejection) => return Ok(Err(rejection)),
         };

@@ -193,11 +193,13 @@ impl Part for TriggerPart {
             false => None,
         };
         automation.register_subscriptions(Arc::new(triggers.clone()));
+        let sealed_columns = vec![tables::sealed::actions(deliveries.secrets_key())];
         let state = TriggerRoutes { triggers, deliveries, line: line.clone(), redis };
         Ok(Built {
             routes: Some(Router::from(routes()).merge(pages()).with_state(state)),
             chapters: vec![Arc::new(TriggerChapters::new(Arc::clone(&line.store)))],
             facts: vec![Arc::new(figures)],
+            sealed_columns,
             store_figures: vec![Arc::new(whole)],
             start: Box::new(move |PartTasks { followers, .. }| {
                 service.spawn_matching(followers);

@@ -63,7 +63,7 @@ impl Desk {
     ) -> Result<SignedIn, Refusal> {
         let unknown = || Refusal::unauthorized("the sign-in attempt is unknown or has expired; start again");
         let sealed = URL_SAFE_NO_PAD.decode(state).map_err(|_| unknown())?;
-        let opened = self.0.sealer.open(&sealed, PLACE).map_err(|_| unknown())?;
+        let opened = self.0.sealer.open_token(&sealed, PLACE).map_err(|_| unknown())?;
         let attempt: Attempt = serde_json::from_slice(&opened).map_err(|_| unknown())?;
         let Attempt { tenant_id, organization, verifier, invitation, until } = attempt;
         let now = self.now();

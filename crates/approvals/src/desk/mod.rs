@@ -36,13 +36,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bowline_deliveries::ActionRules;
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
-use bowline_runtime::{OpaqueArc, Sealer};
+use bowline_runtime::{OpaqueArc, RotatingKey, SecretsKeys};
 use bowline_store::{AppendOutcome, Engine, EntityFilter, ReadQuery, StoreError, StoredEvent, VerifiedBatch};
 use bowline_types::{AgentId, EventId, Secret, TenantId, Timestamp};
 use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, sign_envelope};
 use serde::Serialize;
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 pub(crate) use self::lists::{Filter, Match, TextQuery};
@@ -65,7 +64,7 @@ use crate::passwords::Passwords;
 use crate::projection::FOLLOWER;
 use crate::record::{Actor, Method, Roles};
 use crate::refusal::Refusal;
-use crate::{Config, tables};
+use crate::{Config, secrets, tables};
 
 /// Events of one read.
 const PAGE_EVENTS: usize = 500;
@@ -91,10 +90,10 @@ pub struct Desk(OpaqueArc<Inner>);
 struct Inner {
     line: Handle,
     engine: Engine,
-    sealer: Sealer,
-    node_key: SecretKey,
-    /// The number of the node's key in each organization.
-    node_key_ids: Mutex<HashMap<TenantId, u32>>,
+    sealer: RotatingKey,
+    node_seed: RotatingKey,
+    /// The node's public key and its number in each organization.
+    node_key_ids: Mutex<HashMap<TenantId, ([u8; 32], u32)>>,
     passwords: Passwords,
     attempts: Attempts,
     people_locks: people_lock::PeopleLocks,
@@ -137,13 +136,12 @@ impl Desk {
         config: Config,
         archive: Option<Arc<dyn DocumentArchive>>,
     ) -> Self {
-        let key = |purpose: &str| -> [u8; 32] {
-            Sha256::digest(format!("bowline approvals {purpose}\n{}", secret.reveal().trim())).into()
-        };
+        let generations =
+            if config.secrets_key.is_some() { SecretsKeys::default() } else { line.secrets_keys.clone() };
         Self(OpaqueArc::new(Inner {
             engine: line.store.engine(),
-            sealer: Sealer::new(&key("sealing")),
-            node_key: SecretKey::from_seed(key("signing")),
+            sealer: secrets::sealing_key(&generations, secret),
+            node_seed: secrets::signing_seed(&generations, secret),
             node_key_ids: Mutex::default(),
             passwords: Passwords::default(),
             attempts: Attempts::default(),
@@ -165,14 +163,15 @@ impl Desk {
 
     /// The node as a caller: for deadlines, and for machines with an API key.
     pub(crate) fn node(&self, tenant_id: TenantId, method: Method, name: String, roles: Roles) -> Caller {
-        let actor = Actor { id: NODE_AGENT, name, roles, key: self.0.node_key.public(), method };
+        let key = Arc::new(self.node_key());
+        let actor = Actor { id: NODE_AGENT, name, roles, key: key.public(), method };
         Caller {
             tenant_id,
             actor,
             absent: Vec::new(),
             affiliations: BTreeMap::new(),
             has_admin_key: false,
-            signer: Signer::Node,
+            signer: Signer::Node(key),
         }
     }
 
@@ -322,24 +321,28 @@ impl Desk {
                 })?;
                 Ok((*key_id, Some(SecretKey::from_seed(seed))))
             }
-            Signer::Node => {
-                let key = self.0.node_key.clone();
-                Ok((self.node_key_id(caller.tenant_id).await?, Some(key)))
+            Signer::Node(key) => {
+                Ok((self.node_key_id(caller.tenant_id, key).await?, Some(SecretKey::clone(key))))
             }
         }
     }
 
-    async fn node_key_id(&self, tenant_id: TenantId) -> Result<u32, Refusal> {
+    fn node_key(&self) -> SecretKey {
+        SecretKey::from_seed(self.0.node_seed.current())
+    }
+
+    async fn node_key_id(&self, tenant_id: TenantId, key: &SecretKey) -> Result<u32, Refusal> {
+        let public_key = key.public().to_bytes();
         let known = self.key_ids().get(&tenant_id).copied();
-        if let Some(known) = known {
-            return Ok(known);
+        if let Some((_, key_id)) = known.filter(|(known, _)| *known == public_key) {
+            return Ok(key_id);
         }
-        let key_id = self.register(tenant_id, NODE_AGENT, &self.0.node_key.public().to_bytes()).await?;
-        self.key_ids().insert(tenant_id, key_id);
+        let key_id = self.register(tenant_id, NODE_AGENT, &public_key).await?;
+        self.key_ids().insert(tenant_id, (public_key, key_id));
         Ok(key_id)
     }
 
-    fn key_ids(&self) -> std::sync::MutexGuard<'_, HashMap<TenantId, u32>> {
+    fn key_ids(&self) -> std::sync::MutexGuard<'_, HashMap<TenantId, ([u8; 32], u32)>> {
         self.0.node_key_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -354,7 +357,7 @@ impl Desk {
 }
 
 /// The context that a person's sealed key is bound to.
-fn place_of_key(tenant_id: TenantId, person: AgentId) -> Vec<u8> {
+pub(crate) fn place_of_key(tenant_id: TenantId, person: AgentId) -> Vec<u8> {
     format!("{tenant_id}|{person}|signing key").into_bytes()
 }
 

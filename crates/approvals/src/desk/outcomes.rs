@@ -30,7 +30,9 @@ impl Desk {
     }
 
     async fn announce_batch(&self, tenant_id: TenantId, outcomes: &[OutcomeEvent]) -> Result<(), StoreError> {
-        let agent_key_id = self.node_key_id(tenant_id).await.map_err(|error| failed(error.message()))?;
+        let key = self.node_key();
+        let agent_key_id =
+            self.node_key_id(tenant_id, &key).await.map_err(|error| failed(error.message()))?;
         let rejected = |rejection: Rejection| {
             // If the node's key was revoked, the next attempt looks it up again.
             self.key_ids().remove(&tenant_id);
@@ -50,7 +52,7 @@ impl Desk {
                 command_id: None,
                 base_version: None,
             };
-            sign_envelope(draft, &self.0.node_key)
+            sign_envelope(draft, &key)
         };
         let envelopes = outcomes.iter().map(sign).collect::<Result<Vec<_>, _>>().map_err(rejected)?;
         let verdicts = self.line().verifier.verify(envelopes).await?;

@@ -112,7 +112,7 @@ impl Desk {
             )
         };
         let sealed = URL_SAFE_NO_PAD.decode(nonce).map_err(|_| wrong())?;
-        let opened = self.0.sealer.open(&sealed, &place(filter.id, &key)).map_err(|_| wrong())?;
+        let opened = self.0.sealer.open_token(&sealed, &place(filter.id, &key)).map_err(|_| wrong())?;
         let until = <[u8; 8]>::try_from(opened.as_slice()).map_err(|_| wrong())?;
         let until = Timestamp::from_micros(i64::from_le_bytes(until));
         let now = self.now();

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_runtime::Sealer;
+use bowline_runtime::{RotatingKey, SealError};
+use bowline_store::sealed_columns::Resealed;
 use bowline_types::TenantId;
 use uuid::Uuid;
 use zeroize::Zeroizing;
@@ -36,7 +37,7 @@ impl SecretBinding {
 }
 
 /// Seals and opens secrets.
-pub(crate) struct Vault(Sealer);
+pub(crate) struct Vault(RotatingKey);
 
 impl std::fmt::Debug for Vault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -48,12 +49,12 @@ impl std::fmt::Debug for Vault {
 pub(crate) type Secrets = BTreeMap<String, Zeroizing<String>>;
 
 impl Vault {
-    pub(crate) fn new(key: &[u8; 32]) -> Self {
-        Self(Sealer::new(key))
+    pub(crate) fn new(key: RotatingKey) -> Self {
+        Self(key)
     }
 
     /// The sealer with the node's key.
-    pub(crate) fn sealer(&self) -> &Sealer {
+    pub(crate) fn sealer(&self) -> &RotatingKey {
         &self.0
     }
 
@@ -100,6 +101,17 @@ impl Vault {
     }
 }
 
+/// Encrypts an action's stored secrets under the current key; `None` if they already are.
+pub fn reseal_action(key: &RotatingKey, tenant_id: TenantId, action_id: Uuid, sealed: &[u8]) -> Resealed {
+    let binding = SecretBinding { tenant_id, action_id };
+    if Vault(key.current().into()).open(binding, Some(sealed)).is_ok() {
+        return Ok(None);
+    }
+    let vault = Vault(key.clone());
+    let secrets = vault.open(binding, Some(sealed)).map_err(|_| SealError::NotOpened)?;
+    vault.seal(binding, &secrets).map_err(SealError::NoRandomness)
+}
+
 #[cfg(test)]
 mod tests {
     use chacha20poly1305::aead::{Aead, Payload};
@@ -116,7 +128,7 @@ mod tests {
 
     #[test]
     fn what_is_sealed_opens_only_where_it_belongs() {
-        let vault = Vault::new(&[7; 32]);
+        let vault = Vault::new([7; 32].into());
         let secrets = Secrets::from([("auth_token".to_owned(), Zeroizing::new("hunter2".to_owned()))]);
         let sealed = vault.seal(binding(), &secrets).unwrap().unwrap();
         assert!(!sealed.windows(7).any(|window| window == b"hunter2"));
@@ -127,7 +139,7 @@ mod tests {
         assert!(vault.open(other_action, Some(&sealed)).is_err());
         let other_tenant = SecretBinding { tenant_id: TenantId::random(), ..binding() };
         assert!(vault.open(other_tenant, Some(&sealed)).is_err());
-        assert!(Vault::new(&[8; 32]).open(binding(), Some(&sealed)).is_err());
+        assert!(Vault::new([8; 32].into()).open(binding(), Some(&sealed)).is_err());
         let renamed = String::from_utf8(sealed.clone()).unwrap().replace("auth_token", "bot_token");
         assert!(vault.open(binding(), Some(renamed.as_bytes())).is_err());
         let without_tenant = [&[VERSION_WITHOUT_TENANT], &sealed[1..]].concat();
@@ -146,7 +158,7 @@ mod tests {
         let text = XChaCha20Poly1305::new(&key).encrypt(&XNonce::from(nonce), payload).unwrap();
         let fields = BTreeMap::from([("auth_token", STANDARD.encode([&nonce[..], &text].concat()))]);
         let sealed = [&[1], &serde_json::to_vec(&fields).unwrap()[..]].concat();
-        let opened = Vault::new(&[7; 32]).open(binding(), Some(&sealed)).unwrap();
+        let opened = Vault::new([7; 32].into()).open(binding(), Some(&sealed)).unwrap();
         assert_eq!(opened["auth_token"].as_str(), "hunter2");
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod outages;
 pub(crate) mod postgres;
 mod records;
 mod removal;
+pub(crate) mod sealed;
 mod sizes;
 pub(crate) mod sqlite;
 pub(crate) mod watches;

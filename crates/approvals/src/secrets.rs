@@ -1,0 +1,89 @@
+//! The keys that approvals derive from their secret, and the columns that a rotation of the secrets key re-encrypts.
+//!
+//! A separate `approvals.secrets_key` is the operator's choice, and is never replaced.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bowline_runtime::{RotatingKey, SealError, SecretsKeys};
+use bowline_store::sealed_columns::{Resealed, SealedColumn, SealedRow, Statements};
+use bowline_types::{Secret, TenantId, parse_foreign};
+use sha2::{Digest as _, Sha256};
+
+use crate::desk::place_of_key;
+use crate::messages::Sender;
+use crate::people::Person;
+
+/// Encrypts people's signing keys and the state of sign-ins.
+pub(crate) fn sealing_key(generations: &SecretsKeys, secret: &Secret) -> RotatingKey {
+    generations.derive(derive("sealing", secret.reveal()), |key| derive("sealing", &hex::encode(key)))
+}
+
+/// The seed of the key that signs the node's own steps.
+pub(crate) fn signing_seed(generations: &SecretsKeys, secret: &Secret) -> RotatingKey {
+    generations.derive(derive("signing", secret.reveal()), |key| derive("signing", &hex::encode(key)))
+}
+
+/// People's signing keys, under [`sealing_key`].
+pub(crate) fn people(key: RotatingKey) -> SealedColumn {
+    SealedColumn {
+        table: "approval_people",
+        sqlite: Statements {
+            page: "SELECT person_id, tenant_id, tenant_id, CAST(person AS BLOB) FROM approval_people
+                 WHERE (person_id, tenant_id) > (?1, ?2) ORDER BY 1, 2 LIMIT 200",
+            replace: "UPDATE approval_people SET person = CAST(?4 AS TEXT)
+                 WHERE person_id = ?1 AND tenant_id = ?2 AND person = CAST(?3 AS TEXT)",
+        },
+        postgres: Statements {
+            page: "SELECT person_id, uuid_send(tenant_id), tenant_id, convert_to(person, 'UTF8') FROM approval_people
+                 WHERE (person_id, uuid_send(tenant_id)) > ($1, $2) ORDER BY 1, 2 LIMIT 200",
+            replace: "UPDATE approval_people SET person = convert_from($4, 'UTF8')
+                 WHERE person_id = $1 AND uuid_send(tenant_id) = $2 AND convert_to(person, 'UTF8') = $3",
+        },
+        key,
+        reseal: reseal_person,
+    }
+}
+
+/// The secrets of notification senders, under the key of deliveries.
+pub(crate) fn senders(key: RotatingKey) -> SealedColumn {
+    SealedColumn {
+        table: "approval_senders",
+        sqlite: Statements {
+            page: "SELECT tenant_id, x'00', tenant_id, CAST(sender AS BLOB) FROM approval_senders
+                 WHERE (tenant_id, x'00') > (?1, ?2) ORDER BY 1 LIMIT 200",
+            replace: "UPDATE approval_senders SET sender = CAST(?4 AS TEXT) WHERE tenant_id = ?1 AND sender = CAST(?3 AS TEXT)",
+        },
+        postgres: Statements {
+            page: "SELECT tenant_id, '0'::bytea, tenant_id, convert_to(sender, 'UTF8') FROM approval_senders
+                 WHERE (tenant_id, '0'::bytea) > ($1, $2) ORDER BY 1 LIMIT 200",
+            replace: "UPDATE approval_senders SET sender = convert_from($4, 'UTF8')
+                 WHERE tenant_id = $1 AND $2 = '0'::bytea AND convert_to(sender, 'UTF8') = $3",
+        },
+        key,
+        reseal: reseal_sender,
+    }
+}
+
+fn derive(purpose: &str, secret: &str) -> [u8; 32] {
+    Sha256::digest(format!("bowline approvals {purpose}\n{}", secret.trim())).into()
+}
+
+fn reseal_person(key: &RotatingKey, row: &SealedRow) -> Resealed {
+    let mut person: Person = serde_json::from_slice(&row.value).map_err(damaged)?;
+    let Some(sealed) = &person.sealed_key else { return Ok(None) };
+    let sealed = STANDARD_NO_PAD.decode(sealed).map_err(damaged)?;
+    let place = place_of_key(TenantId::new(row.tenant), person.id);
+    let Some(sealed) = key.reseal(&sealed, &place)? else { return Ok(None) };
+    person.sealed_key = Some(STANDARD_NO_PAD.encode(sealed));
+    serde_json::to_vec(&person).map(Some).map_err(damaged)
+}
+
+fn reseal_sender(key: &RotatingKey, row: &SealedRow) -> Resealed {
+    let sender: Sender = parse_foreign(&row.value).map_err(damaged)?;
+    let resealed = sender.resealed(key, TenantId::new(row.tenant))?;
+    resealed.map(|sender| serde_json::to_vec(&sender)).transpose().map_err(damaged)
+}
+
+fn damaged<E>(_: E) -> SealError {
+    SealError::NotOpened
+}
