@@ -2,6 +2,7 @@
 
 mod agent_keys;
 mod api_keys;
+mod node_keys;
 
 use clap::Subcommand;
 
@@ -12,7 +13,7 @@ use crate::terminal::exit::Outcome;
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 pub(crate) enum Command {
-    /// Manage agent keys and show the sequencer's keys
+    /// Manage agent keys and the node's own keys
     #[command(subcommand)]
     Keys(agent_keys::Command),
     /// Manage API keys

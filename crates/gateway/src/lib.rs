@@ -29,5 +29,6 @@ pub use backups::{Backup, BackupKeeper, BackupRefusal, BackupWork};
 pub use config::{Config, listen_address};
 pub use openapi::{Description, document, openapi_json};
 pub use routes::METRICS_READ;
+pub use routes::node_keys::KeyRotator;
 pub use service::{Service, router};
 pub use state::{Dependencies, Drain, Parts, Serves};

@@ -22,6 +22,7 @@ use crate::examination::Examination;
 use crate::facts::PartFacts;
 use crate::history::History;
 use crate::openapi::Description;
+use crate::routes::node_keys::KeyRotator;
 use crate::routes::vital_paths;
 use crate::told::Told;
 
@@ -90,6 +91,8 @@ pub struct Parts {
     pub traces: Option<Arc<dyn TraceKeeper>>,
     /// Replicates API keys; `None` on an unclustered node.
     pub key_registry: Option<Arc<dyn KeyRegistry>>,
+    /// Rotates the node's keys; none without a data folder.
+    pub key_rotator: Option<Arc<dyn KeyRotator>>,
     /// The node's backups; none if its settings name no place for them.
     pub backups: Option<Arc<dyn BackupKeeper>>,
     /// The node's settings in force, with secrets and the credentials of addresses masked.
@@ -123,6 +126,7 @@ pub(crate) struct Inner {
     pub(crate) examination: Examination,
     pub(crate) traces: Option<Arc<dyn TraceKeeper>>,
     pub(crate) key_registry: Option<Arc<dyn KeyRegistry>>,
+    pub(crate) key_rotator: Option<Arc<dyn KeyRotator>>,
     pub(crate) backups: Option<Arc<dyn BackupKeeper>>,
     pub(crate) settings: Map<String, Value>,
     pub(crate) started: Instant,
@@ -177,6 +181,7 @@ impl Api {
             examination: Examination::new(parts.examiner, parts.routes.clone()),
             traces: parts.traces,
             key_registry: parts.key_registry,
+            key_rotator: parts.key_rotator,
             backups: parts.backups,
             settings: parts.settings,
             started: Instant::now(),

@@ -24,6 +24,8 @@ const LOCK_FILE: &str = "bowline.lock";
 const DATABASE_FILE: &str = "bowline.db";
 const SEQUENCER_FILE: &str = "sequencer.key";
 const ADMIN_FILE: &str = "admin.key";
+/// The keys that rotations have introduced; absent before the first one.
+pub(crate) const ROTATED_FILE: &str = "rotated.key";
 const BALLAST_FILE: &str = "bowline.ballast";
 
 /// The data folder can't be used.
@@ -78,7 +80,7 @@ impl DataFolder {
     pub fn key_files() -> impl Iterator<Item = &'static str> {
         let of_parts = parts().iter().flat_map(|part| part.key_files());
         let left_out = optional::left_out().flat_map(|part| part.key_files);
-        [SEQUENCER_FILE, ADMIN_FILE].into_iter().chain(of_parts.chain(left_out).copied())
+        [SEQUENCER_FILE, ADMIN_FILE, ROTATED_FILE].into_iter().chain(of_parts.chain(left_out).copied())
     }
 
     /// Puts a key file into a folder that has none of that name; whether it did.
@@ -227,7 +229,7 @@ fn parse_key(seed: &str, path: &Path) -> Result<SecretKey, DataError> {
         .map_err(|error| DataError::Key { path: path.to_owned(), problem: error.to_string() })
 }
 
-fn read(path: &Path) -> Result<Option<String>, DataError> {
+pub(crate) fn read(path: &Path) -> Result<Option<String>, DataError> {
     match bowline_files::read_text(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -236,7 +238,7 @@ fn read(path: &Path) -> Result<Option<String>, DataError> {
 }
 
 /// Writes a file that only its owner may read: durable and whole, or not there at all.
-fn write_once(path: &Path, text: &str) -> Result<(), DataError> {
+pub(crate) fn write_once(path: &Path, text: &str) -> Result<(), DataError> {
     let refuse = |cause| DataError::Io { path: path.to_owned(), cause };
     let temporary = path.with_extension("tmp");
     let mut file = OpenOptions::new()
@@ -276,7 +278,7 @@ mod tests {
             let same = again.key(file).unwrap();
             assert_eq!((made.reveal(), made.reveal().len()), (same.reveal(), 64), "{file}");
         }
-        for file in DataFolder::key_files() {
+        for file in DataFolder::key_files().filter(|file| *file != ROTATED_FILE) {
             assert_eq!(fs::metadata(path.join(file)).unwrap().permissions().mode() & 0o777, 0o600);
         }
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);

@@ -11,6 +11,7 @@ use bowline_ves::{AgentPublicKey, Signature};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::node_keys;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::{Agent, parse_agent_name};
@@ -35,6 +36,10 @@ pub(crate) enum Command {
     Generate(GenerateOptions),
     /// Show the sequencer's public keys, for `bowline verify`
     Sequencer,
+    /// Replace the sequencer key; the previous key signs its successor
+    RotateSequencer(node_keys::Options),
+    /// Replace the secrets key and re-encrypt the stored secrets
+    RotateSecrets(node_keys::Options),
 }
 
 /// `bowline keys list`.
@@ -99,6 +104,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Revoke(options) => change::revoke(context, options).await,
         Command::Generate(options) => generate(context, &options.agent),
         Command::Sequencer => sequencer(context).await,
+        Command::RotateSequencer(options) => node_keys::rotate(context, node_keys::SEQUENCER, options).await,
+        Command::RotateSecrets(options) => node_keys::rotate(context, node_keys::SECRETS, options).await,
     }
 }
 

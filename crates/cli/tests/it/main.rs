@@ -127,6 +127,7 @@ mod released_interface;
 mod released_node;
 mod rights;
 mod roles;
+mod rotation;
 mod runbook;
 mod saved_files;
 mod schema_changes;
@@ -188,7 +189,17 @@ mod of_chain;
 mod of_cluster;
 mod of_compatibility;
 
+tests! { Postgres:
+    rotation {
+        other_nodes_follow_key_rotations,
+    }
+}
+
 on_both! {
+    rotation {
+        a_pinned_sequencer_key_leads_to_its_successors,
+        stored_secrets_move_to_the_new_key,
+    }
     stateset {
         version_2_events_are_exported_and_proven,
         pages_follow_the_selected_dialect,

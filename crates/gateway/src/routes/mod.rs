@@ -29,6 +29,7 @@ mod ingest;
 mod key_bundle;
 mod key_directory;
 mod key_registration;
+pub(crate) mod node_keys;
 mod possession;
 mod proofs;
 mod refusal;
@@ -101,6 +102,8 @@ fn line() -> Routes<Api> {
         .with(routes!(sso::begin))
         .with(routes!(sso::finish))
         .with(routes!(agents::sequencer_keys))
+        .with(routes!(node_keys::rotate_sequencer))
+        .with(routes!(node_keys::rotate_secrets))
         .with(routes!(schemas::register, schemas::list))
         .with(routes!(schemas::get, schemas::delete))
         .with(routes!(schemas::set_status))

@@ -14,6 +14,7 @@ use bowline_line::{AutoCommit, PayloadCheck};
 use bowline_part::{Built, Dependencies, Examiner, KeyFiles, Part, PartTasks, Role};
 use bowline_runtime::{Clock, MetricsHandle, Shutdown, Tasks};
 use bowline_schemas::Registry;
+use bowline_store::sealed_columns::SealedColumn;
 use bowline_store::{LineStore, StoreError};
 use bowline_types::StoreId;
 use bowline_ves::{Rejected, Rejection, SecretKey, SequencerSigner, VerifiedEvent};
@@ -127,6 +128,11 @@ impl Assembly {
     /// The line.
     pub(super) fn line(&self) -> &bowline_line::Handle {
         &self.handle
+    }
+
+    /// The parts' columns that contain secrets.
+    pub(super) fn sealed_columns(&self) -> Vec<SealedColumn> {
+        self.parts.iter().flat_map(|(_, part)| part.sealed_columns.clone()).collect()
     }
 
     /// The tasks that end after the last request, for what the process adds to them.

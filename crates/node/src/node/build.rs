@@ -14,6 +14,8 @@ use bowline_store::AppliedMigration;
 use uuid::Uuid;
 
 use super::examiner::SelfExaminer;
+use super::keyring::Keyring;
+use super::rotation::Rotator;
 use super::{Assembly, Error, Host, Node, Watches};
 use crate::backup::{BackgroundBackups, BackupSource, HandOver, PartFiles, settle};
 use crate::config::{Config, ConfigError};
@@ -60,7 +62,8 @@ impl Node {
         Box::pin(settle::<Error>(&data, config.store.url.as_ref())).await?;
         let disk = DiskWatch::new(config.disk, &data, store.gate().cloned());
         disk.activate();
-        let sequencer = data.sequencer(&config.sequencer)?;
+        let mut keyring = Keyring::open(&data, &config)?;
+        let sequencer = Box::pin(keyring.sequencer_at_startup(&store.engine())).await?;
         if config.api.auth.bootstrap_admin_api_key.is_none() {
             config.api.auth.bootstrap_admin_api_key = Some(data.admin_key()?);
         }
@@ -94,12 +97,15 @@ impl Node {
             })),
         };
         let (assembly, mut surface) = Box::pin(Assembly::build(&config, &parts, host)).await?;
+        let (line, columns) = (assembly.line().clone(), assembly.sealed_columns());
+        let rotator = Box::pin(Rotator::start(keyring, line, columns, &config)).await?;
+        surface.parts.key_rotator = Some(Arc::clone(&rotator) as _);
         surface.parts.backups = backups.map(|backups| Arc::new(backups) as _);
         surface.parts.settings = config.shown();
         let gateway = bowline_gateway::Service::build(config.api, surface).await?;
         let free_min = config.disk.free_mib_min.saturating_mul(1 << 20);
         let handover = HandOver::new(parts, config.data, free_min);
-        let watches = Watches { disk, traces, process, handover };
+        let watches = Watches { disk, traces, process, handover, rotator };
         Ok(Self {
             data,
             assembly,

@@ -6,14 +6,18 @@ mod assembly;
 mod build;
 mod error;
 mod examiner;
+mod keyring;
+mod rotation;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Shutdown, TaskError, Tasks};
 
 pub use self::assembly::{Assembly, Host};
 pub use self::error::Error;
+use self::rotation::Rotator;
 use crate::backup::HandOver;
 use crate::config::Roles;
 use crate::data::DataFolder;
@@ -35,13 +39,14 @@ pub struct Node {
     drain_time: Duration,
 }
 
-/// The tasks that watch the machine and the process, export traces, and hand files to backups.
+/// The tasks that watch the machine and the process, export traces, follow key rotations, and hand files to backups.
 #[derive(Debug)]
 struct Watches {
     disk: DiskWatch,
     traces: Option<TraceExporter>,
     process: ProcessMetrics,
     handover: HandOver,
+    rotator: Arc<Rotator>,
 }
 
 impl Node {
@@ -85,7 +90,8 @@ impl Node {
 
 impl Watches {
     fn spawn(self, tasks: &Tasks) {
-        let Self { disk, traces, process, handover } = self;
+        let Self { disk, traces, process, handover, rotator } = self;
+        tasks.spawn("key rotations", rotator.follow(tasks.shutdown().clone()));
         tasks.spawn("disk", disk.run(tasks.shutdown().clone()));
         tasks.spawn("files of parts", handover.run(tasks.shutdown().clone()));
         if let Some(traces) = traces {

@@ -1,0 +1,186 @@
+//! Rotation of the sequencer key and the secrets key, through the binary.
+//!
+//! The node is killed after each stage of a rotation, and repeating the command must resume it.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::approvals::{Office, SETTINGS, purchase};
+use crate::author::Author;
+use crate::client::Api;
+use crate::node::{ADMIN_KEY, Ended, Node, Spec, bowline_in};
+use crate::receiver::Receiver;
+use crate::site::{TestSite, until};
+use crate::triggers_api::TO_THIS_MACHINE;
+
+const KEYS: &str = "/api/v1/sequencer/keys";
+const ROTATE_SEQUENCER: &str = "/api/v1/sequencer/keys/rotate";
+const ROTATE_SECRETS: &str = "/api/v1/secrets-key/rotate";
+const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+
+async fn run(site: &TestSite, node: &Node, line: &str) -> Ended {
+    let environment = [("BOWLINE_URL", node.address()), ("BOWLINE_API_KEY", ADMIN_KEY)];
+    let words: Vec<_> = line.split_whitespace().chain(["--output", "json"]).collect();
+    bowline_in(&site.path(""), &environment, &words, "").await
+}
+
+/// Starts a rotation, and kills the node as soon as it logs that stage.
+async fn interrupt(site: &TestSite, node: &mut Node, path: &str, stage: &str) {
+    let api = node.api();
+    let kill = async {
+        node.until_said(&format!("Key rotation {stage}")).await;
+        node.kill();
+        node.ended().await;
+    };
+    let _ = tokio::join!(api.try_ask("POST", path, "{}"), kill);
+    if site.database_url().is_some() {
+        site.leases_run_out().await;
+    }
+}
+
+fn of_organization(node: &Node, author: &Author) -> Api {
+    node.api().and("x-organization-id", &author.stream.tenant_id.to_string())
+}
+
+async fn create_source(node: &Node, author: &Author) {
+    let source = json!({"format": "cloudevents", "secret": SECRET}).to_string();
+    of_organization(node, author).ask("PUT", "/api/v1/inbound-sources/shop", source).await.json();
+}
+
+async fn send_to_source(node: &Node, author: &Author) {
+    let sender = node.api().without_key().with("authorization", &format!("Bearer {SECRET}"));
+    let sender = sender.and("content-type", "application/cloudevents+json");
+    let event = json!({"specversion": "1.0", "id": "1", "source": "shop", "type": "ping"});
+    sender.post(&format!("/api/v1/inbound/{}/shop", author.stream.tenant_id), event.to_string()).await.json();
+}
+
+async fn assert_retired(spec: &Spec) {
+    let ended = spec.refused().await;
+    assert!(ended.stderr.contains("is retired"), "{ended:?}");
+}
+
+pub(crate) async fn a_pinned_sequencer_key_leads_to_its_successors(site: Arc<TestSite>) {
+    let spec = site.node("data");
+    let mut node = spec.start().await;
+    assert_eq!(node.api().post(ROTATE_SEQUENCER, r#"{"finish":true}"#).await.status, 400);
+    let author = Author::known_to(&node.api()).await;
+    author.grow(&node.api(), 1).await;
+    for stage in ["announced", "activated"] {
+        interrupt(&site, &mut node, ROTATE_SEQUENCER, stage).await;
+        node = spec.start().await;
+        assert_eq!(run(&site, &node, "keys rotate-sequencer").await.json(0)["resumed"], true);
+        assert_eq!(run(&site, &node, "keys rotate-sequencer --finish --yes").await.json(0)["finished"], true);
+        author.grow(&node.api(), 1).await;
+        node.kill();
+        node.ended().await;
+        node = spec.start().await;
+    }
+    let api = node.api();
+    let published = run(&site, &node, "keys sequencer").await.json(0);
+    assert_eq!(published["key_successions"].as_array().unwrap().len(), 2);
+    let key = |index: usize| published["keys"][index]["public_key"].as_str().unwrap().to_owned();
+    site.write("keys.json", published.to_string());
+    site.write("receipt.json", author.ingest(&api, &author.events(1)).await.receipts()[0]);
+    site.write("all.ndjson", api.get(&author.path("export", "")).await.text);
+    site.write("recent.ndjson", api.get(&author.path("export", "&from=3")).await.text);
+    for (command, pin, exit) in [
+        ("export all.ndjson", 0, 0),
+        ("export all.ndjson --no-successions", 0, 1),
+        ("export all.ndjson", 2, 1),
+        ("export recent.ndjson --no-successions", 2, 0),
+        ("receipt receipt.json", 0, 1),
+        ("receipt receipt.json --successions keys.json", 0, 0),
+    ] {
+        run(&site, &node, &format!("verify {command} --sequencer-key {}", key(pin))).await.must(exit);
+    }
+    assert!(api.get("/api/v1/audit-log").await.text.contains("node_key.rotation_requested"));
+    node.kill();
+    node.ended().await;
+    site.verify_store("data").await.must(0);
+    std::fs::remove_file(site.path("data/rotated.key")).unwrap();
+    assert_retired(&spec).await;
+}
+
+pub(crate) async fn stored_secrets_move_to_the_new_key(site: Arc<TestSite>) {
+    let spec = site.node("data").config(&format!("{SETTINGS}{TO_THIS_MACHINE}"));
+    let mut node = spec.start().await;
+    let (author, receiver) = (Author::known_to(&node.api()).await, Receiver::start().await);
+    let action =
+        json!({"action_type": "rest", "config": {"url": receiver.url("/"), "signing_secrets": [SECRET]}});
+    let condition = json!({"condition_type": "event_type_equals", "value": "order.created"});
+    let trigger =
+        json!({"name": "orders", "registry": "line", "conditions": [condition], "actions": [action]});
+    assert_eq!(
+        of_organization(&node, &author).post("/api/v1/triggers", trigger.to_string()).await.status,
+        201
+    );
+    create_source(&node, &author).await;
+    let office = Office::at(&node, author.stream.tenant_id).await;
+    office.add("ann", "Ann", &["REQUESTER"]).await;
+    office.admin().ask("PUT", "/api/v1/messages/sender", action.to_string()).await.json();
+
+    interrupt(&site, &mut node, ROTATE_SECRETS, "activated").await;
+    node = spec.start().await;
+    send_to_source(&node, &author).await;
+    run(&site, &node, "keys rotate-secrets --finish --yes").await.must(0);
+    let rotation = run(&site, &node, "keys rotate-secrets").await.json(0);
+    assert_eq!((&rotation["reencrypted"], &rotation["resumed"]), (&json!(4), &json!(false)));
+    assert_eq!(run(&site, &node, "keys rotate-secrets --finish --yes").await.json(0)["reencrypted"], 0);
+    node.terminate();
+    node.ended().await;
+
+    let file = site.path("data/rotated.key");
+    let adopted: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    let key = adopted[rotation["current_key"].as_str().unwrap()]["key"].as_str().unwrap();
+    std::fs::remove_file(file).unwrap();
+    assert_retired(&spec).await;
+
+    // Without the history, a secret opens only if it is under the newest key.
+    site.execute_past("data", "DELETE FROM key_rotations").await;
+    let node = spec.env("BOWLINE_SECRETS_KEY", key).start().await;
+    send_to_source(&node, &author).await;
+    author.grow(&node.api(), 1).await;
+    assert!(!receiver.until_received(1).await[0].header("webhook-signature").is_empty());
+    let office = Office::at(&node, author.stream.tenant_id).await;
+    let workflow = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await.body();
+    let request = json!({"templateId": workflow["data"]["id"], "title": "A printer"}).to_string();
+    let started = office.person("ann").await.post("/api/v1/workflow-instances", request).await;
+    assert_eq!(started.status, 201, "{}", started.text);
+}
+
+pub(crate) async fn other_nodes_follow_key_rotations(site: Arc<TestSite>) {
+    let spec = |name: &str| {
+        site.node(name)
+            .env("VES_SEQUENCER_SIGNING_KEY", &"01".repeat(32))
+            .env("BOWLINE_SECRETS_KEY", &"02".repeat(32))
+    };
+    let (first, mut second) = (spec("first").start().await, spec("second").start().await);
+    let (here, there) = (first.api(), second.api());
+    let author = Author::known_to(&here).await;
+    create_source(&first, &author).await;
+    let before = there.get(KEYS).await.json()["current_key_version"].as_u64();
+    let (sequencer, secrets, concurrent) = tokio::join!(
+        here.post(ROTATE_SEQUENCER, "{}"),
+        here.post(ROTATE_SECRETS, "{}"),
+        there.post(ROTATE_SECRETS, "{}")
+    );
+    assert_eq!(secrets.json()["current_key"], concurrent.json()["current_key"]);
+    until(async || there.get(KEYS).await.json()["current_key_version"].as_u64() > before).await;
+    author.grow(&there, 1).await;
+    let late = spec("late").start().await;
+    for path in [ROTATE_SEQUENCER, ROTATE_SECRETS] {
+        assert_eq!(there.post(path, r#"{"finish":true}"#).await.json()["finished"], true);
+    }
+    second.kill();
+    second.ended().await;
+    let second = spec("second").start().await;
+    for node in [&first, &second, &late] {
+        send_to_source(node, &author).await;
+        author.grow(&node.api(), 1).await;
+    }
+    site.write("all.ndjson", here.get(&author.path("export", "")).await.text);
+    let key = sequencer.json()["current_key"].as_str().unwrap().to_owned();
+    run(&site, &first, &format!("verify export all.ndjson --sequencer-key {key}")).await.must(0);
+    assert_retired(&spec("too-late")).await;
+}

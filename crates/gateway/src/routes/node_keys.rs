@@ -1,0 +1,91 @@
+//! Rotation of the node's own keys, for its global administrator. No private key is in a request or a response.
+
+use async_trait::async_trait;
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{ApiError, JsonBody, Principal};
+use bowline_store::key_rotations::KeyKind;
+use bowline_types::Code;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::state::Api;
+
+/// Rotates the node's keys.
+#[async_trait]
+pub trait KeyRotator: std::fmt::Debug + Send + Sync {
+    /// Starts, resumes or finishes a rotation. It MUST be safe to cancel at any point, and to call concurrently.
+    async fn rotate(&self, kind: KeyKind, finish: bool) -> Result<NodeKeyRotation, ApiError>;
+}
+
+/// The step of a rotation to perform.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NodeKeyRotationRequest {
+    /// Retire the previous key: a node that has only that key can no longer start.
+    #[serde(default)]
+    finish: bool,
+}
+
+/// The state of a key's latest rotation.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct NodeKeyRotation {
+    /// The previous sequencer public key, or the fingerprint of the previous secrets key.
+    pub previous_key: String,
+    /// The public key or fingerprint of its successor.
+    pub current_key: String,
+    /// Whether an earlier request started this rotation.
+    pub resumed: bool,
+    /// Whether the previous key is retired.
+    pub finished: bool,
+    /// The number of records that this request re-encrypted.
+    pub reencrypted: u64,
+    /// The number of records that this node cannot decrypt, and left unchanged.
+    pub unreadable: u64,
+}
+
+/// Rotate the sequencer key of this node and of all nodes that share it. The previous key signs its successor.
+///
+/// Until the rotation is finished, repeating the request resumes it and creates no further key.
+#[utoipa::path(post, path = "/api/v1/sequencer/keys/rotate", operation_id = "rotate_sequencer_key", tag = "keys", request_body = NodeKeyRotationRequest, responses(
+    (status = 200, description = "The new key is in use", body = NodeKeyRotation),
+    (status = 400, description = "There is no rotation to finish, or the limit on rotations is reached")))]
+pub(super) async fn rotate_sequencer(
+    State(api): State<Api>,
+    principal: Principal,
+    JsonBody(request): JsonBody<NodeKeyRotationRequest>,
+) -> Result<Json<NodeKeyRotation>, ApiError> {
+    rotate(&api, &principal, KeyKind::Sequencer, request.finish).await
+}
+
+/// Rotate the secrets key and re-encrypt the stored secrets.
+///
+/// Until the rotation is finished, repeating the request resumes it and creates no further key.
+#[utoipa::path(post, path = "/api/v1/secrets-key/rotate", operation_id = "rotate_secrets_key", tag = "keys", request_body = NodeKeyRotationRequest, responses(
+    (status = 200, description = "The new key is in use", body = NodeKeyRotation),
+    (status = 400, description = "There is no rotation to finish, or the limit on rotations is reached"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this build has no secrets key")))]
+pub(super) async fn rotate_secrets(
+    State(api): State<Api>,
+    principal: Principal,
+    JsonBody(request): JsonBody<NodeKeyRotationRequest>,
+) -> Result<Json<NodeKeyRotation>, ApiError> {
+    rotate(&api, &principal, KeyKind::Secrets, request.finish).await
+}
+
+async fn rotate(
+    api: &Api,
+    principal: &Principal,
+    kind: KeyKind,
+    finish: bool,
+) -> Result<Json<NodeKeyRotation>, ApiError> {
+    principal.require_everything()?;
+    let rotator = api
+        .key_rotator
+        .as_ref()
+        .ok_or_else(|| ApiError::new(Code::SubsystemDisabled, "this process cannot rotate keys"))?;
+    // Recorded first, because an interrupted request may already have changed the key.
+    let action = if finish { "node_key.retirement_requested" } else { "node_key.rotation_requested" };
+    api.record(principal, principal.tenant_id, action, kind.as_str()).await;
+    rotator.rotate(kind, finish).await.map(Json)
+}

@@ -1,0 +1,221 @@
+//! Leads from the keys in a node's settings to the keys that are in use after rotations.
+//!
+//! The store decides which key is current. Its private half comes from `rotated.key`, or else from the rotation's handover.
+//! A key is durable in that file before it is published or used, and is never removed, so older backups stay usable.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use bowline_runtime::{KeyGenerations, Sealer};
+use bowline_store::Engine;
+use bowline_store::key_rotations::{self, KeyKind, Rotation, Stage};
+use bowline_ves::{Hash, KeySuccession, SecretKey};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use super::Error;
+use crate::config::Config;
+use crate::data::{DataError, DataFolder, ROTATED_FILE, read, write_once};
+
+type Key = [u8; 32];
+
+/// The configured keys and their adopted successors.
+pub(super) struct Keyring {
+    path: PathBuf,
+    /// The file's content, by [`key_id`].
+    adopted: BTreeMap<String, AdoptedKey>,
+    sequencer: (Uuid, Key),
+    /// Absent in a build without triggers.
+    secrets: Option<Key>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct AdoptedKey {
+    key: String,
+    replaces: String,
+}
+
+/// One key's history.
+pub(super) struct Lineage {
+    /// Never empty.
+    pub(super) generations: KeyGenerations,
+    /// The rotation that introduced the newest key.
+    pub(super) latest: Option<Rotation>,
+}
+
+impl Lineage {
+    pub(super) fn current(&self) -> Key {
+        self.generations.keys[self.generations.current]
+    }
+}
+
+impl Keyring {
+    pub(super) fn open(data: &DataFolder, config: &Config) -> Result<Self, Error> {
+        let (sequencer_id, key) = data.sequencer(&config.sequencer)?;
+        #[cfg(feature = "triggers")]
+        let secrets = {
+            use bowline_part::{KeyFiles as _, PartError};
+            let secret = config.triggers.secrets_key.clone().map_or_else(|| data.key("secrets.key"), Ok);
+            // Deliveries report an invalid key.
+            bowline_runtime::parse_secrets_key(secret.map_err(PartError::from)?.reveal()).ok()
+        };
+        #[cfg(not(feature = "triggers"))]
+        let secrets = None;
+        let path = data.path().join(ROTATED_FILE);
+        let mut keyring =
+            Self { path, adopted: BTreeMap::new(), sequencer: (sequencer_id, key.seed()), secrets };
+        if let Some(text) = read(&keyring.path)? {
+            keyring.adopted =
+                serde_json::from_str(&text).map_err(|_| keyring.error("the file is damaged"))?;
+        }
+        Ok(keyring)
+    }
+
+    /// The sequencer's ID and current key.
+    pub(super) async fn sequencer_at_startup(&mut self, engine: &Engine) -> Result<(Uuid, SecretKey), Error> {
+        let (sequencer_id, configured) = self.sequencer;
+        let lineage = self.lineage(engine, KeyKind::Sequencer).await?;
+        Ok((sequencer_id, SecretKey::from_seed(lineage.as_ref().map_or(configured, Lineage::current))))
+    }
+
+    /// Reads a key's history and adopts its successors. `None` if this node has no such key.
+    pub(super) async fn lineage(&mut self, engine: &Engine, kind: KeyKind) -> Result<Option<Lineage>, Error> {
+        let configured = match kind {
+            KeyKind::Sequencer => Some(self.sequencer.1),
+            KeyKind::Secrets => self.secrets,
+        };
+        let Some(configured) = configured else { return Ok(None) };
+        let mut rotations = key_rotations::list(engine, kind).await?;
+        let (mut keys, mut id) = (vec![configured], key_id(kind, configured));
+        let mut latest = rotations.iter().find(|rotation| rotation.next_id == id).cloned();
+        while let Some(index) = rotations.iter().position(|rotation| rotation.previous_id == id) {
+            let rotation = rotations.swap_remove(index);
+            keys.push(self.successor(kind, keys[keys.len() - 1], &rotation)?);
+            id.clone_from(&rotation.next_id);
+            latest = Some(rotation);
+        }
+        id = key_id(kind, configured);
+        while let Some(index) = rotations.iter().position(|rotation| rotation.next_id == id) {
+            let Rotation { previous_id, sealed_previous: Some(sealed), .. } = rotations.swap_remove(index)
+            else {
+                break;
+            };
+            let previous = unwrap_key(keys[0], &sealed, &previous_id);
+            keys.insert(
+                0,
+                previous.ok_or_else(|| self.error(format!("the stored rotation to key {id} is damaged")))?,
+            );
+            id = previous_id;
+        }
+        let (newest, before) = (keys.len() - 1, keys.len().saturating_sub(2));
+        let (current, retired) = match latest.as_ref().map(|rotation| rotation.stage) {
+            Some(Stage::Announced) => (before, before),
+            Some(Stage::Active) => (newest, before),
+            Some(Stage::Finished) | None => (newest, newest),
+        };
+        Ok(Some(Lineage { generations: KeyGenerations { keys, current, retired }, latest }))
+    }
+
+    /// Generates and saves a successor. It has no effect until the rotation is stored.
+    pub(super) fn generate(
+        &mut self,
+        engine: &Engine,
+        kind: KeyKind,
+        previous: Key,
+    ) -> Result<Rotation, DataError> {
+        let next = SecretKey::random().map_err(|error| self.error(error))?;
+        let (previous_id, next_id) = (key_id(kind, previous), key_id(kind, next.seed()));
+        let wrap = |under: Key, key: Key, id: &str| {
+            wrapper(under).seal(&key, id.as_bytes()).map_err(|error| self.error(error))
+        };
+        let sealed_next = match engine {
+            // No other process needs a handover, which would linger in the file's free pages.
+            Engine::Sqlite(_) => None,
+            Engine::Postgres(_) => Some(wrap(previous, next.seed(), &next_id)?),
+        };
+        let (succession, sealed_previous) = match kind {
+            KeyKind::Sequencer => {
+                let succession = KeySuccession::sign(&SecretKey::from_seed(previous), &next);
+                (Some(serde_json::to_string(&succession).map_err(|error| self.error(error))?), None)
+            }
+            KeyKind::Secrets => (None, Some(wrap(next.seed(), previous, &previous_id)?)),
+        };
+        let rotation = Rotation {
+            previous_id,
+            next_id,
+            stage: Stage::Announced,
+            succession,
+            sealed_next,
+            sealed_previous,
+        };
+        self.adopt(&rotation, next.seed())?;
+        Ok(rotation)
+    }
+
+    /// Whether this node has a successor of that key.
+    pub(super) fn has_successor(&self, kind: KeyKind, key: Key) -> bool {
+        let id = key_id(kind, key);
+        self.adopted.values().any(|adopted| adopted.replaces == id)
+    }
+
+    fn successor(&mut self, kind: KeyKind, previous: Key, rotation: &Rotation) -> Result<Key, DataError> {
+        let Rotation { previous_id, next_id, sealed_next, .. } = rotation;
+        let is_next = |key: &Key| key_id(kind, *key) == *next_id;
+        let adopted = self.adopted.get(next_id).and_then(|adopted| Hash::parse_hex(&adopted.key).ok());
+        if let Some(key) = adopted.map(|key| *key.as_bytes()).filter(is_next) {
+            return Ok(key);
+        }
+        let key = sealed_next.as_ref().and_then(|sealed| unwrap_key(previous, sealed, next_id));
+        let key = key.filter(is_next).ok_or_else(|| {
+            self.error(format!(
+                "the {} key {previous_id} is retired, and this node lacks its successor {next_id}; \
+                 copy this file from a node that has it, or configure the current key",
+                kind.as_str()
+            ))
+        })?;
+        self.adopt(rotation, key)?;
+        Ok(key)
+    }
+
+    fn adopt(&mut self, rotation: &Rotation, key: Key) -> Result<(), DataError> {
+        let mut adopted = self.adopted.clone();
+        adopted.insert(
+            rotation.next_id.clone(),
+            AdoptedKey { key: hex::encode(key), replaces: rotation.previous_id.clone() },
+        );
+        write_once(&self.path, &serde_json::to_string(&adopted).map_err(|error| self.error(error))?)?;
+        self.adopted = adopted;
+        Ok(())
+    }
+
+    fn error(&self, problem: impl std::fmt::Display) -> DataError {
+        DataError::Key { path: self.path.clone(), problem: problem.to_string() }
+    }
+}
+
+impl std::fmt::Debug for Keyring {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Keyring").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+/// The public name of a key.
+fn key_id(kind: KeyKind, key: Key) -> String {
+    match kind {
+        KeyKind::Sequencer => format!("0x{}", SecretKey::from_seed(key).public()),
+        KeyKind::Secrets => hex::encode(&derive("BOWLINE_SECRETS_KEY_ID_V1", key)[..16]),
+    }
+}
+
+fn wrapper(key: Key) -> Sealer {
+    Sealer::new(&derive("BOWLINE_KEY_HANDOVER_V1", key))
+}
+
+fn unwrap_key(under: Key, sealed: &[u8], id: &str) -> Option<Key> {
+    wrapper(under).open(sealed, id.as_bytes()).ok()?.as_slice().try_into().ok()
+}
+
+fn derive(domain: &str, key: Key) -> Key {
+    Sha256::new_with_prefix(domain).chain_update(key).finalize().into()
+}

@@ -1,0 +1,225 @@
+//! Rotates the sequencer key and the secrets key, and follows the rotations of other processes.
+//!
+//! A rotation is announced, activated and finished, each in one transaction. Every step starts from what the store says, so
+//! repeating an interrupted request resumes it. A node that cannot follow a rotation stops instead of using a retired key.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_gateway::KeyRotator;
+use bowline_gateway::responses::NodeKeyRotation;
+use bowline_http::ApiError;
+use bowline_runtime::Shutdown;
+use bowline_store::Engine;
+use bowline_store::key_rotations::{self, KeyKind, Rotation, Stage};
+use bowline_store::sealed_columns::{Pass, SealedColumn};
+use bowline_types::Code;
+use bowline_ves::{SecretKey, SequencerSigner};
+use tokio::sync::Mutex;
+
+use super::Error;
+use super::keyring::{Keyring, Lineage};
+use crate::config::Config;
+
+/// Rotations of each kind per store. This keeps `rotated.key` within the size of a key file in a backup.
+const ROTATIONS_MAX: usize = 100;
+
+/// Passes over a column, while concurrent writes keep restoring values under the previous key.
+const PASSES_MAX: usize = 8;
+
+/// Twice the interval at which other processes poll for changes.
+const PROPAGATION: Duration = Duration::from_secs(2);
+
+const RETRY: Duration = Duration::from_millis(500);
+const KINDS: [KeyKind; 2] = [KeyKind::Sequencer, KeyKind::Secrets];
+
+#[derive(Debug)]
+pub(super) struct Rotator {
+    /// Locked from reading a lineage until it is applied, so that an older one never replaces a newer one.
+    keyring: Mutex<Keyring>,
+    line: bowline_line::Handle,
+    engine: Engine,
+    columns: Vec<SealedColumn>,
+    shares_attestations: bool,
+}
+
+impl Rotator {
+    /// Gives the parts their current keys, before any of them runs.
+    pub(super) async fn start(
+        keyring: Keyring,
+        line: bowline_line::Handle,
+        columns: Vec<SealedColumn>,
+        config: &Config,
+    ) -> Result<Arc<Self>, Error> {
+        let rotator = Arc::new(Self {
+            keyring: Mutex::new(keyring),
+            engine: line.store.engine(),
+            line,
+            columns,
+            shares_attestations: config.line.attestation_version > 2,
+        });
+        for kind in KINDS {
+            let Some(lineage) = rotator.refresh(kind).await? else { continue };
+            if rotator.keyring.lock().await.has_successor(kind, lineage.current()) {
+                tracing::warn!(
+                    component = "node",
+                    key = kind.as_str(),
+                    "The previous key is in use, because its rotation was interrupted or undone by a restore: rotate it again"
+                );
+            }
+        }
+        Ok(rotator)
+    }
+
+    /// Applies the rotations of other processes until shutdown.
+    pub(super) async fn follow(self: Arc<Self>, shutdown: Shutdown) -> Result<(), Error> {
+        tokio::select! {
+            failed = Box::pin(self.watch()) => failed,
+            () = shutdown.begun() => Ok(()),
+        }
+    }
+
+    async fn watch(&self) -> Result<(), Error> {
+        let mut changes = self.engine.changes().watch_kind(key_rotations::CHANGES);
+        if self.engine.changes().epoch(key_rotations::CHANGES) > 0 {
+            // A rotation may have advanced since `start`.
+            changes.mark_changed();
+        }
+        while changes.changed().await.is_ok() {
+            for kind in KINDS {
+                match self.refresh(kind).await {
+                    Ok(_) => continue,
+                    Err(Error::Store(error)) if error.is_known_absence() => {}
+                    Err(Error::Store(error)) => {
+                        tracing::warn!(component = "node", %error, "Cannot read key rotations")
+                    }
+                    Err(error) => return Err(error),
+                }
+                tokio::time::sleep(RETRY).await;
+                changes.mark_changed();
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes this process use the key that the store names.
+    async fn refresh(&self, kind: KeyKind) -> Result<Option<Lineage>, Error> {
+        let mut keyring = self.keyring.lock().await;
+        let Some(lineage) = Box::pin(keyring.lineage(&self.engine, kind)).await? else { return Ok(None) };
+        match kind {
+            _ if lineage.latest.is_none() => {}
+            KeyKind::Secrets => self.line.secrets_keys.publish(lineage.generations.clone()),
+            KeyKind::Sequencer => {
+                // An announced key is listed before it signs.
+                if let Some(announced) = lineage.generations.keys.get(lineage.generations.current + 1) {
+                    self.register(*announced).await?;
+                }
+                self.line.signer.replace(self.register(lineage.current()).await?);
+            }
+        }
+        Ok(Some(lineage))
+    }
+
+    async fn register(&self, seed: [u8; 32]) -> Result<Arc<SequencerSigner>, Error> {
+        let (sequencer_id, key) = (self.line.current_signer().sequencer_id, SecretKey::from_seed(seed));
+        let record = self
+            .line
+            .store
+            .register_sequencer_key(sequencer_id, key.public().to_bytes(), self.line.clock.now())
+            .await?;
+        let signer = SequencerSigner { sequencer_id, key_version: record.key_version, key };
+        Ok(Arc::new(if self.shares_attestations { signer } else { signer.with_individual_attestations() }))
+    }
+
+    async fn announce(&self, kind: KeyKind, previous: [u8; 32]) -> Result<Rotation, ApiError> {
+        if key_rotations::list(&self.engine, kind).await?.len() >= ROTATIONS_MAX {
+            let message =
+                format!("a store allows at most {ROTATIONS_MAX} rotations of the {} key", kind.as_str());
+            return Err(ApiError::new(Code::InvalidRequestBody, message));
+        }
+        let generated = self.keyring.lock().await.generate(&self.engine, kind, previous);
+        let rotation = generated.map_err(|error| api_error(error.into()))?;
+        self.store(kind, rotation).await
+    }
+
+    /// Returns the latest rotation, which is that of a concurrent request if that came first.
+    async fn store(&self, kind: KeyKind, rotation: Rotation) -> Result<Rotation, ApiError> {
+        key_rotations::put(&self.engine, kind, rotation).await?;
+        let latest = self.refresh(kind).await.map_err(api_error)?.and_then(|lineage| lineage.latest);
+        let latest =
+            latest.ok_or_else(|| ApiError::new(Code::InternalError, "the stored rotation is missing"))?;
+        let message = match latest.stage {
+            Stage::Announced => "Key rotation announced",
+            Stage::Active => "Key rotation activated",
+            Stage::Finished => "Key rotation finished",
+        };
+        tracing::info!(component = "node", key = kind.as_str(), successor = %latest.next_id, "{message}");
+        Ok(latest)
+    }
+
+    async fn reencrypt(&self) -> Result<Pass, ApiError> {
+        let mut total = Pass::default();
+        'columns: for column in &self.columns {
+            for _ in 0..PASSES_MAX {
+                let pass = Box::pin(column.reencrypt(&self.engine)).await?;
+                total.stale += pass.stale;
+                if pass.stale == 0 {
+                    total.unreadable += pass.unreadable;
+                    continue 'columns;
+                }
+            }
+            let message = "another process still writes secrets under the previous key; upgrade or restart it, and retry";
+            return Err(ApiError::new(Code::ServiceUnavailable, message));
+        }
+        Ok(total)
+    }
+}
+
+#[async_trait]
+impl KeyRotator for Rotator {
+    async fn rotate(&self, kind: KeyKind, finish: bool) -> Result<NodeKeyRotation, ApiError> {
+        let lineage = self.refresh(kind).await.map_err(api_error)?;
+        let lineage =
+            lineage.ok_or_else(|| ApiError::new(Code::SubsystemDisabled, "this build has no secrets key"))?;
+        let current = lineage.current();
+        let (mut rotation, resumed) = match lineage.latest {
+            Some(latest) if finish || latest.stage != Stage::Finished => (latest, true),
+            None if finish => {
+                return Err(ApiError::field("finish", "requires a rotation, and none was started"));
+            }
+            _ => (self.announce(kind, current).await?, false),
+        };
+        if rotation.stage == Stage::Announced {
+            if matches!(self.engine, Engine::Postgres(_)) {
+                tokio::time::sleep(PROPAGATION).await;
+            }
+            rotation.stage = Stage::Active;
+            self.store(kind, rotation.clone()).await?;
+        }
+        let Pass { stale: reencrypted, unreadable } = match kind {
+            KeyKind::Sequencer => Pass::default(),
+            KeyKind::Secrets => self.reencrypt().await?,
+        };
+        if finish {
+            (rotation.stage, rotation.sealed_next) = (Stage::Finished, None);
+            self.store(kind, rotation.clone()).await?;
+        }
+        let Rotation { previous_id: previous_key, next_id: current_key, stage, .. } = rotation;
+        Ok(NodeKeyRotation {
+            previous_key,
+            current_key,
+            resumed,
+            finished: stage == Stage::Finished,
+            reencrypted,
+            unreadable,
+        })
+    }
+}
+
+fn api_error(error: Error) -> ApiError {
+    match error {
+        Error::Store(error) => error.into(),
+        other => ApiError::new(Code::InternalError, other.to_string()),
+    }
+}
