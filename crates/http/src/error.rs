@@ -138,6 +138,9 @@ impl From<StoreError> for ApiError {
             StoreError::Unavailable(_) | StoreError::BreakerOpen => {
                 "the database is unavailable; nothing was done, try again"
             }
+            StoreError::ArchiveUnavailable(_) => {
+                "this request needs archived events, and the archive is unreachable or damaged; repeat it later"
+            }
             StoreError::SchemaChanged => {
                 "this node cannot use the database's schema; nothing was done, try another node"
             }

@@ -12,7 +12,7 @@ use std::time::Instant;
 use bowline_runtime::{Clock, Shutdown, background};
 use bowline_store::{AppendOutcome, AppendReport, LineStore, PreparedBatch, StoreError, VerifiedBatch};
 use bowline_types::{Code, StreamId};
-use bowline_ves::VerifiedEvent;
+use bowline_ves::{Rejection, VerifiedEvent};
 use metrics::{counter, histogram};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -21,6 +21,7 @@ use crate::metrics::{
     APPEND_WAIT_SECONDS, EVENTS_REPLAYED, EVENTS_SEQUENCED, PENDING_REFUSED, count_rejection,
 };
 use crate::queue::{self, NotQueued, Queue, Turn, Turns};
+use crate::replays::{self, EventIdentity};
 use crate::signer::SharedSigner;
 
 /// Events of a large batch that are written at a time while another tenant appends: about a millisecond of the writer, with
@@ -66,6 +67,7 @@ impl AppendError {
 #[derive(Debug, Clone)]
 pub struct Appender {
     queue: Queue<Request>,
+    store: Arc<dyn LineStore>,
     group_events_max: usize,
 }
 
@@ -88,11 +90,12 @@ impl Appender {
     /// may be written in several commits.
     ///
     /// # Errors
-    /// See [`AppendError`]. Unless the store says that the outcome is unknown, nothing was written.
+    /// See [`AppendError`]. Unless the outcome is unknown or the archive is unavailable, nothing was written.
     pub async fn append(&self, batch: VerifiedBatch) -> Result<AppendReport, AppendError> {
         let VerifiedBatch { events, keys_epoch } = batch;
         let Some(first) = events.first() else { return Ok(AppendReport::default()) };
         let (tenant_id, count) = (first.envelope.stream.tenant_id, events.len());
+        let identities: Vec<_> = events.iter().map(EventIdentity::of).collect();
         let (reply, answer) = oneshot::channel();
         let request = Request { events, keys_epoch, written: None, reply, since: Instant::now() };
         self.queue.push(tenant_id, count, request).map_err(|refused| match refused {
@@ -102,7 +105,9 @@ impl Appender {
                 AppendError::Overloaded { pending_max: self.queue.events_max(), retry_after_secs: 1 }
             }
         })?;
-        Ok(answer.await.map_err(|_| AppendError::Draining)??)
+        let mut report = answer.await.map_err(|_| AppendError::Draining)??;
+        replays::resolve(self.store.as_ref(), &identities, &mut report.outcomes).await?;
+        Ok(report)
     }
 }
 
@@ -128,7 +133,7 @@ pub(crate) fn build(
     group_events_max: usize,
 ) -> (Appender, Sequencer) {
     let (queue, turns) = queue::queue(pending_max);
-    let appender = Appender { queue, group_events_max };
+    let appender = Appender { queue, store: Arc::clone(&store), group_events_max };
     (appender, Sequencer { turns, writer: GroupWriter { store, signer, clock }, group_events_max })
 }
 
@@ -407,6 +412,8 @@ fn count(report: &AppendReport) {
         match outcome {
             AppendOutcome::Accepted(_) => accepted += 1,
             AppendOutcome::Replayed(_) => replayed += 1,
+            // `replays` counts these.
+            AppendOutcome::Rejected(Rejection::DuplicateEventId) => {}
             AppendOutcome::Rejected(rejection) => count_rejection(rejection),
         }
     }

@@ -23,6 +23,7 @@ mod own_key;
 mod policy;
 mod queue;
 mod reader;
+mod replays;
 mod retries;
 mod service;
 mod shared;

@@ -1,10 +1,10 @@
 //! Positions in one entity's history, for pagination.
 //!
-//! Both queries use the index of entities and read no payload.
+//! Both queries use the index of entities and read no payload, except for an offset among archived events.
 
 use bowline_types::StreamId;
 
-use crate::{Engine, StoreError, reading};
+use crate::{Engine, StoreError, archive, reading};
 
 /// An entity of a stream.
 #[derive(Debug, Clone)]
@@ -28,7 +28,10 @@ pub struct EntityPosition {
 
 /// The entity's latest event.
 pub async fn latest(engine: &Engine, entity: Entity) -> Result<Option<EntityPosition>, StoreError> {
-    find(engine, entity, "DESC", 0).await
+    match find(engine, entity.clone(), "DESC", 0).await? {
+        None => archive::entity_latest(engine, &entity).await,
+        local => Ok(local),
+    }
 }
 
 /// The event that has `offset` others of the entity before it.
@@ -37,7 +40,16 @@ pub async fn at_offset(
     entity: Entity,
     offset: u64,
 ) -> Result<Option<EntityPosition>, StoreError> {
-    find(engine, entity, "ASC", i64::try_from(offset).unwrap_or(i64::MAX).min(1 << 62)).await
+    let mut archived = 0;
+    while let Some(local) = offset.checked_sub(archived) {
+        let found = find(engine, entity.clone(), "ASC", local.min(1 << 62).cast_signed()).await?;
+        // The offset was right only if no more of the entity's events have been archived.
+        match archive::entity_latest(engine, &entity).await? {
+            Some(last) if last.version > archived => archived = last.version,
+            _ => return Ok(found),
+        }
+    }
+    Box::pin(archive::entity_at(engine, &entity, offset + 1)).await
 }
 
 async fn find(

@@ -10,6 +10,9 @@ pub enum StoreError {
     /// The store is unavailable or overloaded; nothing was done, and the same call may succeed later.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
+    /// An archive file is unreachable, missing or damaged. Events in the database are not affected.
+    #[error("the archive is unavailable: {0}")]
+    ArchiveUnavailable(String),
     /// The store did not answer a moment ago and was not asked: its circuit breaker is open, and probes go on.
     #[error("the store is unavailable: its circuit breaker is open until a probe succeeds")]
     BreakerOpen,
@@ -97,6 +100,7 @@ impl StoreError {
             | Self::LeaseLost(_)
             | Self::SourceMoved(_)
             | Self::CursorMoved { .. } => Code::ServiceUnavailable,
+            Self::ArchiveUnavailable(_) => Code::ArchiveUnavailable,
             Self::OutcomeUnknown(_) => Code::OutcomeUnknown,
             Self::Full(_) => Code::StorageFull,
             Self::KeysChanged { .. } => Code::KeysChanged,
@@ -115,6 +119,7 @@ impl StoreError {
             | Self::ReadOnly(_)
             | Self::OutcomeUnknown(_)
             | Self::Full(_)
+            | Self::ArchiveUnavailable(_)
             | Self::KeysChanged { .. } => true,
             Self::LeaseLost(_)
             | Self::SourceMoved(_)

@@ -108,6 +108,7 @@ pub use sqlite::{SqliteConfig, SqliteStore};
 pub use tail::{GrownStreams, Listening, Tail};
 
 pub mod agent_cursors;
+pub mod archive;
 pub mod entities;
 pub mod key_bundles;
 pub mod key_rotations;

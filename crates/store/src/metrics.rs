@@ -46,6 +46,7 @@ pub(crate) fn count_damage() {
 pub(crate) fn count_error(error: crate::StoreError) -> crate::StoreError {
     let kind = match &error {
         crate::StoreError::Unavailable(_)
+        | crate::StoreError::ArchiveUnavailable(_)
         | crate::StoreError::BreakerOpen
         | crate::StoreError::SchemaChanged
         | crate::StoreError::ReadOnly(_) => "unavailable",

@@ -95,6 +95,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         80 "0080_agent_policies_min_75",
         81 "0081_agent_cursors_min_75",
         82 "0082_key_rotations_min_75",
+        83 "0083_archive_min_75",
     ],
 };
 

@@ -56,6 +56,7 @@ pub mod sqlite {
 
 /// For tables in PostgreSQL.
 pub mod postgres {
+    pub use crate::archive::postgres::event_ids;
     pub use crate::changes::postgres::bump;
     pub use crate::commitments::postgres::by_id as commitment_by_id;
     pub use crate::leases::postgres::{seize, share as hold};

@@ -114,6 +114,8 @@ codes! {
     AgentStateConflict = "AGENT_STATE_CONFLICT", 5010, 409;
     /// The node or the organization is at its limit of agents.
     TooManyAgents = "TOO_MANY_AGENTS", 5011, 409;
+    /// A legal hold covers the event; nothing was erased.
+    LegalHold = "LEGAL_HOLD", 5012, 409;
     /// The request's signature is not the one that the endpoint needs.
     InvalidSignature = "INVALID_SIGNATURE", 6001, 400;
     /// The bytes are not a usable public key.
@@ -138,6 +140,8 @@ codes! {
     KeysChanged = "KEYS_CHANGED", 8006, 503;
     /// The node's settings leave this subsystem off.
     SubsystemDisabled = "SUBSYSTEM_DISABLED", 8007, 501;
+    /// The request needs archived events, and the archive is unreachable or damaged.
+    ArchiveUnavailable = "ARCHIVE_UNAVAILABLE", 8008, 503;
     /// A defect of ours.
     InternalError = "INTERNAL_ERROR", 8999, 500;
     /// The node has no chain to anchor to.

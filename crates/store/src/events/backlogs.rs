@@ -52,7 +52,7 @@ impl Engine {
                         if (1..=Backlog::EVENTS_MAX as u64).contains(&head.saturating_sub(cursor)) {
                             let mut query = ReadQuery::from(stream, cursor + 1, Backlog::EVENTS_MAX);
                             query.bytes_max = Backlog::EVENTS_MAX * Backlog::PAYLOAD_BYTES_MAX;
-                            backlog.events = sqlite::read::page(&transaction, &query)?.events;
+                            backlog.events = sqlite::read::local_page(&transaction, &query)?.0.events;
                         }
                         backlogs.push(backlog.whole_or_empty(cursor));
                     }

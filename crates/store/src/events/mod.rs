@@ -21,7 +21,7 @@ use bowline_ves::{Hash, SequencerSigner};
 
 use self::prepared::PreparedBatch;
 use self::records::{AppendReport, HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead, VerifiedBatch};
-use crate::StoreError;
+use crate::{Engine, StoreError};
 
 /// Where events live, in the order that they got.
 #[async_trait]
@@ -47,6 +47,7 @@ pub trait EventStore: Debug + Send + Sync + 'static {
     /// - An event whose id the stream knows is replayed if signing hash and signature are equal, and
     ///   rejected as `duplicate_event_id` otherwise; also within one batch. Then `command_id` and
     ///   `base_version` are checked against the stream and the events before it in the batch.
+    /// - The id of an archived event is always rejected as `duplicate_event_id`. [`Self::event`] shows whether it was a replay.
     /// - A batch of which an event would be written is refused with [`StoreError::KeysChanged`] if agent keys
     ///   have changed since it was verified. The epoch MUST be read where no change of a key can be answered
     ///   between the reading and the commit.
@@ -83,4 +84,14 @@ pub trait EventStore: Debug + Send + Sync + 'static {
     /// # Errors
     /// [`StoreError::Internal`] if one is missing.
     async fn leaves(&self, stream: StreamId, start: u64, end: u64) -> Result<Vec<Hash>, StoreError>;
+}
+
+impl Engine {
+    /// A page of the database's rows, and the last archived number. The page is valid only if the query starts after that.
+    pub(crate) async fn local_page(&self, query: ReadQuery) -> Result<(Page, u64), StoreError> {
+        match self {
+            Self::Sqlite(store) => store.local_page(query).await,
+            Self::Postgres(store) => store.local_page(&query).await,
+        }
+    }
 }

@@ -4,7 +4,7 @@
 //! a replay or rejected, and makes the rows to write. It reads no database and no clock, and it guards
 //! invariants 2 and 3: numbers are dense, and only this function assigns them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bowline_types::{CommandId, EventId, StreamId, Timestamp};
 use bowline_ves::{
@@ -37,6 +37,9 @@ pub(crate) struct Known {
     pub(crate) counters: HashMap<StreamId, Counter>,
     pub(crate) events: HashMap<(StreamId, EventId), KnownEvent>,
     pub(crate) commands: HashMap<(StreamId, CommandId), EventId>,
+    /// IDs of archived events. Whether such an event is a replay is left to the caller, so that no append waits for the archive.
+    pub(crate) archived_events: HashSet<(StreamId, EventId)>,
+    pub(crate) archived_commands: HashSet<(StreamId, CommandId)>,
     pub(crate) entity_versions: HashMap<EntityKey, u64>,
 }
 
@@ -174,8 +177,12 @@ fn judge(
             reject(Rejection::DuplicateEventId)
         });
     }
+    if known.archived_events.contains(&(stream, event_id)) {
+        return Some(reject(Rejection::DuplicateEventId));
+    }
     if let Some(command) = envelope.command_id
-        && known.commands.get(&(stream, command)).is_some_and(|holder| *holder != event_id)
+        && (known.commands.get(&(stream, command)).is_some_and(|holder| *holder != event_id)
+            || known.archived_commands.contains(&(stream, command)))
     {
         return Some(reject(Rejection::DuplicateCommandId));
     }

@@ -10,6 +10,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Postgres, QueryBuilder, Row};
 use uuid::Uuid;
 
+use crate::archive::postgres::ARCHIVED_IDS;
 use crate::letters::records::{Arrived, LetterKey, LetterScope, Room, Taken};
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
@@ -311,12 +312,14 @@ async fn sweep(pool: &PgPool, ages: LetterAges) -> sqlx::Result<LettersSwept> {
         .bind(ages.retried_since.to_chrono())
         .execute(&mut *transaction)
         .await?;
-    let resolved = sqlx::query(
+    let resolved = sqlx::query(AssertSqlSafe(format!(
         "UPDATE dead_letter_events d SET status = 'resolved', last_seen_at = $1
          WHERE d.follower = '' AND d.status IN ('pending', 'failed') AND EXISTS (
              SELECT 1 FROM ves_events e
-             WHERE e.event_id = d.event_id AND e.tenant_id = d.tenant_id AND e.store_id = d.store_id)",
-    )
+             WHERE e.event_id = d.event_id AND e.tenant_id = d.tenant_id AND e.store_id = d.store_id
+             UNION ALL SELECT 1 FROM {ARCHIVED_IDS} e
+             WHERE e.event_id = d.event_id AND e.tenant_id = d.tenant_id AND e.store_id = d.store_id)"
+    )))
     .bind(ages.now.to_chrono())
     .execute(&mut *transaction)
     .await?;

@@ -37,6 +37,7 @@ use self::kept::ConnectionSlot;
 use self::schema::{LeaseHolders, SchemaWatch, migrate};
 pub(crate) use self::schema::{applied_versions, history};
 use self::sessions::Sessions;
+use crate::archive::SegmentReader;
 use crate::events::postgres::append::Contention;
 use crate::events::prepared::Unwritten;
 use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_error, declare};
@@ -111,6 +112,7 @@ pub struct PostgresStore {
     /// The one on which they write.
     pub(crate) writing: ConnectionSlot,
     growth: Growth,
+    pub(crate) archive: Arc<SegmentReader>,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     guard: Guard,
@@ -230,6 +232,7 @@ impl PostgresStore {
             deciding: ConnectionSlot::new(guard.clone()),
             writing: ConnectionSlot::new(guard.clone()),
             growth,
+            archive: Arc::default(),
             tail,
             changes,
             guard,

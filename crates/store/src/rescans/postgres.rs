@@ -8,10 +8,11 @@ use bowline_types::{EventId, StreamId};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Row as _};
 
+use crate::archive::{self, Location};
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{EVENT_COLUMNS, corrupt, moment, signed, stored_event, unsigned};
-use crate::{RescanStore, SourceRescan, StoreError, StoredEvent};
+use crate::{LineStore as _, RescanStore, SourceRescan, StoreError, StoredEvent};
 
 #[async_trait]
 impl RescanStore for PostgresStore {
@@ -80,7 +81,16 @@ impl RescanStore for PostgresStore {
             .fetch_all(self.pool()?)
             .await;
         let found = found.and_then(|rows| rows.iter().map(stored_event).collect());
-        self.counted(found.map_err(|e| refuse(&e)))
+        let mut events: Vec<StoredEvent> = self.counted(found.map_err(|e| refuse(&e)))?;
+        // The catalog is read second, so an event that is archived in between is found twice instead of being missed.
+        let archived = archive::postgres::numbers_between(self.connections()?, stream, ids, limit).await;
+        for number in self.counted(archived.map_err(|e| refuse(&e)))? {
+            events.extend(archive::resolve(|| self.engine(), stream, Location::Archived(number)).await?);
+        }
+        events.sort_by_key(|event| event.envelope.event_id.uuid());
+        events.dedup_by_key(|event| event.envelope.event_id);
+        events.truncate(limit);
+        Ok(events)
     }
 }
 

@@ -9,10 +9,11 @@ use rusqlite::types::Type;
 use rusqlite::{Connection, Row};
 use uuid::Uuid;
 
+use crate::archive::{self, Location};
 use crate::events::sqlite::{ids, read};
 use crate::sqlite::SqliteStore;
 use crate::sqlite::rows::{fixed, moment, signed, stream_no, unsigned};
-use crate::{RescanStore, SourceRescan, StoreError, StoredEvent};
+use crate::{LineStore as _, RescanStore, SourceRescan, StoreError, StoredEvent};
 
 #[async_trait]
 impl RescanStore for SqliteStore {
@@ -78,14 +79,23 @@ impl RescanStore for SqliteStore {
         ids: Range<EventId>,
         limit: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
-        self.with_reader(move |connection| {
-            let Some(number) = stream_no(connection, stream)? else { return Ok(Vec::new()) };
-            let in_range = ids::entries("event_id >= ?1 AND event_id < ?2 AND stream_no = ?3");
-            let mut entries = connection.prepare_cached(&format!("{in_range} ORDER BY event_id LIMIT ?4"))?;
-            let values = (ids.start.as_bytes(), ids.end.as_bytes(), number, signed(limit as u64));
-            entries.query_and_then(values, |entry| read::event_of(connection, stream, entry))?.collect()
-        })
-        .await
+        let locations: Vec<Location> = self
+            .with_reader(move |connection| {
+                let Some(number) = stream_no(connection, stream)? else { return Ok(Vec::new()) };
+                let in_range = ids::entries("event_id >= ?1 AND event_id < ?2 AND stream_no = ?3");
+                let mut entries =
+                    connection.prepare_cached(&format!("{in_range} ORDER BY event_id LIMIT ?4"))?;
+                let values = (ids.start.as_bytes(), ids.end.as_bytes(), number, signed(limit as u64));
+                entries
+                    .query_and_then(values, |entry| read::locate(connection, stream, number, entry))?
+                    .collect()
+            })
+            .await?;
+        let mut events = Vec::new();
+        for location in locations {
+            events.extend(archive::resolve(|| self.engine(), stream, location).await?);
+        }
+        Ok(events)
     }
 }
 

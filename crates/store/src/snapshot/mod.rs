@@ -64,7 +64,8 @@ pub trait Snapshot: Debug + Send {
     /// The state root after a stream's last commitment.
     async fn last_state_root(&mut self, stream: StreamId) -> Result<Option<Hash>, StoreError>;
 
-    /// Events whose entity version does not follow that of the entity's event before, `limit` at most.
+    /// Events whose entity version does not follow that of the entity's event before, `limit` at most. In a stream with archived
+    /// events, an entity's first local event may have any version.
     async fn entity_breaks(
         &mut self,
         of: Option<StreamId>,

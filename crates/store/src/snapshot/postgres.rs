@@ -216,8 +216,8 @@ impl Snapshot for PostgresSnapshot {
                  SELECT tenant_id, store_id, sequence_number, entity_type, entity_id, entity_version,
                         coalesce(lag(entity_version) OVER (
                             PARTITION BY tenant_id, store_id, entity_type, entity_id
-                            ORDER BY sequence_number), 0) + 1 AS expected
-                 FROM ves_events WHERE {OF_STREAM}) AS versions
+                            ORDER BY sequence_number), CASE WHEN archived_through > 0 THEN entity_version - 1 END, 0) + 1 AS expected
+                 FROM ves_events LEFT JOIN archive_streams USING (tenant_id, store_id) WHERE {OF_STREAM}) AS versions
              WHERE entity_version <> expected LIMIT $3"
         );
         let rows = self.rows_of(sql, of, limit).await?;

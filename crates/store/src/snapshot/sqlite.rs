@@ -401,8 +401,10 @@ fn entity_breaks(
         "SELECT s.tenant_id, s.store_id, v.position, v.entity_type, v.entity_id, v.before + 1, v.entity_version
          FROM (SELECT position, stream_no, entity_type, entity_id, entity_version,
                       coalesce(lag(entity_version) OVER (
-                          PARTITION BY stream_no, entity_type, entity_id ORDER BY position), 0) AS before
-               FROM ves_events WHERE position BETWEEN ?1 AND ?2) v
+                          PARTITION BY stream_no, entity_type, entity_id ORDER BY position),
+                          (SELECT e.entity_version - 1 FROM archive_streams a
+                           WHERE a.stream_no = e.stream_no AND a.archived_through > 0), 0) AS before
+               FROM ves_events e WHERE position BETWEEN ?1 AND ?2) v
          JOIN streams s USING (stream_no)
          WHERE v.entity_version <> v.before + 1 LIMIT ?3",
     )?;

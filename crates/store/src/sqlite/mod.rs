@@ -23,6 +23,7 @@ use self::execution::Execution;
 use self::pool::{Failure, Readers, Writer};
 use self::private::make_private;
 use self::wal::WriteConnection;
+use crate::archive::SegmentReader;
 use crate::engine::GroupCommit;
 use crate::events::prepared::Unwritten;
 use crate::events::sqlite::id_filter::IdFilter;
@@ -74,6 +75,7 @@ pub struct SqliteStore {
     /// The batches that are decided and not written yet.
     pub(crate) unwritten: Unwritten,
     pub(crate) id_filter: IdFilter,
+    pub(crate) archive: Arc<SegmentReader>,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     pub(crate) gate: WriteGate,
@@ -103,9 +105,20 @@ impl SqliteStore {
         let gate = WriteGate::default();
         let writer = Writer::start(connection, gate.clone(), execution)?;
         let (tail, unwritten, id_filter) = (Tail::default(), Unwritten::default(), IdFilter::default());
-        let groups = Arc::default();
-        let store =
-            Self { writer, groups, readers, deciding, unwritten, id_filter, tail, changes, gate, schema };
+        let (groups, archive) = (Arc::default(), Arc::default());
+        let store = Self {
+            writer,
+            groups,
+            readers,
+            deciding,
+            unwritten,
+            id_filter,
+            archive,
+            tail,
+            changes,
+            gate,
+            schema,
+        };
         Ok((store, applied))
     }
 }

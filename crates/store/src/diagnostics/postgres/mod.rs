@@ -16,6 +16,8 @@ use tokio::sync::Mutex;
 
 use crate::Diagnostics;
 use crate::StoreError;
+use crate::archive::ARCHIVE_SINCE;
+use crate::archive::postgres::ARCHIVED_IDS;
 use crate::diagnostics::reader::{Reader, ServerConnection, ServerReader};
 use crate::diagnostics::records::{
     Activity, ChainFacts, ConnectionFacts, CounterLock, DeadLetterCount, DeadLetterFacts, IndexFacts,
@@ -138,21 +140,28 @@ async fn schema(connection: &mut PgConnection, known: &Schema) -> sqlx::Result<S
 
 /// One statement, so that counters and events are of one moment.
 async fn streams(connection: &mut PgConnection, window: u64) -> sqlx::Result<Vec<StreamFacts>> {
-    let rows = sqlx::query(
+    let first_local = match history(connection).await?.contains_key(&ARCHIVE_SINCE) {
+        true => {
+            "(SELECT least(archived_through + 1, current_sequence) FROM archive_streams a
+              WHERE a.tenant_id = n.tenant_id AND a.store_id = n.store_id)"
+        }
+        false => "1",
+    };
+    let rows = sqlx::query(AssertSqlSafe(format!(
         "SELECT c.*, committed.upto AS committed, found.*,
                 (SELECT e.sequenced_at FROM ves_events e
                  WHERE e.tenant_id = c.tenant_id AND e.store_id = c.store_id
                    AND e.sequence_number = committed.upto + 1) AS uncommitted_since
          FROM (SELECT tenant_id, store_id, current_sequence, updated_at,
-                      greatest(current_sequence - $1 + 1, 1) AS looked_from
-               FROM sequence_counters WHERE current_sequence > 0 ORDER BY updated_at DESC LIMIT $2) c,
+                      greatest(current_sequence - $1 + 1, 1, {first_local}) AS looked_from
+               FROM sequence_counters n WHERE current_sequence > 0 ORDER BY updated_at DESC LIMIT $2) c,
          LATERAL (SELECT coalesce((SELECT m.sequence_end FROM ves_commitments m
                                    WHERE m.tenant_id = c.tenant_id AND m.store_id = c.store_id
                                    ORDER BY m.sequence_start DESC LIMIT 1), 0) AS upto) committed,
          LATERAL (SELECT count(*) AS present, coalesce(max(e.sequence_number), 0) AS last FROM ves_events e
                   WHERE e.tenant_id = c.tenant_id AND e.store_id = c.store_id
-                    AND e.sequence_number >= c.looked_from) found",
-    )
+                    AND e.sequence_number >= c.looked_from) found"
+    )))
     .bind(signed(window.max(1)))
     .bind(i64::from(STREAMS_MAX))
     .fetch_all(&mut *connection)
@@ -414,11 +423,14 @@ async fn busiest_tenants(connection: &mut PgConnection, window: u64) -> sqlx::Re
 }
 
 async fn streams_of_event(connection: &mut PgConnection, event_id: EventId) -> sqlx::Result<Vec<StreamId>> {
-    let rows = sqlx::query("SELECT tenant_id, store_id FROM ves_events WHERE event_id = $1 LIMIT $2")
-        .bind(event_id.uuid())
-        .bind(i64::from(ROWS_MAX))
-        .fetch_all(connection)
-        .await?;
+    let rows = sqlx::query(AssertSqlSafe(format!(
+        "SELECT tenant_id, store_id FROM ves_events WHERE event_id = $1
+         UNION ALL SELECT tenant_id, store_id FROM {ARCHIVED_IDS} a WHERE event_id = $1 LIMIT $2"
+    )))
+    .bind(event_id.uuid())
+    .bind(i64::from(ROWS_MAX))
+    .fetch_all(connection)
+    .await?;
     rows.iter().map(stream).collect()
 }
 
@@ -427,10 +439,12 @@ pub(super) async fn events_between(
     first: EventId,
     last: EventId,
 ) -> Result<Vec<(EventId, StreamId)>, StoreError> {
-    let rows = sqlx::query(
-        "SELECT tenant_id, store_id, event_id FROM ves_events
-         WHERE event_id BETWEEN $1 AND $2 ORDER BY event_id LIMIT $3",
-    )
+    let rows = sqlx::query(AssertSqlSafe(format!(
+        "(SELECT tenant_id, store_id, event_id FROM ves_events WHERE event_id BETWEEN $1 AND $2 ORDER BY event_id LIMIT $3)
+         UNION ALL
+         (SELECT tenant_id, store_id, event_id FROM {ARCHIVED_IDS} a WHERE event_id BETWEEN $1 AND $2 ORDER BY event_id LIMIT $3)
+         ORDER BY event_id LIMIT $3"
+    )))
     .bind(first.uuid())
     .bind(last.uuid())
     .bind(i64::from(ROWS_MAX))

@@ -15,6 +15,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, Row, params};
 
 use crate::Diagnostics;
 use crate::StoreError;
+use crate::archive;
 use crate::diagnostics::reader::{FileOwner, FileReader, Reader};
 use crate::diagnostics::records::{
     ChainFacts, DeadLetterCount, DeadLetterFacts, IndexFacts, ROWS_MAX, STREAMS_MAX, SchemaFacts, Scope,
@@ -198,8 +199,10 @@ fn counters(connection: &Connection) -> rusqlite::Result<Vec<(i64, StreamId, u64
 fn streams(connection: &mut Connection, window: u64) -> rusqlite::Result<Vec<StreamFacts>> {
     let moment_of_all = connection.transaction()?;
     let mut streams = Vec::new();
+    let has_catalog = history(&moment_of_all)?.contains_key(&archive::ARCHIVE_SINCE);
     for (number, stream, head, updated_at) in counters(&moment_of_all)? {
-        let looked_from = head.saturating_sub(window.max(1) - 1).max(1);
+        let archived = if has_catalog { archive::sqlite::through(&moment_of_all, number)? } else { 0 };
+        let looked_from = head.saturating_sub(window.max(1) - 1).max(archived + 1).min(head);
         let (first, end) = (position(number, looked_from), position(number, u64::MAX));
         let (present, last) = moment_of_all.query_row(
             "SELECT count(*), coalesce(max(position), 0) FROM ves_events WHERE position BETWEEN ?1 AND ?2",

@@ -20,6 +20,7 @@ mod kind {
     pub(crate) const EVENT: i32 = 1;
     pub(crate) const ENTITY: i32 = 2;
     pub(crate) const COMMAND: i32 = 3;
+    pub(crate) const ARCHIVE: i32 = 4;
 }
 
 /// What the store holds of the things that the batch names, as of one moment. A chain's events are new, as the table's
@@ -55,7 +56,7 @@ pub(super) async fn known(
         .fetch_all(&mut *connection)
         .await?;
     let mut known = Known::default();
-    let mut numbers = Vec::new();
+    let (mut numbers, mut archived) = (Vec::new(), BTreeSet::new());
     for row in &rows {
         // Ordinals count from 1.
         let index = usize::try_from(row.try_get::<i64, _>("ordinal")?).unwrap_or_default().wrapping_sub(1);
@@ -69,6 +70,9 @@ pub(super) async fn known(
                 if let Some(event) = batch.get(index) {
                     numbers.push((event.envelope.stream, unsigned(row, "number")?));
                 }
+            }
+            kind::ARCHIVE => {
+                archived.insert(stream(row)?);
             }
             kind::ENTITY => {
                 if let Some(entity) = entities.get(index) {
@@ -84,6 +88,14 @@ pub(super) async fn known(
     }
     if !numbers.is_empty() {
         known.events = known_events(connection, &numbers).await?;
+        if known.events.len() < numbers.len() {
+            // An event may have been archived between the two statements.
+            archived.extend(numbers.iter().map(|(stream, _)| *stream));
+        }
+    }
+    if !archived.is_empty() {
+        let events: Vec<_> = batch.iter().filter(|event| archived.contains(&event.envelope.stream)).collect();
+        crate::archive::postgres::extend_known(connection, &events, &mut known).await?;
     }
     Ok(known)
 }
@@ -93,7 +105,7 @@ pub(super) fn columns(streams: &BTreeSet<StreamId>) -> (Vec<Uuid>, Vec<Uuid>) {
     streams.iter().map(|s| (s.tenant_id.uuid(), s.store_id.uuid())).unzip()
 }
 
-/// The events of these numbers, which are there and never change.
+/// The events of these numbers, unless they have been archived.
 async fn known_events(
     connection: &mut PgConnection,
     numbers: &[(StreamId, u64)],
@@ -132,6 +144,9 @@ fn known_sql() -> String {
                 NULL::uuid AS holder
          FROM sequence_counters WHERE (tenant_id, store_id) IN (SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::uuid[]))
          UNION ALL
+         SELECT {archive}, 0, tenant_id, store_id, NULL, NULL, NULL FROM archive_streams
+         WHERE archived_through > 0 AND (tenant_id, store_id) IN (SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::uuid[]))
+         UNION ALL
          SELECT {event}, k.ordinal, NULL, NULL, e.sequence_number, NULL, NULL
          FROM UNNEST((SELECT $3::uuid[]), $4::uuid[], $5::uuid[])
              WITH ORDINALITY AS k (event_id, tenant_id, store_id, ordinal)
@@ -155,6 +170,7 @@ fn known_sql() -> String {
              SELECT v.event_id FROM ves_events v
              WHERE v.command_id = k.command_id AND v.tenant_id = k.tenant_id AND v.store_id = k.store_id LIMIT 1) AS e",
         counter = kind::COUNTER,
+        archive = kind::ARCHIVE,
         event = kind::EVENT,
         entity = kind::ENTITY,
         command = kind::COMMAND,

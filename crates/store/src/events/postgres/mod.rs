@@ -19,7 +19,7 @@ use crate::events::records::{
 use crate::events::sequencing::Source;
 use crate::metrics::record_append;
 use crate::postgres::PostgresStore;
-use crate::{ChangeKind, EventStore, StoreError};
+use crate::{ChangeKind, EventStore, LineStore as _, StoreError, archive};
 
 #[async_trait]
 impl EventStore for PostgresStore {
@@ -57,17 +57,17 @@ impl EventStore for PostgresStore {
     }
 
     async fn read(&self, query: ReadQuery) -> Result<Page, StoreError> {
-        let mut reading = self.reading().await?;
-        let read = read::page(&mut reading, &query).await;
-        reading.end();
-        self.counted(read)
+        match self.local_page(&query).await? {
+            (page, through) if query.from.max(1) > through => Ok(page),
+            (_, through) => Box::pin(archive::page(&self.engine(), query, through)).await,
+        }
     }
 
     async fn event(&self, stream: StreamId, event_id: EventId) -> Result<Option<StoredEvent>, StoreError> {
         let mut reading = self.reading().await?;
         let read = read::event(&mut reading, stream, event_id).await;
         reading.end();
-        self.counted(read)
+        archive::resolve(|| self.engine(), stream, self.counted(read)?).await
     }
 
     async fn head(&self, stream: StreamId) -> Result<Option<StreamHead>, StoreError> {
@@ -94,6 +94,15 @@ impl EventStore for PostgresStore {
     async fn leaves(&self, stream: StreamId, start: u64, end: u64) -> Result<Vec<Hash>, StoreError> {
         let mut reading = self.reading().await?;
         let read = read::leaves(&mut reading, stream, start, end).await;
+        reading.end();
+        self.counted(read)
+    }
+}
+
+impl PostgresStore {
+    pub(crate) async fn local_page(&self, query: &ReadQuery) -> Result<(Page, u64), StoreError> {
+        let mut reading = self.reading().await?;
+        let read = read::local_page(&mut reading, query).await;
         reading.end();
         self.counted(read)
     }

@@ -8,26 +8,33 @@ use futures_util::TryStreamExt;
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Postgres, QueryBuilder, Row};
 
+use crate::archive::{Location, postgres as archive};
 use crate::postgres::error::refuse;
 use crate::postgres::rows::{EVENT_COLUMNS, moment, signed, stored_event, stream, unsigned};
-use crate::{Backlog, HeadsQuery, Page, ReadQuery, StoreError, StoredEvent, StreamHead};
+use crate::{Backlog, HeadsQuery, Page, ReadQuery, StoreError, StreamHead};
 
 /// Leaves that one statement returns, so that no answer exceeds a few megabytes.
 const LEAVES_PER_STATEMENT: u64 = 100_000;
 
-pub(crate) async fn page(connection: &mut PgConnection, query: &ReadQuery) -> Result<Page, StoreError> {
+/// A page and the last archived number, from one snapshot. The page is empty if the query starts in the archive.
+pub(crate) async fn local_page(
+    connection: &mut PgConnection,
+    query: &ReadQuery,
+) -> Result<(Page, u64), StoreError> {
     // The server counts the bytes too: what does not fit on the page is not sent, save the one event that
     // tells where the next page begins.
     let mut sql = QueryBuilder::<Postgres>::new(format!(
         "SELECT * FROM (
+             SELECT coalesce(max(archived_through), 0) AS archived FROM archive_streams WHERE tenant_id = $1 AND store_id = $2) a
+         LEFT JOIN LATERAL (SELECT * FROM (
              SELECT *, coalesce(sum(octet_length(payload)) OVER (
                  ORDER BY sequence_number ROWS BETWEEN UNBOUNDED PRECEDING AND 2 PRECEDING), 0) AS bytes_before
-             FROM (SELECT {EVENT_COLUMNS} FROM ves_events WHERE tenant_id = "
+             FROM (SELECT {EVENT_COLUMNS} FROM ves_events WHERE a.archived < $3 AND tenant_id = "
     ));
     sql.push_bind(query.stream.tenant_id.uuid())
         .push(" AND store_id = ")
         .push_bind(query.stream.store_id.uuid());
-    sql.push(" AND sequence_number >= ").push_bind(signed(query.from));
+    sql.push(" AND sequence_number >= ").push_bind(signed(query.from.max(1)));
     if let Some(to) = query.to {
         sql.push(" AND sequence_number <= ").push_bind(signed(to));
     }
@@ -46,11 +53,16 @@ pub(crate) async fn page(connection: &mut PgConnection, query: &ReadQuery) -> Re
     // One more than asked for tells whether there is a next page.
     sql.push(" ORDER BY sequence_number LIMIT ").push_bind(signed((query.limit as u64).saturating_add(1)));
     sql.push(") AS page) AS counted WHERE bytes_before <= ").push_bind(signed(query.bytes_max as u64));
-    sql.push(" ORDER BY sequence_number");
+    // A lateral join to one row keeps this order.
+    sql.push(" ORDER BY sequence_number) e ON true");
     let mut page = Page::default();
-    let mut bytes = 0;
+    let (mut bytes, mut archived) = (0, 0);
     let mut rows = sql.build().fetch(connection);
     while let Some(row) = rows.try_next().await.map_err(|e| refuse(&e))? {
+        archived = unsigned(&row, "archived").map_err(|e| refuse(&e))?;
+        if row.try_get::<Option<i64>, _>("sequence_number").map_err(|e| refuse(&e))?.is_none() {
+            continue;
+        }
         let event = stored_event(&row).map_err(|e| refuse(&e))?;
         if page.events.len() == query.limit || bytes > query.bytes_max {
             page.next = Some(event.receipt.sequence_number);
@@ -59,7 +71,7 @@ pub(crate) async fn page(connection: &mut PgConnection, query: &ReadQuery) -> Re
         bytes += event.envelope.payload.text().len();
         page.events.push(event);
     }
-    Ok(page)
+    Ok((page, archived))
 }
 
 /// Each stream's head, and the small ones of its events behind the cursor if there are few. The subqueries hide the arrays' length
@@ -102,7 +114,7 @@ pub(crate) async fn event(
     connection: &mut PgConnection,
     stream: StreamId,
     event_id: EventId,
-) -> Result<Option<StoredEvent>, StoreError> {
+) -> Result<Location, StoreError> {
     let sql = format!(
         "SELECT {EVENT_COLUMNS} FROM ves_events WHERE event_id = $1 AND tenant_id = $2 AND store_id = $3"
     );
@@ -110,10 +122,14 @@ pub(crate) async fn event(
         .bind(event_id.uuid())
         .bind(stream.tenant_id.uuid())
         .bind(stream.store_id.uuid())
-        .fetch_optional(connection)
+        .fetch_optional(&mut *connection)
         .await
         .map_err(|e| refuse(&e))?;
-    row.as_ref().map(stored_event).transpose().map_err(|e| refuse(&e))
+    if let Some(row) = row {
+        return Ok(Location::Local(Box::new(stored_event(&row).map_err(|e| refuse(&e))?)));
+    }
+    let archived = archive::number_of(connection, stream, event_id).await.map_err(|e| refuse(&e))?;
+    Ok(archived.map_or(Location::Absent, Location::Archived))
 }
 
 /// The last range ends highest: a step in an index, where the maximum would read all commitments of the stream.
@@ -207,6 +223,15 @@ pub(crate) async fn leaves(
         .await
         .map_err(|e| refuse(&e))?;
         let bytes = bytes.unwrap_or_default();
+        if bytes.len() as u64 != (last - first + 1) * 32 {
+            let mut archived = archive::leaves_from(connection, of, first).await.map_err(|e| refuse(&e))?;
+            if !archived.is_empty() {
+                archived.truncate((last - first + 1) as usize);
+                first += archived.len() as u64;
+                leaves.append(&mut archived);
+                continue;
+            }
+        }
         leaves.extend(bytes.as_chunks::<32>().0.iter().copied().map(Hash::new));
         let expected = (last - start).saturating_add(1);
         if leaves.len() as u64 != expected {

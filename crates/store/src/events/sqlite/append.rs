@@ -13,6 +13,7 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, Transactio
 use super::id_filter::IdFilter;
 use super::ids::{self, IdEntry};
 use super::{leaves, read};
+use crate::archive::{IndexKey, Location, sqlite as archive};
 use crate::changes::sqlite as changes;
 use crate::events::prepared::{Decision, Plan, PreparedBatch};
 use crate::events::records::{AppendReport, VerifiedBatch};
@@ -142,7 +143,7 @@ pub(crate) fn known(
     filter: Option<&IdFilter>,
 ) -> Result<Known, Failure> {
     let mut known = Known::default();
-    // Of each stream that is there: its number, and bits that have all of its ids.
+    // Of each stream that is there: its number, whether it has archived events, and bits that have all of its ids.
     let mut streams = HashMap::new();
     let mut entry_of_id = transaction.prepare_cached(&ids::entries(ids::OF_EVENT))?;
     let are_new = source == Source::Chain
@@ -160,16 +161,20 @@ pub(crate) fn known(
                 Some(number) => {
                     let counter = counter(transaction, number)?;
                     known.counters.insert(stream, counter);
-                    Some((number, filter.and_then(|filter| filter.of(stream, counter.current))))
+                    let has_archive = archive::through(transaction, number)? > 0;
+                    Some((number, has_archive, filter.and_then(|filter| filter.of(stream, counter.current))))
                 }
                 None => None,
             }),
         };
-        let Some((number, bits)) = &*found else { continue };
+        let Some((number, has_archive, bits)) = &*found else { continue };
         let is_new = are_new || bits.as_ref().is_some_and(|bits| !bits.may_have(envelope.event_id));
         if !is_new && let Some(entry) = entry_of_id.query((envelope.event_id.as_bytes(), number))?.next()? {
-            let earlier = read::event_of(transaction, stream, entry)?;
-            known.events.insert((stream, envelope.event_id), known_event(earlier));
+            if let Location::Local(earlier) = read::locate(transaction, stream, *number, entry)? {
+                known.events.insert((stream, envelope.event_id), known_event(*earlier));
+            } else {
+                known.archived_events.insert((stream, envelope.event_id));
+            }
             continue;
         }
         if let Some(command) = envelope.command_id {
@@ -179,12 +184,20 @@ pub(crate) fn known(
                 .optional()?;
             if let Some(holder) = holder {
                 known.commands.insert((stream, command), bowline_types::EventId::from_bytes(holder));
+            } else if *has_archive
+                && archive::last_entry(transaction, IndexKey::command(stream, command))?.is_some()
+            {
+                known.archived_commands.insert((stream, command));
             }
         }
         if let Entry::Vacant(entry) = known.entity_versions.entry(entity_key(event)) {
-            let version = version_of_entity
+            let mut version = version_of_entity
                 .query_row((number, &envelope.entity_type, &envelope.entity_id), |row| unsigned(row, 0))
                 .optional()?;
+            if version.is_none() && *has_archive {
+                let key = IndexKey::entity(stream, &envelope.entity_type, &envelope.entity_id);
+                version = archive::last_entry(transaction, key)?.map(|last| last.version);
+            }
             entry.insert(version.unwrap_or(0));
         }
     }

@@ -125,7 +125,9 @@ pub(crate) fn faults(connection: &Connection, limit: usize) -> rusqlite::Result<
     // Each event has its own entry, so a count tells of further ones without a random read for each.
     found(
         "SELECT format('%d entries for %d events', entries, events)
-         FROM (SELECT count(*) AS entries FROM ves_id_entries), (SELECT count(*) AS events FROM ves_events NOT INDEXED)
+         FROM (SELECT count(*) AS entries FROM ves_id_entries),
+              (SELECT count(*) + (SELECT coalesce(sum(archived_through), 0) FROM archive_streams) AS events
+               FROM ves_events NOT INDEXED)
          WHERE entries <> events",
     )
 }

@@ -22,7 +22,7 @@ use crate::events::records::{
 };
 use crate::events::sequencing::Source;
 use crate::sqlite::SqliteStore;
-use crate::{EventStore, StoreError, metrics};
+use crate::{EventStore, LineStore as _, StoreError, archive, metrics};
 
 #[async_trait]
 impl EventStore for SqliteStore {
@@ -54,11 +54,15 @@ impl EventStore for SqliteStore {
     }
 
     async fn read(&self, query: ReadQuery) -> Result<Page, StoreError> {
-        self.with_reader(move |connection| read::page(connection, &query)).await
+        match self.local_page(query.clone()).await? {
+            (page, through) if query.from.max(1) > through => Ok(page),
+            (_, through) => Box::pin(archive::page(&self.engine(), query, through)).await,
+        }
     }
 
     async fn event(&self, stream: StreamId, event_id: EventId) -> Result<Option<StoredEvent>, StoreError> {
-        self.with_reader(move |connection| read::event(connection, stream, event_id)).await
+        let location = self.with_reader(move |connection| read::event(connection, stream, event_id)).await?;
+        archive::resolve(|| self.engine(), stream, location).await
     }
 
     async fn head(&self, stream: StreamId) -> Result<Option<StreamHead>, StoreError> {
@@ -83,6 +87,10 @@ impl EventStore for SqliteStore {
 const DECIDED_ALONE_MIN: usize = 24;
 
 impl SqliteStore {
+    pub(crate) async fn local_page(&self, query: ReadQuery) -> Result<(Page, u64), StoreError> {
+        self.with_reader(move |connection| read::local_page(&*connection.transaction()?, &query)).await
+    }
+
     /// Decides a batch beside the writer's thread, or leaves that to the writer.
     async fn plan(
         &self,

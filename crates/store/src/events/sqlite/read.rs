@@ -7,17 +7,27 @@ use rusqlite::types::ToSql;
 use rusqlite::{Connection, OptionalExtension, Row};
 
 use super::ids;
+use crate::archive::Location;
+use crate::archive::sqlite::through;
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{
-    EVENT_COLUMNS, fixed, moment, position, signed, stored_event, stream_columns, stream_no, unsigned,
+    EVENT_COLUMNS, fixed, moment, position, sequence_of, signed, stored_event, stream_columns, stream_no,
+    unsigned,
 };
 use crate::{HeadsQuery, Page, ReadQuery, StoreError, StoredEvent, StreamHead};
 
 /// Events that are looked through for those of an entity type before the index is asked.
 const LOOKED_THROUGH: u64 = 5_000;
 
-pub(crate) fn page(connection: &Connection, query: &ReadQuery) -> Result<Page, Failure> {
-    let Some(number) = stream_no(connection, query.stream)? else { return Ok(Page::default()) };
+/// A page and the last archived number, within the caller's transaction. The page is empty if the query starts in the archive.
+pub(crate) fn local_page(connection: &Connection, query: &ReadQuery) -> Result<(Page, u64), Failure> {
+    let Some(number) = stream_no(connection, query.stream)? else { return Ok((Page::default(), 0)) };
+    let archived = through(connection, number)?;
+    let is_local = query.from.max(1) > archived;
+    Ok((if is_local { page(connection, number, query)? } else { Page::default() }, archived))
+}
+
+fn page(connection: &Connection, number: i64, query: &ReadQuery) -> Result<Page, Failure> {
     let is_of_type = query.entity.as_ref().is_some_and(|entity| entity.entity_id.is_none());
     if is_of_type && query.event_type.is_none() {
         // The index has a type's events in the order of their entities, and all of them would be sorted for a page. Events of a
@@ -102,19 +112,29 @@ pub(crate) fn event(
     connection: &Connection,
     stream: StreamId,
     event_id: EventId,
-) -> Result<Option<StoredEvent>, Failure> {
-    let Some(number) = stream_no(connection, stream)? else { return Ok(None) };
+) -> Result<Location, Failure> {
+    let Some(number) = stream_no(connection, stream)? else { return Ok(Location::Absent) };
     let mut entry = connection.prepare_cached(&ids::entries(ids::OF_EVENT))?;
     let mut found = entry.query((event_id.as_bytes(), number))?;
-    found.next()?.map(|entry| event_of(connection, stream, entry)).transpose()
+    found.next()?.map_or(Ok(Location::Absent), |entry| locate(connection, stream, number, entry))
+}
+
+/// Where the event of a row of [`ids::entries`] is. The row's open statement keeps both reads in one snapshot.
+pub(crate) fn locate(
+    connection: &Connection,
+    stream: StreamId,
+    stream_no: i64,
+    entry: &Row<'_>,
+) -> Result<Location, Failure> {
+    let number = sequence_of(entry.get(1)?);
+    match (1..=through(connection, stream_no)?).contains(&number) {
+        true => Ok(Location::Archived(number)),
+        false => Ok(Location::Local(Box::new(event_of(connection, stream, entry)?))),
+    }
 }
 
 /// The event of a row of [`ids::entries`]. An entry that leads to no event of its id is an error: the id may be taken.
-pub(crate) fn event_of(
-    connection: &Connection,
-    stream: StreamId,
-    entry: &Row<'_>,
-) -> Result<StoredEvent, Failure> {
+fn event_of(connection: &Connection, stream: StreamId, entry: &Row<'_>) -> Result<StoredEvent, Failure> {
     let (event_id, position): ([u8; 16], i64) = (fixed(entry, 0)?, entry.get(1)?);
     let sql = format!("SELECT {EVENT_COLUMNS} FROM ves_events WHERE position = ?1 AND event_id = ?2");
     let found =

@@ -1,7 +1,7 @@
 //! Rows of triggers, their jobs and marks that break a rule, in PostgreSQL.
 //! It only reads.
 
-use bowline_store::tables::postgres::{signed, stream, unsigned};
+use bowline_store::tables::postgres::{event_ids, signed, stream, unsigned};
 use bowline_types::StreamId;
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
@@ -17,15 +17,16 @@ pub(crate) async fn breaks(
     limit: usize,
 ) -> sqlx::Result<Vec<TriggerBreak>> {
     let mut breaks = job_ids(connection, of, limit).await?;
-    let of_jobs = "SELECT j.stream_tenant_id AS tenant_id, j.stream_store_id AS store_id, j.sequence_number, j.job_id AS id
+    let events = event_ids();
+    let of_jobs = format!("SELECT j.stream_tenant_id AS tenant_id, j.stream_store_id AS store_id, j.sequence_number, j.job_id AS id
          FROM action_jobs j
          WHERE j.owner_kind = 'trigger' AND ($1::uuid IS NULL OR (j.stream_tenant_id = $1 AND j.stream_store_id = $2))
-           AND NOT EXISTS (SELECT 1 FROM ves_events e WHERE e.event_id = j.event_id AND e.tenant_id = j.stream_tenant_id
-               AND e.store_id = j.stream_store_id AND e.sequence_number = j.sequence_number) LIMIT $3";
+           AND NOT EXISTS (SELECT 1 FROM {events} e WHERE e.event_id = j.event_id AND e.tenant_id = j.stream_tenant_id
+               AND e.store_id = j.stream_store_id AND e.sequence_number = j.sequence_number) LIMIT $3");
     let marks = "SELECT p.tenant_id, p.store_id, p.sequence_number, p.event_id AS id FROM processed_events p
          WHERE ($1::uuid IS NULL OR (p.tenant_id = $1 AND p.store_id = $2))";
     let marked = format!(
-        "{marks} AND NOT EXISTS (SELECT 1 FROM ves_events e WHERE e.event_id = p.event_id AND e.tenant_id = p.tenant_id
+        "{marks} AND NOT EXISTS (SELECT 1 FROM {events} e WHERE e.event_id = p.event_id AND e.tenant_id = p.tenant_id
              AND e.store_id = p.store_id AND e.sequence_number = p.sequence_number) LIMIT $3"
     );
     let ahead = format!(
@@ -34,7 +35,7 @@ pub(crate) async fn breaks(
              WHERE f.follower = '{FOLLOWER}' AND f.tenant_id = p.tenant_id AND f.store_id = p.store_id), 0) LIMIT $3"
     );
     for (fault, what, sql) in [
-        (TriggerFault::JobEvent, "job", of_jobs.to_owned()),
+        (TriggerFault::JobEvent, "job", of_jobs),
         (TriggerFault::MarkedEvent, "mark of event", marked),
         (TriggerFault::Mark, "mark of event", ahead),
     ] {

@@ -2,7 +2,9 @@
 //! The caller moves the cursor and locks tags before, in the same transaction.
 
 use bowline_store::StoreError;
-use bowline_store::tables::postgres::{Pool, corrupt, moment, refuse, refuse_commit, signed, unsigned};
+use bowline_store::tables::postgres::{
+    Pool, corrupt, event_ids, moment, refuse, refuse_commit, signed, unsigned,
+};
 use bowline_types::{EventId, StreamId, Timestamp};
 use sqlx::{PgConnection, Row};
 use uuid::Uuid;
@@ -126,11 +128,12 @@ pub(crate) async fn processed(
     stream: StreamId,
     event_id: EventId,
 ) -> Result<Option<ProcessedEvent>, StoreError> {
-    let row = sqlx::query(
-        "SELECT p.* FROM ves_events e JOIN processed_events p
+    let row = sqlx::query(sqlx::AssertSqlSafe(format!(
+        "SELECT p.* FROM {} e JOIN processed_events p
              ON p.tenant_id = e.tenant_id AND p.store_id = e.store_id AND p.sequence_number = e.sequence_number
          WHERE e.event_id = $1 AND e.tenant_id = $2 AND e.store_id = $3",
-    )
+        event_ids()
+    )))
     .bind(event_id.uuid())
     .bind(stream.tenant_id.uuid())
     .bind(stream.store_id.uuid())

@@ -17,7 +17,7 @@ pub(crate) fn breaks(
     limit: usize,
 ) -> Result<Vec<TriggerBreak>, Failure> {
     let mut breaks = job_ids(connection, of, limit)?;
-    let events = "SELECT 1 FROM ves_events e JOIN streams s ON s.stream_no = e.stream_no";
+    let events = "SELECT 1 FROM ves_event_ids e JOIN streams s ON s.stream_no = e.stream_no";
     let of_jobs = format!(
         "SELECT j.stream_tenant_id, j.stream_store_id, j.sequence_number, j.job_id FROM action_jobs j
          WHERE j.owner_kind = 'trigger' AND (?1 IS NULL OR (j.stream_tenant_id = ?1 AND j.stream_store_id = ?2))

@@ -1,0 +1,227 @@
+//! The catalog of archived events, and transparent reads of them.
+//!
+//! A stream's events up to one number live in segments: compressed exports outside the database. The database keeps what an
+//! append or a proof needs (event IDs, command IDs, entity versions and Merkle leaves), so neither waits for the archive.
+//! One transaction moves the boundary, indexes a segment and deletes its rows. This module does not decide what is archived.
+
+mod keys;
+pub(crate) mod postgres;
+mod reader;
+mod segment;
+pub(crate) mod sqlite;
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use bowline_types::StreamId;
+use bowline_ves::Hash;
+
+use self::keys::IndexEntry;
+pub(crate) use self::keys::IndexKey;
+pub(crate) use self::reader::{Location, SegmentReader, entity_at, entity_latest, page, resolve};
+pub use self::reader::{attach, erasure_record, files, verify};
+pub use self::segment::{Segment, compress};
+use crate::postgres::error::refuse;
+use crate::{
+    CursorRecord, Engine, Lease, Snapshot, SnapshotConnection, StoreError, StoredEvent, TxConnection,
+    reading, writing,
+};
+
+/// The schema version that introduced the catalog.
+pub(crate) const ARCHIVE_SINCE: i64 = 83;
+
+/// The storage of segments. Errors are messages for the operator.
+#[async_trait]
+pub trait ArchiveFiles: Debug + Send + Sync + 'static {
+    /// The extension of new files, which determines whether they are encrypted.
+    fn extension(&self) -> &'static str;
+
+    /// Creates or replaces a file. It MUST be atomic, and durable when it returns.
+    async fn put(&self, name: &str, content: Vec<u8>) -> Result<(), String>;
+
+    /// The content that was put. A missing file is an error.
+    async fn get(&self, name: &str) -> Result<Vec<u8>, String>;
+
+    /// Succeeds if the file exists.
+    async fn probe(&self, name: &str) -> Result<(), String>;
+}
+
+/// How much of a stream stays in the database. An event is due once it exceeds either limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// The age of the oldest local event.
+    pub keep_secs: Option<u64>,
+    /// The size of the local events.
+    pub keep_bytes: Option<u64>,
+}
+
+/// A stream's entry in the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ArchivedStream {
+    /// The stream.
+    pub stream: StreamId,
+    /// The last archived sequence number; 0 if there is none.
+    pub through: u64,
+    /// Without limits, nothing more is archived.
+    pub policy: Policy,
+    /// For a chain, the last event that a kept snapshot makes unnecessary.
+    pub source_limit: Option<u64>,
+}
+
+/// A segment that was read back and verified.
+#[derive(Debug)]
+pub struct VerifiedSegment {
+    segment: Segment,
+    file: Vec<u8>,
+    events: Vec<StoredEvent>,
+}
+
+impl VerifiedSegment {
+    /// The compressed size.
+    pub fn bytes(&self) -> u64 {
+        self.file.len() as u64
+    }
+}
+
+/// The rows that replace a segment's events.
+struct Replacement {
+    segment: Segment,
+    bytes: u64,
+    local_copy: Option<Vec<u8>>,
+    index: Vec<IndexEntry>,
+}
+
+/// Every stream in the catalog, ascending.
+pub async fn streams(engine: &Engine) -> Result<Vec<ArchivedStream>, StoreError> {
+    reading!(engine, streams())
+}
+
+/// One stream's entry; an empty one if it has none.
+pub async fn stream(engine: &Engine, stream: StreamId) -> Result<ArchivedStream, StoreError> {
+    let empty = ArchivedStream { stream, through: 0, policy: Policy::default(), source_limit: None };
+    Ok(reading!(engine, entry(stream))?.unwrap_or(empty))
+}
+
+/// The number and compressed size of a stream's finished segments.
+pub async fn totals(engine: &Engine, stream: StreamId) -> Result<(u64, u64), StoreError> {
+    reading!(engine, totals(stream))
+}
+
+/// Replaces the policy of a stream that has events.
+pub async fn set_policy(engine: &Engine, stream: StreamId, policy: Policy) -> Result<(), StoreError> {
+    writing!(engine, set_policy(stream, policy))
+}
+
+/// Sets [`ArchivedStream::source_limit`].
+pub async fn set_source_limit(engine: &Engine, stream: StreamId, limit: u64) -> Result<(), StoreError> {
+    writing!(engine, set_source_limit(stream, limit))
+}
+
+/// The follower or syncing agent that is furthest behind.
+pub async fn lowest_cursor(engine: &Engine, stream: StreamId) -> Result<Option<CursorRecord>, StoreError> {
+    reading!(engine, lowest_cursor(stream))
+}
+
+/// The segment that contains an event, including an unfinished upload.
+pub async fn segment_at(
+    engine: &Engine,
+    stream: StreamId,
+    number: u64,
+) -> Result<Option<Segment>, StoreError> {
+    Ok(reading!(engine, segment_from(stream, number))?.filter(|segment| segment.start <= number))
+}
+
+/// Records a segment before its upload, so that no crash leaves a file that an erasure would miss.
+pub async fn begin(engine: &Engine, lease: Lease, segment: Segment) -> Result<(), StoreError> {
+    let recorded = engine.transact(move |tx| {
+        Box::pin(async move {
+            tx.hold(&lease).await?;
+            match tx.connection() {
+                TxConnection::Sqlite(connection) => sqlite::begin(connection, &segment)?,
+                TxConnection::Postgres(connection) => {
+                    postgres::begin(connection, &segment).await.map_err(|e| refuse(&e))?;
+                }
+            }
+            Ok(())
+        })
+    });
+    recorded.await
+}
+
+/// Deletes the rows of the stream's next segment. With `keeps_copy`, the database serves that segment without the archive.
+///
+/// # Errors
+/// [`StoreError::Unavailable`] if the segment is not the next one, or a follower has not passed it.
+pub async fn finish(
+    engine: &Engine,
+    lease: Lease,
+    verified: VerifiedSegment,
+    keeps_copy: bool,
+) -> Result<(), StoreError> {
+    let (bytes, index) = (verified.bytes(), keys::index(&verified.events));
+    let local_copy = keeps_copy.then_some(verified.file);
+    let replacement = Replacement { segment: verified.segment, bytes, local_copy, index };
+    let finished = engine.transact(move |tx| {
+        Box::pin(async move {
+            tx.hold(&lease).await?;
+            let deleted = match tx.connection() {
+                TxConnection::Sqlite(connection) => sqlite::finish(connection, &replacement)?,
+                TxConnection::Postgres(connection) => {
+                    postgres::finish(connection, &replacement).await.map_err(|e| refuse(&e))?
+                }
+            };
+            if deleted != replacement.segment.event_count() {
+                let problem = "the stream or a follower's cursor changed during archival";
+                return Err(StoreError::Unavailable(problem.to_owned()).into());
+            }
+            Ok(())
+        })
+    });
+    finished.await
+}
+
+/// Checks that the database finds a finished segment's events by ID, entity, type and command.
+pub async fn verify_index(engine: &Engine, verified: &VerifiedSegment) -> Result<(), StoreError> {
+    let (stream, index) = (verified.segment.stream, keys::index(&verified.events));
+    let ids: Vec<_> = verified
+        .events
+        .iter()
+        .map(|event| (event.envelope.event_id, event.receipt.sequence_number))
+        .collect();
+    match reading!(engine, missing_entries(stream, &ids, &index))? {
+        0 => Ok(()),
+        count => {
+            Err(verified.segment.unavailable(format!("the database lacks {count} of its index entries")))
+        }
+    }
+}
+
+/// [`streams`] in a snapshot of any schema version.
+pub async fn streams_in(snapshot: &mut dyn Snapshot) -> Result<Vec<ArchivedStream>, StoreError> {
+    if snapshot.schema_version() < ARCHIVE_SINCE {
+        return Ok(Vec::new());
+    }
+    match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => file.run(|file| Ok(sqlite::streams(file)?)).await,
+        SnapshotConnection::Postgres(connection) => {
+            postgres::streams(connection).await.map_err(|e| refuse(&e))
+        }
+    }
+}
+
+/// The segment of a snapshot that starts at `start`, with the Merkle leaves that the database has for it.
+pub async fn segment_in(
+    snapshot: &mut dyn Snapshot,
+    stream: StreamId,
+    start: u64,
+) -> Result<Option<(Segment, Vec<Hash>)>, StoreError> {
+    let found = match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => {
+            file.run(move |file| Ok(sqlite::segment_with_leaves(file, stream, start)?)).await?
+        }
+        SnapshotConnection::Postgres(connection) => {
+            postgres::segment_with_leaves(connection, stream, start).await.map_err(|e| refuse(&e))?
+        }
+    };
+    Ok(found.filter(|(segment, _)| segment.start == start && segment.end >= start))
+}

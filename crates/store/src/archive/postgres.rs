@@ -1,0 +1,304 @@
+//! The archive's catalog in PostgreSQL.
+//!
+//! An event's ID and Merkle leaf are columns of its row here, so they are copied to the catalog before the row is deleted.
+
+use std::ops::Range;
+
+use bowline_types::{EventId, StreamId};
+use bowline_ves::{Hash, VerifiedEvent};
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, PgConnection, PgExecutor, Postgres, Result, Row as _};
+use uuid::Uuid;
+
+use super::{ArchivedStream, IndexEntry, IndexKey, Policy, Replacement, Segment};
+use crate::CursorRecord;
+use crate::entities::EntityPosition;
+use crate::events::sequencing::{Known, entity_key};
+use crate::postgres::pool::Pool;
+use crate::postgres::rows::{self, hash, optional, signed, unsigned};
+
+/// A subquery with `event_id`, `tenant_id`, `store_id` and `sequence_number` of archived events, for lookups by ID.
+/// `LIMIT` makes the planner start from the ID instead of scanning the stream's segments.
+pub(crate) const ARCHIVED_IDS: &str = "(SELECT i.event_id, s.tenant_id, s.store_id, s.sequence_start + i.ordinal AS sequence_number
+    FROM archive_event_ids i CROSS JOIN LATERAL (
+        SELECT tenant_id, store_id, sequence_start FROM archive_segments WHERE segment_id = i.segment_id LIMIT 1) s)";
+
+const OF_STREAM: &str = "tenant_id = $1 AND store_id = $2";
+
+/// A subquery with `event_id`, `tenant_id`, `store_id` and `sequence_number` of local and archived events, for lookups by ID.
+pub fn event_ids() -> String {
+    format!(
+        "(SELECT event_id, tenant_id, store_id, sequence_number FROM ves_events UNION ALL {ARCHIVED_IDS})"
+    )
+}
+
+/// A statement whose first two parameters are the stream.
+fn query<'q>(sql: impl Into<String>, stream: StreamId) -> Query<'q, Postgres, PgArguments> {
+    sqlx::query(AssertSqlSafe(sql.into())).bind(stream.tenant_id.uuid()).bind(stream.store_id.uuid())
+}
+
+/// Adds the archived IDs, commands and entity versions that these events name.
+pub(crate) async fn extend_known(
+    connection: &mut PgConnection,
+    events: &[&VerifiedEvent],
+    known: &mut Known,
+) -> Result<()> {
+    let envelopes = || events.iter().map(|event| &event.envelope);
+    let found = sqlx::query(AssertSqlSafe(format!(
+        "SELECT (SELECT true FROM {ARCHIVED_IDS} a
+                 WHERE a.event_id = k.id AND a.tenant_id = k.tenant AND a.store_id = k.store LIMIT 1) IS NOT NULL AS has_id,
+                (SELECT true FROM archive_keys WHERE key = k.command LIMIT 1) IS NOT NULL AS has_command,
+                (SELECT entity_version FROM archive_keys WHERE key = k.entity ORDER BY sequence_number DESC LIMIT 1) AS version
+         FROM UNNEST((SELECT $1::uuid[]), $2::uuid[], $3::uuid[], $4::uuid[], $5::uuid[])
+             WITH ORDINALITY AS k (id, tenant, store, command, entity, place) ORDER BY k.place"
+    )))
+    .bind(envelopes().map(|e| e.event_id.uuid()).collect::<Vec<_>>())
+    .bind(envelopes().map(|e| e.stream.tenant_id.uuid()).collect::<Vec<_>>())
+    .bind(envelopes().map(|e| e.stream.store_id.uuid()).collect::<Vec<_>>())
+    .bind(envelopes().map(|e| e.command_id.map(|id| IndexKey::command(e.stream, id).0)).collect::<Vec<_>>())
+    .bind(envelopes().map(|e| IndexKey::entity(e.stream, &e.entity_type, &e.entity_id).0).collect::<Vec<_>>())
+    .fetch_all(connection)
+    .await?;
+    for (event, row) in events.iter().zip(&found) {
+        let envelope = &event.envelope;
+        if row.try_get("has_id")? {
+            known.archived_events.insert((envelope.stream, envelope.event_id));
+        }
+        if row.try_get("has_command")? {
+            known.archived_commands.extend(envelope.command_id.map(|id| (envelope.stream, id)));
+        }
+        if let Some(version) = optional(row, "version")? {
+            known.entity_versions.entry(entity_key(event)).or_insert(version);
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn number_of(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    id: EventId,
+) -> Result<Option<u64>> {
+    let sql = format!("SELECT sequence_number FROM {ARCHIVED_IDS} a WHERE {OF_STREAM} AND event_id = $3");
+    let row = query(sql, stream).bind(id.uuid()).fetch_optional(connection).await?;
+    row.map(|row| unsigned(&row, "sequence_number")).transpose()
+}
+
+pub(crate) async fn numbers_between(
+    pool: &Pool,
+    stream: StreamId,
+    ids: Range<EventId>,
+    limit: usize,
+) -> Result<Vec<u64>> {
+    let sql = format!(
+        "SELECT sequence_number FROM {ARCHIVED_IDS} a WHERE {OF_STREAM} AND event_id >= $3 AND event_id < $4
+         ORDER BY event_id LIMIT $5"
+    );
+    let select = query(sql, stream).bind(ids.start.uuid()).bind(ids.end.uuid()).bind(signed(limit as u64));
+    select.fetch_all(pool).await?.iter().map(|row| unsigned(row, "sequence_number")).collect()
+}
+
+/// The leaves from `first` to the end of its segment; empty unless that event is archived.
+pub(crate) async fn leaves_from(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    first: u64,
+) -> Result<Vec<Hash>> {
+    let sql = format!(
+        "SELECT substring(leaves FROM (32 * ($3 - sequence_start) + 1)::integer) FROM (
+             SELECT leaves, sequence_start FROM archive_segments WHERE {OF_STREAM} AND sequence_end >= $3
+             ORDER BY sequence_end LIMIT 1) s
+         WHERE sequence_start <= $3 AND leaves IS NOT NULL"
+    );
+    let Some(row) = query(sql, stream).bind(signed(first)).fetch_optional(connection).await? else {
+        return Ok(Vec::new());
+    };
+    Ok(row.try_get::<&[u8], _>(0)?.as_chunks::<32>().0.iter().copied().map(Hash::new).collect())
+}
+
+pub(super) async fn last_entry(pool: &Pool, key: IndexKey) -> Result<Option<EntityPosition>> {
+    let sql = "SELECT sequence_number, entity_version FROM archive_keys WHERE key = $1 ORDER BY sequence_number DESC LIMIT 1";
+    let Some(row) = sqlx::query(sql).bind(key.0).fetch_optional(pool).await? else { return Ok(None) };
+    let version = unsigned(&row, "entity_version")?;
+    Ok(Some(EntityPosition { sequence_number: unsigned(&row, "sequence_number")?, version }))
+}
+
+pub(super) async fn first_entry(pool: &Pool, key: IndexKey, from: u64, version: u64) -> Result<Option<u64>> {
+    let sql = "SELECT sequence_number FROM archive_keys WHERE key = $1 AND sequence_number >= $2 AND entity_version >= $3
+               ORDER BY sequence_number LIMIT 1";
+    let row =
+        sqlx::query(sql).bind(key.0).bind(signed(from)).bind(signed(version)).fetch_optional(pool).await?;
+    row.map(|row| unsigned(&row, "sequence_number")).transpose()
+}
+
+pub(super) async fn streams(executor: impl PgExecutor<'_>) -> Result<Vec<ArchivedStream>> {
+    let select = sqlx::query("SELECT * FROM archive_streams ORDER BY tenant_id, store_id");
+    select.fetch_all(executor).await?.iter().map(stream_row).collect()
+}
+
+pub(super) async fn entry(pool: &Pool, stream: StreamId) -> Result<Option<ArchivedStream>> {
+    let select = query(format!("SELECT * FROM archive_streams WHERE {OF_STREAM}"), stream);
+    select.fetch_optional(pool).await?.as_ref().map(stream_row).transpose()
+}
+
+fn stream_row(row: &PgRow) -> Result<ArchivedStream> {
+    Ok(ArchivedStream {
+        stream: rows::stream(row)?,
+        through: unsigned(row, "archived_through")?,
+        policy: Policy { keep_secs: optional(row, "keep_secs")?, keep_bytes: optional(row, "keep_bytes")? },
+        source_limit: optional(row, "source_limit")?,
+    })
+}
+
+pub(super) async fn totals(pool: &Pool, stream: StreamId) -> Result<(u64, u64)> {
+    let sql = format!(
+        "SELECT count(*), coalesce(sum(bytes), 0)::bigint AS bytes FROM archive_segments WHERE {OF_STREAM} AND bytes > 0"
+    );
+    let row = query(sql, stream).fetch_one(pool).await?;
+    Ok((unsigned(&row, "count")?, unsigned(&row, "bytes")?))
+}
+
+pub(super) async fn set_policy(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    policy: Policy,
+) -> Result<()> {
+    let sql =
+        "INSERT INTO archive_streams (tenant_id, store_id, keep_secs, keep_bytes) VALUES ($1, $2, $3, $4)
+               ON CONFLICT (tenant_id, store_id) DO UPDATE SET keep_secs = $3, keep_bytes = $4";
+    let insert = query(sql, stream).bind(policy.keep_secs.map(signed)).bind(policy.keep_bytes.map(signed));
+    insert.execute(connection).await.map(drop)
+}
+
+pub(super) async fn set_source_limit(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    limit: u64,
+) -> Result<()> {
+    let sql = "INSERT INTO archive_streams (tenant_id, store_id, source_limit) VALUES ($1, $2, $3)
+               ON CONFLICT (tenant_id, store_id) DO UPDATE SET source_limit = $3";
+    query(sql, stream).bind(signed(limit)).execute(connection).await.map(drop)
+}
+
+pub(super) async fn lowest_cursor(pool: &Pool, stream: StreamId) -> Result<Option<CursorRecord>> {
+    let sql = format!(
+        "SELECT sequence_number, 'follower ' || follower AS name FROM follower_cursors WHERE {OF_STREAM}
+         UNION ALL SELECT sequence_number, 'agent ' || agent_id FROM agent_cursors WHERE {OF_STREAM} ORDER BY 1 LIMIT 1"
+    );
+    let Some(row) = query(sql, stream).fetch_optional(pool).await? else { return Ok(None) };
+    Ok(Some(CursorRecord {
+        follower: row.try_get("name")?,
+        stream,
+        sequence_number: unsigned(&row, "sequence_number")?,
+    }))
+}
+
+pub(super) async fn segment_from(
+    executor: impl PgExecutor<'_>,
+    stream: StreamId,
+    number: u64,
+) -> Result<Option<Segment>> {
+    let sql = format!(
+        "SELECT sequence_start, sequence_end, name, digest, entity_versions FROM archive_segments
+         WHERE {OF_STREAM} AND sequence_end >= $3 ORDER BY sequence_end LIMIT 1"
+    );
+    let Some(row) = query(sql, stream).bind(signed(number)).fetch_optional(executor).await? else {
+        return Ok(None);
+    };
+    Ok(Some(Segment {
+        stream,
+        start: unsigned(&row, "sequence_start")?,
+        end: unsigned(&row, "sequence_end")?,
+        name: row.try_get("name")?,
+        digest: hash(&row, "digest")?,
+        entity_versions: row.try_get("entity_versions")?,
+    }))
+}
+
+pub(super) async fn segment_with_leaves(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    start: u64,
+) -> Result<Option<(Segment, Vec<Hash>)>> {
+    let Some(segment) = segment_from(&mut *connection, stream, start).await? else { return Ok(None) };
+    Ok(Some((segment, leaves_from(connection, stream, start).await?)))
+}
+
+pub(super) async fn local_copy(pool: &Pool, stream: StreamId, end: u64) -> Result<Option<Vec<u8>>> {
+    let sql = format!("SELECT local_copy FROM archive_segments WHERE {OF_STREAM} AND sequence_end = $3");
+    query(sql, stream).bind(signed(end)).fetch_one(pool).await?.try_get(0)
+}
+
+pub(super) async fn missing_entries(
+    pool: &Pool,
+    stream: StreamId,
+    ids: &[(EventId, u64)],
+    index: &[IndexEntry],
+) -> Result<u64> {
+    let sql = format!(
+        "SELECT (SELECT count(*) FROM UNNEST($3::uuid[], $4::bigint[]) AS k (id, number) WHERE k.number IS DISTINCT FROM
+                    (SELECT sequence_number FROM {ARCHIVED_IDS} a WHERE {OF_STREAM} AND event_id = k.id LIMIT 1))
+              + (SELECT count(*) FROM UNNEST($5::uuid[], $6::bigint[], $7::bigint[]) AS k (id, number, version)
+                 WHERE k.version IS DISTINCT FROM
+                    (SELECT entity_version FROM archive_keys WHERE key = k.id AND sequence_number = k.number)) AS missing"
+    );
+    let (ids, numbers): (Vec<Uuid>, Vec<i64>) =
+        ids.iter().map(|(id, number)| (id.uuid(), signed(*number))).unzip();
+    let select = bind_index(query(sql, stream).bind(ids).bind(numbers), index);
+    unsigned(&select.fetch_one(pool).await?, "missing")
+}
+
+pub(super) async fn begin(connection: &mut PgConnection, segment: &Segment) -> Result<()> {
+    let sql = "INSERT INTO archive_segments AS s (tenant_id, store_id, sequence_start, sequence_end, name, digest, entity_versions)
+               VALUES ($1, $2, $3, $4, $5, $6, $7)
+               ON CONFLICT (tenant_id, store_id, sequence_end) DO UPDATE SET digest = $6 WHERE s.bytes = 0";
+    let insert =
+        query(sql, segment.stream).bind(signed(segment.start)).bind(signed(segment.end)).bind(&segment.name);
+    insert
+        .bind(&segment.digest.as_bytes()[..])
+        .bind(&segment.entity_versions)
+        .execute(connection)
+        .await
+        .map(drop)
+}
+
+/// Returns the number of events that were deleted and indexed.
+pub(super) async fn finish(connection: &mut PgConnection, replacement: &Replacement) -> Result<u64> {
+    let Replacement { segment, bytes, local_copy, index } = replacement;
+    let of_range =
+        |sql: String| query(sql, segment.stream).bind(signed(segment.start)).bind(signed(segment.end));
+    let advance = of_range(format!(
+        "UPDATE archive_streams SET archived_through = $4 WHERE {OF_STREAM} AND archived_through + 1 = $3
+           AND $4 < (SELECT current_sequence FROM sequence_counters WHERE {OF_STREAM})
+           AND NOT EXISTS (SELECT 1 FROM follower_cursors WHERE {OF_STREAM} AND sequence_number < $4)"
+    ));
+    if advance.execute(&mut *connection).await?.rows_affected() != 1 {
+        return Ok(0);
+    }
+    let insert =
+        sqlx::query("INSERT INTO archive_keys SELECT * FROM UNNEST($1::uuid[], $2::bigint[], $3::bigint[])");
+    bind_index(insert, index).execute(&mut *connection).await?;
+    let replace = of_range(format!(
+        "WITH deleted AS (
+             DELETE FROM ves_events WHERE {OF_STREAM} AND sequence_number BETWEEN $3 AND $4
+             RETURNING event_id, sequence_number, leaf),
+         segment AS (
+             UPDATE archive_segments SET bytes = $6, local_copy = $7,
+                 leaves = (SELECT string_agg(leaf, ''::bytea ORDER BY sequence_number) FROM deleted)
+             WHERE {OF_STREAM} AND sequence_end = $4 AND digest = $5 RETURNING segment_id)
+         INSERT INTO archive_event_ids SELECT event_id, segment_id, sequence_number - $3 FROM deleted, segment"
+    ));
+    let replace = replace.bind(&segment.digest.as_bytes()[..]).bind(signed(*bytes)).bind(local_copy);
+    Ok(replace.execute(connection).await?.rows_affected())
+}
+
+fn bind_index<'q>(
+    query: Query<'q, Postgres, PgArguments>,
+    index: &[IndexEntry],
+) -> Query<'q, Postgres, PgArguments> {
+    query
+        .bind(index.iter().map(|(key, _)| key.0).collect::<Vec<_>>())
+        .bind(index.iter().map(|(_, last)| signed(last.sequence_number)).collect::<Vec<_>>())
+        .bind(index.iter().map(|(_, last)| signed(last.version)).collect::<Vec<_>>())
+}

@@ -1,0 +1,300 @@
+//! Reads archived events as if they were rows.
+//!
+//! A file is compared with the catalog before any of its events is returned. A missing or damaged file is an error, never an
+//! empty range. No database connection is held while the archive is being read.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bowline_runtime::{FairSemaphore, compute};
+use bowline_types::{StreamId, TenantId};
+use bowline_ves::{AgentPublicKey, Hash, TrustedKeys, verify_export};
+
+use super::segment::{Contents, decompress};
+use super::{ArchiveFiles, IndexKey, Segment, VerifiedSegment, postgres, segment_at, sqlite};
+use crate::entities::{Entity, EntityPosition};
+use crate::{Engine, KeyStore as _, Page, ReadQuery, StoreError, StoredEvent, erasures, reading};
+
+/// Decoded segments in memory, each typically 4 MiB.
+const CACHED_SEGMENTS_MAX: usize = 8;
+const CONCURRENT_LOADS_MAX: usize = 4;
+
+/// Shorter than the request timeout, so that a bucket that hangs produces this module's error.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A segment's digest and the number of its erased events.
+type CacheKey = (Hash, usize);
+
+/// A store's access to its archive.
+pub(crate) struct SegmentReader {
+    files: OnceLock<Arc<dyn ArchiveFiles>>,
+    loads: FairSemaphore<TenantId>,
+    /// The most recently used segment is first.
+    cache: Mutex<VecDeque<(CacheKey, Arc<Contents>)>>,
+}
+
+/// The result of looking up an event ID in the database.
+pub(crate) enum Location {
+    Absent,
+    Local(Box<StoredEvent>),
+    /// Its sequence number.
+    Archived(u64),
+}
+
+impl Default for SegmentReader {
+    fn default() -> Self {
+        Self {
+            files: OnceLock::new(),
+            loads: FairSemaphore::new(CONCURRENT_LOADS_MAX),
+            cache: Mutex::default(),
+        }
+    }
+}
+
+impl std::fmt::Debug for SegmentReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SegmentReader").finish_non_exhaustive()
+    }
+}
+
+impl SegmentReader {
+    fn of(engine: &Engine) -> &Self {
+        match engine {
+            Engine::Sqlite(store) => &store.archive,
+            Engine::Postgres(store) => &store.archive,
+        }
+    }
+
+    fn cached(&self, key: CacheKey) -> Option<Arc<Contents>> {
+        let mut cache = self.lock();
+        let index = cache.iter().position(|(other, _)| *other == key)?;
+        let (_, contents) = cache.remove(index)?;
+        cache.push_front((key, Arc::clone(&contents)));
+        Some(contents)
+    }
+
+    fn insert(&self, key: CacheKey, contents: Arc<Contents>) {
+        let mut cache = self.lock();
+        cache.retain(|((digest, _), _)| *digest != key.0);
+        cache.push_front((key, contents));
+        cache.truncate(CACHED_SEGMENTS_MAX);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(CacheKey, Arc<Contents>)>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Connects an open store to its archive. Only the first call has an effect.
+pub fn attach(engine: &Engine, files: Arc<dyn ArchiveFiles>) {
+    SegmentReader::of(engine).files.get_or_init(|| files);
+}
+
+/// The attached archive.
+pub fn files(engine: &Engine) -> Result<Arc<dyn ArchiveFiles>, StoreError> {
+    let missing = || StoreError::ArchiveUnavailable("archive.destination is not set on this node".to_owned());
+    SegmentReader::of(engine).files.get().cloned().ok_or_else(missing)
+}
+
+/// Downloads a segment, bypassing the cache, and verifies every hash and signature in it.
+pub async fn verify(engine: &Engine, segment: &Segment) -> Result<VerifiedSegment, StoreError> {
+    let erased = erasures::records(engine, segment.stream, segment.start..=segment.end).await?;
+    let (file, contents) = decode(segment, download(engine, segment).await?).await?;
+    if let Some(number) = erased.keys().find(|number| !contents.erasures.contains_key(number)) {
+        return Err(segment.unavailable(format!("it still contains the erased payload of event {number}")));
+    }
+    let file = verify_signatures(engine, segment, file).await?;
+    Ok(VerifiedSegment { segment: segment.clone(), file, events: contents.events })
+}
+
+/// The erasure event that an archive file has for an event. A database restored from an older backup does not know it.
+pub async fn erasure_record(
+    engine: &Engine,
+    stream: StreamId,
+    number: u64,
+) -> Result<Option<String>, StoreError> {
+    if number > super::stream(engine, stream).await?.through {
+        return Ok(None);
+    }
+    Ok(load(engine, stream, number).await?.1.erasures.get(&number).cloned())
+}
+
+/// One page of a query that starts at or before `through`, the last archived event.
+pub(crate) async fn page(engine: &Engine, query: ReadQuery, mut through: u64) -> Result<Page, StoreError> {
+    let (key, to) = (IndexKey::of_query(&query), query.to.unwrap_or(u64::MAX));
+    let (mut builder, mut from) =
+        (PageBuilder { query: &query, page: Page::default(), bytes: 0 }, query.from.max(1));
+    while from <= to && builder.page.next.is_none() {
+        if key.is_none() && query.payload_has.is_empty() && builder.is_full() {
+            // The newest event is never archived, so another one follows.
+            builder.page.next = Some(from);
+        } else if from > through {
+            let limit = (query.limit - builder.page.events.len()).max(1);
+            let (local, boundary) = engine.local_page(ReadQuery { from, limit, ..query.clone() }).await?;
+            through = boundary;
+            if from > through {
+                builder.extend(&local.events, from);
+                builder.page.next = builder.page.next.or(local.next);
+                break;
+            }
+        } else {
+            let candidate = match key {
+                Some(key) => reading!(engine, first_entry(key, from, 0))?,
+                None => Some(from),
+            };
+            let Some(number) = candidate else {
+                from = through + 1;
+                continue;
+            };
+            let (segment, contents) = load(engine, query.stream, number).await?;
+            builder.extend(&contents.events, from);
+            from = segment.end + 1;
+        }
+    }
+    Ok(builder.page)
+}
+
+/// The event at a location.
+pub(crate) async fn resolve(
+    engine: impl FnOnce() -> Engine,
+    stream: StreamId,
+    location: Location,
+) -> Result<Option<StoredEvent>, StoreError> {
+    match location {
+        Location::Absent => Ok(None),
+        Location::Local(event) => Ok(Some(*event)),
+        Location::Archived(number) => {
+            let (segment, contents) = Box::pin(load(&engine(), stream, number)).await?;
+            Ok(Some(contents.events[(number - segment.start) as usize].clone()))
+        }
+    }
+}
+
+/// The entity's last archived event.
+pub(crate) async fn entity_latest(
+    engine: &Engine,
+    entity: &Entity,
+) -> Result<Option<EntityPosition>, StoreError> {
+    let key = IndexKey::entity(entity.stream, &entity.entity_type, &entity.entity_id);
+    reading!(engine, last_entry(key))
+}
+
+/// The entity's archived event of that version.
+pub(crate) async fn entity_at(
+    engine: &Engine,
+    entity: &Entity,
+    version: u64,
+) -> Result<Option<EntityPosition>, StoreError> {
+    let key = IndexKey::entity(entity.stream, &entity.entity_type, &entity.entity_id);
+    let Some(number) = reading!(engine, first_entry(key, 0, version))? else { return Ok(None) };
+    let (_, contents) = load(engine, entity.stream, number).await?;
+    let found = contents.events.iter().find(|event| {
+        (event.entity_version, &event.envelope.entity_type, &event.envelope.entity_id)
+            == (version, &entity.entity_type, &entity.entity_id)
+    });
+    Ok(found.map(|event| EntityPosition { sequence_number: event.receipt.sequence_number, version }))
+}
+
+/// Applies a query's filters and limits as the engines' SQL does.
+struct PageBuilder<'q> {
+    query: &'q ReadQuery,
+    page: Page,
+    bytes: usize,
+}
+
+impl PageBuilder<'_> {
+    fn extend(&mut self, events: &[StoredEvent], from: u64) {
+        let query = self.query;
+        let matches = |StoredEvent { envelope, receipt, .. }: &&StoredEvent| {
+            (from..=query.to.unwrap_or(u64::MAX)).contains(&receipt.sequence_number)
+                && query.entity.as_ref().is_none_or(|entity| {
+                    entity.entity_type == envelope.entity_type
+                        && entity.entity_id.as_ref().is_none_or(|id| *id == envelope.entity_id)
+                })
+                && query.event_type.as_ref().is_none_or(|name| *name == envelope.event_type)
+                && query.payload_has.iter().all(|part| envelope.payload.text().contains(part))
+        };
+        for event in events.iter().filter(matches) {
+            if self.is_full() {
+                self.page.next = Some(event.receipt.sequence_number);
+                return;
+            }
+            self.bytes += event.envelope.payload.text().len();
+            self.page.events.push(event.clone());
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.page.events.len() == self.query.limit || self.bytes > self.query.bytes_max
+    }
+}
+
+/// The segment with an archived event. Erased payloads are removed even if the file has not been rewritten yet.
+async fn load(
+    engine: &Engine,
+    stream: StreamId,
+    number: u64,
+) -> Result<(Segment, Arc<Contents>), StoreError> {
+    let missing = || StoreError::damaged(format!("no archive segment has event {number} of stream {stream}"));
+    let segment = segment_at(engine, stream, number).await?.ok_or_else(missing)?;
+    let erased = erasures::records(engine, stream, segment.start..=segment.end).await?;
+    let (reader, key, end) = (SegmentReader::of(engine), (segment.digest, erased.len()), segment.end);
+    if let Some(contents) = reader.cached(key) {
+        return Ok((segment, contents));
+    }
+    let loading = async {
+        let (file, _permit) = match reading!(engine, local_copy(stream, end))? {
+            Some(file) => (file, None),
+            None => {
+                let permit = reader.loads.acquire(stream.tenant_id).await;
+                if let Some(contents) = reader.cached(key) {
+                    return Ok(contents);
+                }
+                (download(engine, &segment).await?, Some(permit))
+            }
+        };
+        let (file, mut contents) = decode(&segment, file).await?;
+        if contents.erasures.keys().any(|number| !erased.contains_key(number)) {
+            verify_signatures(engine, &segment, file).await?;
+        }
+        for event in
+            contents.events.iter_mut().filter(|event| erased.contains_key(&event.receipt.sequence_number))
+        {
+            event.envelope.payload = event.envelope.payload.erased();
+        }
+        let contents = Arc::new(contents);
+        reader.insert(key, Arc::clone(&contents));
+        Ok::<_, StoreError>(contents)
+    };
+    let loaded = tokio::time::timeout(LOAD_TIMEOUT, Box::pin(loading)).await;
+    let contents = loaded.map_err(|_| segment.unavailable("the read timed out"))??;
+    Ok((segment, contents))
+}
+
+async fn download(engine: &Engine, segment: &Segment) -> Result<Vec<u8>, StoreError> {
+    files(engine)?.get(&segment.name).await.map_err(|problem| segment.unavailable(problem))
+}
+
+async fn decode(segment: &Segment, file: Vec<u8>) -> Result<(Vec<u8>, Contents), StoreError> {
+    let segment = segment.clone();
+    let decoded = compute(move || segment.decode(&file).map(|contents| (file, contents))).await;
+    decoded.map_err(|error| StoreError::Internal(error.to_string()))?
+}
+
+/// Verifies a file as an export, with the database's sequencer keys pinned.
+async fn verify_signatures(engine: &Engine, segment: &Segment, file: Vec<u8>) -> Result<Vec<u8>, StoreError> {
+    let records = match engine {
+        Engine::Sqlite(store) => store.sequencer_keys().await?,
+        Engine::Postgres(store) => store.sequencer_keys().await?,
+    };
+    let keys: Result<_, _> =
+        records.iter().map(|record| AgentPublicKey::from_bytes(&record.public_key)).collect();
+    let pinned = TrustedKeys { sequencer_keys: keys.map_err(StoreError::damaged)?, ..TrustedKeys::default() };
+    let verify = move || {
+        let report = verify_export(decompress(&file), &pinned, |_| {});
+        report.map(|_| file).map_err(|error| error.to_string())
+    };
+    let verified = compute(verify).await.map_err(|error| StoreError::Internal(error.to_string()))?;
+    verified.map_err(|problem| segment.unavailable(format!("the file does not verify: {problem}")))
+}
