@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 
 use bowline_part::Fault;
-use bowline_store::{Snapshot, SourceTrace, StoreError, StoredEvent};
+use bowline_store::{Snapshot, SourceTrace, StoreError, StoredEvent, archive};
 use bowline_types::{AgentId, SourceName, StreamId, source_agent};
 use bowline_ves::Hash;
 
-use crate::line::{Beginning, Told, Walk};
+use crate::line::{Beginning, Told, Walk, ends_block};
 use crate::model::{Height, SignedHeader};
 
 /// The prefix of a chain's source name.
@@ -114,6 +114,11 @@ impl Pass {
 
     async fn read(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), StoreError> {
         let mut from = 1;
+        // The first local events may belong to a block that begins in the archive.
+        let mut is_partial = archive::streams_in(snapshot)
+            .await?
+            .iter()
+            .any(|entry| entry.stream == self.stream && entry.through > 0);
         while self.faults.len() < self.limit {
             let page = snapshot.events(self.stream, from, PAGE_EVENTS, PAGE_BYTES).await?;
             let Some(last) = page.last() else { break };
@@ -121,7 +126,9 @@ impl Pass {
             for event in page {
                 // An unreadable event is reported as a separate fault.
                 let Ok(stored) = event.event else { continue };
-                if stored.envelope.source_agent_id == self.agent {
+                if is_partial {
+                    is_partial = !ends_block(&stored);
+                } else if stored.envelope.source_agent_id == self.agent {
                     self.take(event.sequence_number, &stored);
                 }
             }

@@ -11,6 +11,7 @@ mod anchors;
 mod apply;
 #[cfg(feature = "approvals")]
 mod approvals;
+mod archive;
 mod audit_log;
 mod bench;
 #[cfg(feature = "casper")]
@@ -133,6 +134,9 @@ enum Command {
     /// Count the events of each type
     #[command(subcommand)]
     Census(census::Command),
+    /// Move old events to a folder or an S3 bucket
+    #[command(subcommand)]
+    Archive(archive::Command),
     /// Register payload schemas and validate payloads
     #[command(subcommand)]
     Schemas(schemas::Command),
@@ -214,6 +218,7 @@ fn run(cli: Cli) -> Outcome {
         #[cfg(feature = "agents")]
         Command::Cluster(options) => block_on(agents::caxton::run_cluster(&context, options)),
         Command::Census(what) => block_on(census::run(&context, what)),
+        Command::Archive(what) => block_on(archive::run(&context, what)),
         Command::Schemas(what) => block_on(schemas::run(&context, what)),
         Command::Bench(options) => bench::run(options),
         Command::Completions(options) => completions::run(&context, options),

@@ -4,6 +4,7 @@
 //! the reverse order. The subsystems above the line are [`parts`], a list that everything here walks. [`Assembly`] is a node
 //! without folder, listener and watches, for a simulated run. Nothing here decides anything about events.
 
+mod archive;
 mod audit;
 mod backup;
 pub mod checks;
@@ -24,6 +25,7 @@ mod process;
 mod store;
 mod traces;
 
+pub use archive::open_archive;
 pub use audit::{AuditReport, AuditScope, FINDINGS_MAX, Finding, FindingKind, Findings, audit};
 pub use backup::{
     BackupError, BackupFile, BackupId, BackupSource, Bucket, CreateOptions, Destination, DestinationOptions,

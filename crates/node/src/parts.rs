@@ -56,6 +56,7 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
     let approvals = approvals(config);
     #[cfg(all(feature = "approvals", feature = "triggers"))]
     let approvals = approvals.telling(deliveries.offer());
+    let archive = archive(config);
     Vec::from([
         #[cfg(feature = "approvals")]
         boxed(approvals),
@@ -85,7 +86,17 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         )),
         #[cfg(feature = "triggers")]
         boxed(deliveries),
+        boxed(archive),
     ])
+}
+
+/// Archival, which stays behind the consumers.
+fn archive(config: &Config) -> bowline_archive::ArchivePart {
+    let cursors: &[bowline_archive::CursorSource] = &[
+        #[cfg(feature = "consumers")]
+        |engine, stream| Box::pin(bowline_consumers::tables::lowest_cursor(engine, stream)),
+    ];
+    bowline_archive::ArchivePart::new(config.archive.clone(), cursors.to_vec())
 }
 
 /// Approvals, whose listener takes the credentials and keeps the limits of the main one.

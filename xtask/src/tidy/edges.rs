@@ -41,6 +41,7 @@ const DELIVERIES: &str = "bowline-deliveries";
 const AGENTS: &str = "bowline-agents";
 const ANCHOR: &str = "bowline-anchor";
 const APPROVALS: &str = "bowline-approvals";
+const ARCHIVE: &str = "bowline-archive";
 const CASPER: &str = "bowline-casper";
 const CENSUS: &str = "bowline-census";
 const CHAIN: &str = "bowline-chain";
@@ -80,6 +81,11 @@ const LAYERS: &[Row] = &[
     Row { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: CLUSTER, layer: 2, may_use: &[TYPES, RUNTIME, DURABLE] },
     Row { name: PART, layer: 2, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, CAUSATION] },
+    Row {
+        name: ARCHIVE,
+        layer: 2,
+        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
+    },
     Row { name: DELIVERIES, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE, CAUSATION, PART] },
     Row {
         name: AGENTS,
@@ -201,6 +207,7 @@ const LAYERS: &[Row] = &[
             AGENTS,
             ANCHOR,
             APPROVALS,
+            ARCHIVE,
             CASPER,
             CENSUS,
             CHAIN,
@@ -240,6 +247,7 @@ const LAYERS: &[Row] = &[
             COORDINATOR,
             INDEXER,
             TRIGGERS,
+            ARCHIVE,
             CASPER,
             CENSUS,
             CONSUMERS,

@@ -370,6 +370,7 @@ impl Ledger {
         let (snapshots, view, keep) =
             (self.snapshots.clone(), self.state().view(), self.settings.keep.max(1));
         let is_writing = Arc::clone(&self.is_writing_snapshot);
+        let (store, stream, kept) = (Arc::clone(&self.line.store), self.line.stream, self.snapshots.clone());
         Some(tokio::spawn(async move {
             let write = move || -> Result<Manifest, SnapshotError> {
                 let written = snapshots.write(&view)?;
@@ -383,6 +384,9 @@ impl Ledger {
             match &written {
                 Ok(manifest) => {
                     tracing::info!(component = "chain", height = manifest.height, "Snapshot is written");
+                    if let Err(error) = super::archival::publish_limit(store.as_ref(), stream, &kept).await {
+                        tracing::warn!(component = "chain", %error, "Older blocks cannot be archived until the next snapshot");
+                    }
                 }
                 Err(error) => tracing::warn!(component = "chain", error, "Snapshot can't be written"),
             }

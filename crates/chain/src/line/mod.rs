@@ -4,6 +4,7 @@
 //! sequencers on one store one writes a block of a height. [`Ledger`] keeps line and state in their order. This module refuses to decide
 //! what a block contains.
 
+mod archival;
 mod block_thread;
 mod events;
 mod genesis;
@@ -31,6 +32,7 @@ use crate::model::limits::BLOCK_BYTES_MAX;
 use crate::model::{Block, ChainId, DecodeError, Height, SignedHeader};
 use crate::state::LinePlace;
 
+pub(crate) use self::archival::ends_block;
 pub(crate) use self::events::CHAIN_ENTITY;
 pub use self::events::{Entry, Handover};
 pub use self::genesis::Genesis;

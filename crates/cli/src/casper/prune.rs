@@ -4,11 +4,11 @@
 
 use bowline_casper::responses::Pruned;
 use bowline_client::Call;
-use bowline_runtime::duration_with_unit;
 use clap::Args;
 use indicatif::DecimalBytes;
 use serde_json::json;
 
+use crate::archive::parse_age;
 use crate::terminal::confirm::agreed;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -91,13 +91,6 @@ async fn prune(context: &Context, keep_secs: u64, dry_run: bool) -> Result<Total
 /// Bytes for people, such as `1.50 MB`.
 pub(super) fn size(bytes: u64) -> String {
     DecimalBytes(bytes).to_string()
-}
-
-/// The seconds of an age such as `30d`.
-fn parse_age(text: &str) -> Result<u64, String> {
-    duration_with_unit(text, &["s", "m", "h", "d"])
-        .map(|age| age.as_secs())
-        .ok_or_else(|| "expected a number of days, hours, minutes or seconds, such as 30d".to_owned())
 }
 
 #[cfg(test)]

@@ -32,6 +32,9 @@ impl DirectStore {
         let database = folder.as_ref().map(DataFolder::database).unwrap_or_default();
         let opened = open_store(&config.store, database, migrate).await;
         let (store, applied) = opened.map_err(|error| store_refused(&error))?;
+        if let Some(files) = bowline_node::open_archive(&config.archive).map_err(Failure::usage)? {
+            bowline_store::archive::attach(&store.engine(), files);
+        }
         Ok((Self { store, _folder: folder }, applied))
     }
 

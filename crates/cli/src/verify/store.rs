@@ -180,7 +180,7 @@ pub(crate) fn report_json(report: &AuditReport, scope: AuditScope) -> serde_json
         "clean": report.is_clean(), "engine": report.engine, "schema_version": report.schema_version,
         "streams": report.streams, "events": report.events, "signatures_verified": report.signatures,
         "quick": scope.quick, "commitments": report.commitments, "cursors": report.cursors,
-        "sources": report.sources,
+        "sources": report.sources, "archived_events": report.archived_events,
         "findings_total": report.findings.total(), "findings": report.findings.kept(),
         "warnings_total": report.warnings.total(), "warnings": report.warnings.kept(),
     })
@@ -188,6 +188,12 @@ pub(crate) fn report_json(report: &AuditReport, scope: AuditScope) -> serde_json
 
 pub(crate) fn print_report(report: &AuditReport, scope: AuditScope) -> Result<(), Failure> {
     warn(&report.warnings);
+    if report.archived_events > 0 {
+        let events = output::counted(report.archived_events, "archived event", "archived events");
+        output::talk(&format!(
+            "the contents of {events} were not read; `bowline archive verify` checks them"
+        ));
+    }
     print_findings(&report.findings)?;
     let signatures = match scope.quick {
         true => "skipped (--quick)".to_owned(),

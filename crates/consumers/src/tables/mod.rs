@@ -9,8 +9,8 @@ mod sqlite;
 
 use bowline_store::tables::postgres::refuse;
 use bowline_store::{
-    Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, SubsystemMigrations, migrations,
-    reading, writing,
+    CursorRecord, Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, SubsystemMigrations,
+    migrations, reading, writing,
 };
 use bowline_types::{StreamId, TenantId, Timestamp};
 use uuid::Uuid;
@@ -59,6 +59,19 @@ pub(crate) async fn of_stream(
     limit: usize,
 ) -> Result<Vec<ConsumerRecord>, StoreError> {
     reading!(engine, of_stream(stream, owner, limit))
+}
+
+/// The cursor of the stream's slowest consumer, which archival stays behind.
+///
+/// # Errors
+/// The store's.
+pub async fn lowest_cursor(engine: Engine, stream: StreamId) -> Result<Option<CursorRecord>, StoreError> {
+    let consumers = of_stream(&engine, stream, None, usize::MAX).await?;
+    Ok(consumers.into_iter().min_by_key(|consumer| consumer.acknowledged).map(|consumer| CursorRecord {
+        follower: format!("consumer {}", consumer.key.name),
+        stream,
+        sequence_number: consumer.acknowledged,
+    }))
 }
 
 /// Makes a consumer, unless there is one of that name or the tenant has `per_tenant_max`.

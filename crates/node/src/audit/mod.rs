@@ -6,15 +6,17 @@
 //! registered keys' bytes, whenever those were valid. It refuses to repair anything, and to report as a second
 //! fault what follows from a first one in the same row.
 
+mod archived;
 mod commitments;
 mod event;
 mod finding;
 mod hybrid;
 mod keys;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use bowline_store::{CommitmentTrace, EventTrace, Snapshot, SourceBreak, StoreError, StreamTrace};
+use bowline_store::{CommitmentTrace, EventTrace, Snapshot, SourceBreak, StoreError, StreamTrace, archive};
 use bowline_types::{StreamId, Timestamp};
 use rayon::prelude::*;
 
@@ -53,6 +55,10 @@ pub struct AuditReport {
     pub streams: u64,
     /// Events looked at.
     pub events: u64,
+    /// Further events that are archived, of which only the Merkle leaves were checked.
+    pub archived_events: u64,
+    /// The files that contain them.
+    pub archive_files: Vec<String>,
     /// Signatures verified: an agent's and two of a sequencer for each event.
     pub signatures: u64,
     /// Commitments looked at.
@@ -93,12 +99,15 @@ pub async fn audit(
     let streams = audit.snapshot.streams().await?;
     let chosen: Vec<_> =
         streams.iter().filter(|trace| scope.stream.is_none_or(|only| trace.stream == only)).collect();
-    let expected = chosen.iter().map(|trace| trace.last_event).sum();
+    let catalog = archive::streams_in(audit.snapshot).await?;
+    let catalog: HashMap<_, _> = catalog.iter().map(|entry| (entry.stream, entry.through)).collect();
+    let archived = |stream: StreamId| catalog.get(&stream).copied().unwrap_or(0);
+    let expected = chosen.iter().map(|trace| trace.last_event.saturating_sub(archived(trace.stream))).sum();
     if let (Some(only), true) = (scope.stream, chosen.is_empty()) {
         audit.report.findings.add(Finding::of(only, FindingKind::Counter, "a stream of the store", "none"));
     }
     for trace in chosen {
-        audit.stream(trace, expected, progress).await?;
+        audit.stream(trace, archived(trace.stream), &mut |done| progress(done, expected)).await?;
     }
     audit.across().await?;
     audit.cursors(&streams).await?;
@@ -122,6 +131,8 @@ impl<'s> Audit<'s> {
             schema_version: snapshot.schema_version(),
             streams: 0,
             events: 0,
+            archived_events: 0,
+            archive_files: Vec::new(),
             signatures: 0,
             commitments: 0,
             cursors: 0,
@@ -149,8 +160,8 @@ impl<'s> Audit<'s> {
     async fn stream(
         &mut self,
         trace: &StreamTrace,
-        expected: u64,
-        progress: &mut (dyn FnMut(u64, u64) + Send),
+        archived: u64,
+        progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<(), StoreError> {
         self.report.streams += 1;
         self.counter(trace);
@@ -161,6 +172,7 @@ impl<'s> Audit<'s> {
             coverage: Coverage::new(stream, trace.last_event, COVERING_MAX),
         };
         self.chain(stream).await?;
+        Box::pin(self.archived(&mut pass, archived)).await?;
         let mut page = self.snapshot.events(stream, 0, PAGE_EVENTS, PAGE_BYTES).await?;
         while let Some(last) = page.last().map(|event| event.sequence_number) {
             let keys = self.keys.of_page(&mut *self.snapshot, &page, self.scope.quick).await?;
@@ -174,7 +186,7 @@ impl<'s> Audit<'s> {
             for event in judged {
                 self.place(stream, event, &mut pass).await?;
             }
-            progress(self.report.events, expected);
+            progress(self.report.events);
             page = next?;
         }
         self.cover(&mut pass, u64::MAX).await?;

@@ -127,12 +127,7 @@ impl Destination {
             Self::Folder(folder) => {
                 let folder = folder.join(id.as_str());
                 make_folder(&folder).await?;
-                let path = folder.join(name);
-                let temporary = folder.join(format!(".{name}.part"));
-                let mut options = tokio::fs::OpenOptions::new();
-                options.create(true).truncate(true).write(true).mode(if secret { 0o600 } else { 0o640 });
-                let file = options.open(&temporary).await.map_err(BackupError::io(&temporary))?;
-                Ok(Sink::File { file, temporary, path })
+                Sink::file(&folder, name, secret).await
             }
             Self::Bucket { bucket, prefix } => {
                 Ok(Sink::Upload(Box::new(Upload::new(bucket.clone(), key(prefix, id, name)))))
@@ -182,7 +177,35 @@ impl Destination {
 
     /// A small file as a whole.
     pub(super) async fn get(&self, id: &BackupId, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
-        let Some(mut pieces) = self.read(id, name).await? else { return Ok(None) };
+        self.get_path(&format!("{id}/{name}")).await
+    }
+
+    /// Atomically creates or replaces a small file below the destination. A folder must exist, since it may be a mount point.
+    pub(crate) async fn put_path(&self, name: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
+        match self {
+            Self::Folder(root) => {
+                tokio::fs::metadata(root).await.map_err(BackupError::io(root))?;
+                let (folders, name) = name.rsplit_once('/').unwrap_or(("", name));
+                let mut folder = root.clone();
+                for part in folders.split('/') {
+                    folder.push(part);
+                    make_folder(&folder).await?;
+                }
+                let mut sink = Sink::file(&folder, name, false).await?;
+                sink.write(&bytes).await?;
+                sink.finish().await
+            }
+            Self::Bucket { bucket, prefix } => {
+                let (key, bytes) = (name.split('/').fold(prefix.clone(), Key::join), Bytes::from(bytes));
+                bucket.retry(|| bucket.store.put(&key, bytes.clone().into())).await?;
+                Ok(())
+            }
+        }
+    }
+
+    /// Any small file below the destination.
+    pub(crate) async fn get_path(&self, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
+        let Some(mut pieces) = self.read_path(name).await? else { return Ok(None) };
         let mut bytes = Vec::new();
         while let Some(piece) = pieces.try_next().await? {
             bytes.extend_from_slice(&piece);
@@ -249,6 +272,15 @@ impl Destination {
 }
 
 impl Sink {
+    async fn file(folder: &Path, name: &str, secret: bool) -> Result<Self, BackupError> {
+        let path = folder.join(name);
+        let temporary = folder.join(format!(".{name}.part"));
+        let mut options = tokio::fs::OpenOptions::new();
+        options.create(true).truncate(true).write(true).mode(if secret { 0o600 } else { 0o640 });
+        let file = options.open(&temporary).await.map_err(BackupError::io(&temporary))?;
+        Ok(Self::File { file, temporary, path })
+    }
+
     pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         match self {
             Self::File { file, temporary, .. } => {

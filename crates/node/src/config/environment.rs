@@ -129,6 +129,7 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("OTEL_TRACES_EXPORTER", "log.traces_exporter"),
     name("OTEL_SDK_DISABLED", "log.otel_disabled"),
     name("LOG_REQUESTS", "api.log_requests"),
+    name("BOWLINE_ARCHIVE_DESTINATION", "archive.destination"),
     name("BOWLINE_BACKUP_DESTINATION", "backup.destination"),
     name("BOWLINE_BACKUP_RECIPIENTS", "backup.recipients"),
     name("BOWLINE_BACKUP_IDENTITY_FILE", "backup.identity_file"),

@@ -89,6 +89,8 @@ pub struct Config {
     pub api: bowline_gateway::Config,
     /// Logs.
     pub log: LogConfig,
+    /// The archive of old events.
+    pub archive: bowline_archive::Config,
     /// Backups of the store.
     pub backup: BackupConfig,
     /// Maximum seconds to wait for in-flight requests at shutdown.
@@ -128,6 +130,7 @@ impl Default for Config {
             schemas: bowline_schemas::Config::default(),
             api: bowline_gateway::Config::default(),
             log: LogConfig::default(),
+            archive: bowline_archive::Config::default(),
             backup: BackupConfig::default(),
             drain_secs_max: 25,
         }
@@ -278,6 +281,7 @@ impl Config {
         if let Err(problem) = crate::encryption::Recipients::parse(&self.backup.recipients) {
             problems.push(format!("backup.recipients: {problem}"));
         }
+        problems.extend(crate::open_archive(&self.archive).err());
         let limits = &self.line.limits;
         if limits.batch_events_max > limits.pending_events_max {
             problems.push(

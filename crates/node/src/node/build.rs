@@ -57,6 +57,11 @@ impl Node {
         config.store.application_name = Some(config.application_name());
         let (store, applied) =
             open_store(&config.store, data.database(), config.store.migrate_on_startup).await?;
+        if let Some(files) =
+            crate::open_archive(&config.archive).map_err(|problem| ConfigError::Problems(vec![problem]))?
+        {
+            bowline_store::archive::attach(&store.engine(), files);
+        }
         warn_of_lost_store(&data, &applied);
         // This comes before any part opens its files.
         Box::pin(settle::<Error>(&data, config.store.url.as_ref())).await?;

@@ -18,7 +18,8 @@ use crate::verify::store;
 /// `bowline backup verify`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It also checks that every subsystem can start from the backup and the node's keys, without another node.
+It also checks that every subsystem can start from the backup and the node's keys, without another node,
+and that the archive has the files that the backup refers to.
 A backup of PostgreSQL is opened only with --scratch-database-url: in one transaction that is rolled back. Without
 it the files are compared with the manifest and their rows are counted.")]
 pub(crate) struct Options {
@@ -60,11 +61,13 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     bar.finish_and_clear();
     let verified = verified?;
     let is_clean = verified.is_clean();
+    let archive_files = verified.audit.as_ref().map_or(&[][..], |report| &report.archive_files);
+    let archive_problem = find_archive_files(&config.archive, archive_files).await.err();
     if context.is_json() {
         let audit = verified.audit.as_ref().map(|report| store::report_json(report, scope));
         let json = json!({
             "intact": true, "backup": manifest_json(&verified.manifest), "store": audit,
-            "findings_in_files": verified.files.kept(), "missing": verified.missing.kept(),
+            "findings_in_files": verified.files.kept(), "missing": verified.missing.kept(), "archive_problem": archive_problem,
         });
         output::line(&json.to_string())?;
     } else {
@@ -81,6 +84,12 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             )?,
         }
     }
+    if let Some(problem) = archive_problem.filter(|_| is_clean) {
+        return Err(Failure::no(format!(
+            "the backup is intact, but its archived events are unavailable: {problem}"
+        ))
+        .next("run this with the node's archive settings (--config), or restore the archive"));
+    }
     match is_clean {
         true => Ok(Exit::Done),
         false if verified.missing.total() > 0 => Err(Failure::no(
@@ -90,4 +99,16 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         false => Err(Failure::no("the backup is intact, but its data has integrity errors")
             .next("use another backup: `bowline backup list`")),
     }
+}
+
+/// A backup has the catalog of archived events, but not their files.
+async fn find_archive_files(config: &bowline_archive::Config, names: &[String]) -> Result<(), String> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let files = bowline_node::open_archive(config)?.ok_or("archive.destination is not set")?;
+    for name in names {
+        files.probe(name).await.map_err(|problem| format!("{name}: {problem}"))?;
+    }
+    Ok(())
 }

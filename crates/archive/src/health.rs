@@ -1,0 +1,84 @@
+//! The `archive` check: whether this node can read the archive, and whether archival keeps up.
+//!
+//! It samples files. `bowline archive verify` reads all of them.
+
+use std::time::Duration;
+
+use bowline_runtime::{Check, Fact, Finding};
+use bowline_store::StoreError;
+use bowline_store::archive::{self, ArchivedStream, Policy};
+
+use crate::Archiver;
+use crate::responses::ArchiveHealth;
+
+const SAMPLED_STREAMS_MAX: usize = 8;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+
+pub(crate) const CHECKS: &[Check<Fact<ArchiveHealth>>] =
+    &[Check { name: "archive", about: "archived events are readable and archival keeps up", judge }];
+
+fn judge(facts: &Fact<ArchiveHealth>) -> Finding {
+    let finding = match facts {
+        Err(reason) => return Finding::skipped(reason),
+        Ok(ArchiveHealth { streams: 0, .. }) => return Finding::nothing("no stream has an archival policy"),
+        Ok(ArchiveHealth { problem: Some(problem), .. }) => {
+            Finding::fail(problem, "restore access to archive.destination, then run `bowline archive verify`")
+        }
+        Ok(ArchiveHealth { delay: Some(delay), .. }) => Finding::warn(delay, "bowline archive status"),
+        Ok(_) => Finding::ok("the sampled archive files are available"),
+    };
+    finding.with("archived_events", facts.as_ref().map_or(0, |health| health.archived_events))
+}
+
+impl Archiver {
+    pub(crate) async fn health(&self) -> Result<ArchiveHealth, StoreError> {
+        let mut entries = self.entries().await?;
+        let (streams, archived_events) =
+            (entries.len() as u64, entries.iter().map(|entry| entry.through).sum());
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry.through));
+        entries.truncate(SAMPLED_STREAMS_MAX);
+        let problem = match tokio::time::timeout(PROBE_TIMEOUT, self.probe(&entries)).await {
+            Ok(Ok(())) => {
+                self.failures().first_key_value().map(|(_, error)| format!("archival failed: {error}"))
+            }
+            Ok(Err(error @ StoreError::ArchiveUnavailable(_))) => Some(error.to_string()),
+            Ok(Err(error)) => return Err(error),
+            Err(_) => Some(format!("the archive did not respond within {} s", PROBE_TIMEOUT.as_secs())),
+        };
+        let mut delay = None;
+        for entry in &entries {
+            let plan = self.plan(entry).await?;
+            let count = plan.due - plan.through;
+            if let Some(cause) = plan.held_by.filter(|_| count >= self.config.segment_events as u64) {
+                delay = Some(format!("{count} events of stream {} are waiting for {cause}", entry.stream));
+            }
+        }
+        Ok(ArchiveHealth { streams, archived_events, problem, delay })
+    }
+
+    /// The streams that have a policy or archived events.
+    pub(crate) async fn entries(&self) -> Result<Vec<ArchivedStream>, StoreError> {
+        let mut entries = archive::streams(&self.engine()).await?;
+        entries.retain(|entry| entry.through > 0 || entry.policy != Policy::default());
+        Ok(entries)
+    }
+
+    /// Looks for each stream's oldest and newest file, and downloads one to test the identity.
+    async fn probe(&self, entries: &[ArchivedStream]) -> Result<(), StoreError> {
+        let engine = self.engine();
+        for (index, entry) in entries.iter().enumerate() {
+            let files = archive::files(&engine)?;
+            for number in [entry.through.min(1), entry.through] {
+                let Some(segment) = archive::segment_at(&engine, entry.stream, number).await? else {
+                    continue;
+                };
+                let found = match (index, number == entry.through) {
+                    (0, true) => files.get(&segment.name).await.map(drop),
+                    _ => files.probe(&segment.name).await,
+                };
+                found.map_err(|problem| segment.unavailable(problem))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! Lets one task of one process change a stream's archive at a time.
+//!
+//! The lease is held only during the work, so a node that does not archive never writes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_projection::{Leader, Term};
+use bowline_runtime::{FairSemaphore, Shutdown};
+use bowline_store::{Lease, StoreError};
+use bowline_types::StreamId;
+use futures_util::future::BoxFuture;
+use uuid::Uuid;
+
+const LEASE_TTL: Duration = Duration::from_secs(12);
+
+type Work<'w, T> = Box<dyn FnOnce(Lease) -> BoxFuture<'w, Result<T, StoreError>> + Send + 'w>;
+
+pub(crate) struct StreamLocks {
+    line: bowline_line::Handle,
+    holder: Uuid,
+    local: FairSemaphore<StreamId>,
+}
+
+impl StreamLocks {
+    pub(crate) fn new(line: bowline_line::Handle) -> Self {
+        Self { line, holder: Uuid::new_v4(), local: FairSemaphore::per_key(1) }
+    }
+
+    /// Waits for the lock and runs `work`, which is cancelled if the lease is lost.
+    pub(crate) async fn with<T: Send>(&self, stream: StreamId, work: Work<'_, T>) -> Result<T, StoreError> {
+        let _permit = self.local.acquire(stream).await;
+        let (name, done) = (format!("archive/{stream}"), Shutdown::new());
+        let mut term = SingleTerm {
+            work: Some(work),
+            result: Err(StoreError::LeaseLost(name.clone())),
+            done: done.clone(),
+        };
+        let (store, clock) = (Arc::clone(&self.line.store), Arc::clone(&self.line.clock));
+        Leader::new(store, clock, name, self.holder, LEASE_TTL).run(&mut term, &done).await;
+        term.result
+    }
+}
+
+struct SingleTerm<'w, T> {
+    work: Option<Work<'w, T>>,
+    result: Result<T, StoreError>,
+    done: Shutdown,
+}
+
+#[async_trait]
+impl<T: Send> Term for SingleTerm<'_, T> {
+    async fn lead(&mut self, lease: &Lease) {
+        if let Some(work) = self.work.take() {
+            self.result = work(lease.clone()).await;
+        }
+        // A leader releases its lease only if it is shut down during a term.
+        self.done.begin();
+        std::future::pending().await
+    }
+
+    fn ended(&mut self, _: &Lease) {
+        self.done.begin();
+    }
+
+    fn failed(&mut self, error: &StoreError) {
+        self.result = Err(error.clone());
+        self.done.begin();
+    }
+}

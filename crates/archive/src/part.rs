@@ -1,0 +1,103 @@
+//! Archival as a part of the node.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_http::openapi::Fragment;
+use bowline_part::{Built, CheckName, Dependencies, Look, Offer, Part, PartError};
+use bowline_runtime::{Checked, background};
+
+use crate::health::CHECKS;
+use crate::routes::routes;
+use crate::{Archiver, Config, CursorSource};
+
+const NAME: &str = "archive";
+
+/// Archival with its settings.
+#[derive(Debug)]
+pub struct ArchivePart {
+    config: Config,
+    cursor_sources: Vec<CursorSource>,
+    offer: Offer<Arc<Archiver>>,
+}
+
+impl ArchivePart {
+    /// Archival that stays behind the line's followers and these further cursors.
+    pub fn new(config: Config, cursor_sources: Vec<CursorSource>) -> Self {
+        Self { config, cursor_sources, offer: Offer::of(NAME) }
+    }
+
+    /// The archiver, once this part is built.
+    pub fn offer(&self) -> Offer<Arc<Archiver>> {
+        self.offer.clone()
+    }
+}
+
+#[async_trait]
+impl Part for ArchivePart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn problems(&self) -> Vec<String> {
+        self.config.problems()
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        Some(
+            Fragment::embedded(NAME, include_str!("../openapi.json"))
+                .tagged(NAME, "Move old events to a folder or a bucket."),
+        )
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        bowline_part::names(CHECKS)
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        if !look.wants_any(CHECKS) {
+            return Vec::new();
+        }
+        let response = look.answers.node(&["api", "v1", "archive", "health"]).await;
+        let health =
+            response.and_then(|json| serde_json::from_value(json).map_err(|error| error.to_string()));
+        bowline_part::run(CHECKS, &health, look)
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        crate::metrics::declare();
+        let archiver = Arc::new(Archiver::new(
+            dependencies.line.clone(),
+            self.config.clone(),
+            self.cursor_sources.clone(),
+        ));
+        self.offer.give(Arc::clone(&archiver));
+        let is_automatic = self.config.destination.is_some() && self.config.interval_secs > 0;
+        Ok(Built {
+            routes: Some(Router::from(routes()).with_state(Arc::clone(&archiver))),
+            start: Box::new(move |tasks| {
+                if !is_automatic {
+                    return;
+                }
+                let shutdown = tasks.followers.shutdown().clone();
+                tasks.followers.spawn(NAME, async move {
+                    tokio::select! {
+                        () = background::movable(async move { Box::pin(archiver.run()).await }) => {}
+                        () = shutdown.begun() => {}
+                    }
+                    Ok::<_, PartError>(())
+                });
+            }),
+            ..Built::default()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+    }
+}

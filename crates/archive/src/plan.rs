@@ -1,0 +1,122 @@
+//! Decides how far a stream can be archived.
+//!
+//! A policy makes events due. Commitments, cursors and a chain's snapshots can hold them back. The newest event always stays.
+
+use bowline_store::archive::{self, ArchivedStream, Policy};
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::{EngineKind, StreamId, public_tenant, source_chain};
+
+use crate::Archiver;
+
+/// Events from which the average size is estimated.
+const SAMPLES_MAX: u64 = 64;
+
+/// The state of a stream's archival.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    pub(crate) head: u64,
+    pub(crate) archived: u64,
+    /// The last event that the policy makes due.
+    pub(crate) due: u64,
+    /// The last event that can be archived now.
+    pub(crate) through: u64,
+    /// Why `through` is less than `due`.
+    pub(crate) held_by: Option<String>,
+}
+
+impl Archiver {
+    /// Whether a stream can be archived. Casper's index and pruning need all rows, and its stream has no checkpoint.
+    pub(crate) async fn supports(&self, stream: StreamId) -> Result<bool, StoreError> {
+        Ok(stream.tenant_id != public_tenant()
+            || self.line.store.source_checkpoints().await?.iter().any(|source| source.stream == stream))
+    }
+
+    pub(crate) async fn plan(&self, entry: &ArchivedStream) -> Result<Plan, StoreError> {
+        let Some(head) = self.line.store.head(entry.stream).await? else { return Ok(Plan::default()) };
+        let (archived, Policy { keep_secs, keep_bytes }) = (entry.through, entry.policy);
+        let mut due = archived;
+        if let Some(secs) = keep_secs {
+            due = self.last_older_than(entry, head.head, secs).await?;
+        }
+        if let Some(bytes) = keep_bytes {
+            let kept = (bytes / self.bytes_per_event(entry, head.head).await?).max(1);
+            due = due.max(head.head.saturating_sub(kept));
+        }
+        let mut plan = Plan { head: head.head, archived, due, through: due, held_by: None };
+        if due > archived {
+            let mut limits = self.limits(entry).await?;
+            limits.push((head.committed, "a commitment".to_owned()));
+            if let Some((limit, cause)) = limits.into_iter().min().filter(|(limit, _)| *limit < due) {
+                (plan.through, plan.held_by) = (limit.max(archived), Some(cause));
+            }
+        }
+        Ok(plan)
+    }
+
+    /// The estimated size of one of the local events up to `last`, with its indexes.
+    pub(crate) async fn bytes_per_event(&self, entry: &ArchivedStream, last: u64) -> Result<u64, StoreError> {
+        let step = last.saturating_sub(entry.through).div_ceil(SAMPLES_MAX).max(1);
+        let (mut bytes, mut count) = (0, 0);
+        for number in (entry.through + 1..=last).step_by(step as usize) {
+            bytes += self.event(entry.stream, number).await?.envelope.payload.text().len() as u64;
+            count += 1;
+        }
+        // From `cargo xtask bench growth`.
+        let overhead = match self.engine().kind() {
+            EngineKind::Sqlite => 770,
+            EngineKind::Postgres => 1_240,
+        };
+        Ok(overhead + bytes.checked_div(count).unwrap_or(0))
+    }
+
+    /// Whether an event was sequenced at least `secs` ago.
+    pub(crate) async fn is_older(
+        &self,
+        stream: StreamId,
+        number: u64,
+        secs: u64,
+    ) -> Result<bool, StoreError> {
+        let sequenced_at = self.event(stream, number).await?.receipt.sequenced_at;
+        let age_micros = self.line.clock.now().micros() - sequenced_at.micros();
+        Ok(u64::try_from(age_micros).is_ok_and(|age| age / 1_000_000 >= secs))
+    }
+
+    /// A binary search, since a stream's times never decrease.
+    async fn last_older_than(&self, entry: &ArchivedStream, head: u64, secs: u64) -> Result<u64, StoreError> {
+        let (mut old, mut kept) = (entry.through, head);
+        while old + 1 < kept {
+            let middle = old.midpoint(kept);
+            if self.is_older(entry.stream, middle, secs).await? { old = middle } else { kept = middle }
+        }
+        Ok(old)
+    }
+
+    /// The last event that each reader of the stream no longer needs, with that reader's name.
+    async fn limits(&self, entry: &ArchivedStream) -> Result<Vec<(u64, String)>, StoreError> {
+        let (store, stream) = (&self.line.store, entry.stream);
+        let mut cursors = Vec::from_iter(archive::lowest_cursor(&self.engine(), stream).await?);
+        for source in &self.cursor_sources {
+            cursors.extend(source(self.engine(), stream).await?);
+        }
+        let mut limits: Vec<_> =
+            cursors.into_iter().map(|cursor| (cursor.sequence_number, cursor.follower)).collect();
+        if stream.tenant_id == public_tenant() {
+            let checkpoint =
+                store.source_checkpoints().await?.into_iter().find(|source| source.stream == stream);
+            limits.push(match checkpoint.filter(|checkpoint| source_chain(&checkpoint.source).is_some()) {
+                Some(evm) => {
+                    let oldest = store.source_blocks(&evm.source).await?.pop();
+                    (oldest.map_or(0, |block| block.head), "the end of the reorg window".to_owned())
+                }
+                None => (entry.source_limit.unwrap_or(0), "a newer chain snapshot".to_owned()),
+            });
+        }
+        Ok(limits)
+    }
+
+    async fn event(&self, stream: StreamId, number: u64) -> Result<StoredEvent, StoreError> {
+        let query = ReadQuery { to: Some(number), ..ReadQuery::from(stream, number, 1) };
+        let found = self.line.store.read(query).await?.events.pop();
+        found.ok_or_else(|| StoreError::damaged(format!("event {number} of stream {stream} is missing")))
+    }
+}

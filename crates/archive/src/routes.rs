@@ -1,0 +1,212 @@
+//! The archive's routes. The storage belongs to the operator, so all of them require a node administrator.
+//!
+//! A request moves or verifies one file, and the client repeats it. That gives it progress without state on the node.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{
+    ApiError, JsonBody, NoMembers, Params, PathParams, Principal, Routes, StreamQuery, limit, routes,
+};
+use bowline_store::archive::{self, ArchivedStream, Policy};
+use bowline_store::{Permission, StoreError};
+use bowline_types::{Code, StoreId, StreamId, TenantId};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::Archiver;
+use crate::responses::{ArchiveHealth, ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification};
+
+/// The largest integer that every JSON client represents exactly.
+const LIMIT_MAX: u64 = (1 << 53) - 1;
+
+pub(crate) fn routes() -> Routes<Arc<Archiver>> {
+    Routes::default()
+        .with(routes!(list))
+        .with(routes!(set_policy))
+        .with(routes!(run))
+        .with(routes!(verify))
+        .with(routes!(health))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ListQuery {
+    /// Only this tenant's streams.
+    #[param(value_type = Option<String>, format = "uuid")]
+    tenant_id: Option<TenantId>,
+    /// Only this store.
+    #[param(value_type = Option<String>, format = "uuid")]
+    store_id: Option<StoreId>,
+    /// The `next` value from the previous page.
+    cursor: Option<String>,
+    /// Page size, 1 to 100. Defaults to 20.
+    limit: Option<usize>,
+}
+
+/// List the streams that have an archival policy or archived events.
+#[utoipa::path(get, path = "/api/v1/archive/streams", operation_id = "list_archived_streams", tag = "archive", params(ListQuery), responses(
+    (status = 200, description = "The streams, ascending by ID", body = ArchivePage)))]
+async fn list(
+    State(archiver): State<Arc<Archiver>>,
+    principal: Principal,
+    Params(query): Params<ListQuery>,
+) -> Result<Json<ArchivePage>, ApiError> {
+    authorize(&principal)?;
+    let (limit, after) = (limit(query.limit)?, query.cursor.unwrap_or_default());
+    let mut entries = archiver.entries().await?;
+    entries.retain(|ArchivedStream { stream, .. }| {
+        query.tenant_id.is_none_or(|id| id == stream.tenant_id)
+            && query.store_id.is_none_or(|id| id == stream.store_id)
+            && stream.to_string().gt(&after)
+    });
+    let next = (entries.len() > limit).then(|| entries[limit - 1].stream.to_string());
+    let mut data = Vec::new();
+    for entry in entries.iter().take(limit) {
+        data.push(status(&archiver, entry).await?);
+    }
+    Ok(Json(ArchivePage { data, next }))
+}
+
+/// An archival policy. An event is due once it exceeds either limit; without limits, archival stops.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ArchivePolicyRequest {
+    /// The age in seconds up to which events stay in the database.
+    keep_secs: Option<u64>,
+    /// The estimated size in bytes of the newest events that stay in the database.
+    keep_bytes: Option<u64>,
+    /// Report the policy's effect without saving it.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Replace a stream's archival policy.
+#[utoipa::path(put, path = "/api/v1/archive/policy", operation_id = "set_archive_policy", tag = "archive", params(StreamQuery), request_body = ArchivePolicyRequest, responses(
+    (status = 200, description = "The stream under that policy", body = ArchiveStatus),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the stream has no events"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `archive.destination` is not set")))]
+async fn set_policy(
+    State(archiver): State<Arc<Archiver>>,
+    principal: Principal,
+    Params(query): Params<StreamQuery>,
+    JsonBody(request): JsonBody<ArchivePolicyRequest>,
+) -> Result<Json<ArchiveStatus>, ApiError> {
+    authorize(&principal)?;
+    let (engine, stream) = (archiver.engine(), query.stream());
+    let policy = Policy { keep_secs: request.keep_secs, keep_bytes: request.keep_bytes };
+    if policy.keep_secs.max(policy.keep_bytes) > Some(LIMIT_MAX) {
+        return Err(ApiError::new(
+            Code::InvalidFieldValue,
+            format!("keep_secs and keep_bytes must be at most {LIMIT_MAX}"),
+        ));
+    }
+    if archiver.line.store.head(stream).await?.is_none() {
+        return Err(ApiError::new(Code::ResourceNotFound, format!("stream {stream} has no events")));
+    }
+    if !archiver.supports(stream).await? {
+        let message =
+            "a Casper stream cannot be archived; remove its old payloads with `bowline casper prune`";
+        return Err(ApiError::new(Code::InvalidFieldValue, message));
+    }
+    if !request.dry_run {
+        if policy != Policy::default() {
+            require_destination(&archiver)?;
+        }
+        archive::set_policy(&engine, stream, policy).await?;
+    }
+    let entry = ArchivedStream { policy, ..archive::stream(&engine, stream).await? };
+    Ok(Json(status(&archiver, &entry).await?))
+}
+
+/// Archive the next file of a stream now. Repeat the request until `events` is 0.
+#[utoipa::path(post, path = "/api/v1/archive/run", operation_id = "run_archival", tag = "archive", params(StreamQuery), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "What was moved", body = ArchiveStep),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `archive.destination` is not set")))]
+async fn run(
+    State(archiver): State<Arc<Archiver>>,
+    principal: Principal,
+    Params(query): Params<StreamQuery>,
+    _: NoMembers,
+) -> Result<Json<ArchiveStep>, ApiError> {
+    authorize(&principal)?;
+    require_destination(&archiver)?;
+    // In its own task, so that a disconnect cannot release the stream's lock while an upload is in flight.
+    let step = tokio::spawn(async move { archiver.step(query.stream()).await });
+    match step.await.map_err(|error| StoreError::Internal(error.to_string()))? {
+        Err(error @ StoreError::ArchiveUnavailable(_)) => Err(ApiError::new(error.code(), error.to_string())),
+        moved => {
+            let (events, bytes) = moved?.unwrap_or_default();
+            Ok(Json(ArchiveStep { events, bytes }))
+        }
+    }
+}
+
+/// Download the file that contains an event, and verify its signatures and its index in the database.
+#[utoipa::path(get, path = "/api/v1/archive/verification/{sequence_number}", operation_id = "verify_archive_file", tag = "archive", params(
+    ("sequence_number" = u64, Path, description = "An archived event"), StreamQuery), responses(
+    (status = 200, description = "The result", body = ArchiveVerification),
+    (status = 404, description = "`EVENT_NOT_FOUND`: the event is not archived")))]
+async fn verify(
+    State(archiver): State<Arc<Archiver>>,
+    principal: Principal,
+    PathParams(number): PathParams<u64>,
+    Params(query): Params<StreamQuery>,
+) -> Result<Json<ArchiveVerification>, ApiError> {
+    authorize(&principal)?;
+    let (engine, stream) = (archiver.engine(), query.stream());
+    let through = archive::stream(&engine, stream).await?.through;
+    let segment = archive::segment_at(&engine, stream, number).await?.filter(|_| number <= through);
+    let segment = segment
+        .ok_or_else(|| ApiError::new(Code::EventNotFound, format!("event {number} is not archived")))?;
+    let verified = async { archive::verify_index(&engine, &archive::verify(&engine, &segment).await?).await };
+    let problem = match Box::pin(verified).await {
+        Ok(()) => None,
+        Err(StoreError::ArchiveUnavailable(problem)) => Some(problem),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Json(ArchiveVerification { sequence_end: segment.end, problem }))
+}
+
+/// Check whether this node can read the archive, on a sample of eight streams.
+#[utoipa::path(get, path = "/api/v1/archive/health", operation_id = "get_archive_health", tag = "archive", responses(
+    (status = 200, description = "The result", body = ArchiveHealth)))]
+async fn health(
+    State(archiver): State<Arc<Archiver>>,
+    principal: Principal,
+) -> Result<Json<ArchiveHealth>, ApiError> {
+    authorize(&principal)?;
+    Ok(Json(archiver.health().await?))
+}
+
+fn authorize(principal: &Principal) -> Result<(), ApiError> {
+    principal.require(Permission::Admin)?;
+    principal.require_everything()
+}
+
+fn require_destination(archiver: &Archiver) -> Result<(), ApiError> {
+    let message = "this node has no archive; set `archive.destination` and restart it";
+    archive::files(&archiver.engine()).map(drop).map_err(|_| ApiError::new(Code::SubsystemDisabled, message))
+}
+
+async fn status(archiver: &Archiver, entry: &ArchivedStream) -> Result<ArchiveStatus, StoreError> {
+    let plan = archiver.plan(entry).await?;
+    let (files, archive_bytes) = archive::totals(&archiver.engine(), entry.stream).await?;
+    let ready_events = plan.through - plan.archived;
+    Ok(ArchiveStatus {
+        tenant_id: entry.stream.tenant_id,
+        store_id: entry.stream.store_id,
+        keep_secs: entry.policy.keep_secs,
+        keep_bytes: entry.policy.keep_bytes,
+        head: plan.head,
+        archived_through: plan.archived,
+        files,
+        archive_bytes,
+        ready_events,
+        ready_bytes: ready_events * archiver.bytes_per_event(entry, plan.through).await?,
+        held_events: plan.due - plan.through,
+        held_by: plan.held_by,
+    })
+}

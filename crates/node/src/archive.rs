@@ -1,0 +1,88 @@
+//! The storage of archive files: a folder or a bucket, optionally encrypted.
+//!
+//! A file's name says whether it is encrypted, so changing the recipients never affects reading older files.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_archive::Config;
+use bowline_runtime::compute;
+use bowline_store::archive::ArchiveFiles;
+
+use crate::backup::{Destination, DestinationOptions};
+use crate::encryption::{Identities, Recipients};
+
+const PLAIN: &str = "ndjson.gz";
+const ENCRYPTED: &str = "ndjson.gz.age";
+
+#[derive(Debug)]
+struct Storage {
+    destination: Destination,
+    recipients: Recipients,
+    identities: Option<Identities>,
+}
+
+/// The configured archive, which is not contacted yet; `None` without a destination.
+///
+/// # Errors
+/// The problem of a setting.
+pub fn open_archive(config: &Config) -> Result<Option<Arc<dyn ArchiveFiles>>, String> {
+    let Config { destination: Some(location), endpoint, region, .. } = config.clone() else {
+        return Ok(None);
+    };
+    let options = DestinationOptions { location, endpoint, region, idle_timeout_secs: Some(10) };
+    let destination = Destination::open(&options).map_err(|error| format!("archive.destination: {error}"))?;
+    let recipients =
+        Recipients::parse(&config.recipients).map_err(|error| format!("archive.recipients: {error}"))?;
+    let identities = config.identity_file.as_deref().map(Identities::read).transpose();
+    let identities = identities.map_err(|error| format!("archive.identity_file: {error}"))?;
+    // An erasure replaces the only copy of a file, which the node must still be able to read.
+    if let Some(identities) = identities.as_ref().filter(|_| !recipients.is_empty())
+        && recipients.encrypt(&[]).and_then(|file| identities.decrypt(&file)).is_err()
+    {
+        return Err("archive.recipients must include a key from archive.identity_file".to_owned());
+    }
+    Ok(Some(Arc::new(Storage { destination, recipients, identities })))
+}
+
+#[async_trait]
+impl ArchiveFiles for Storage {
+    fn extension(&self) -> &'static str {
+        if self.recipients.is_empty() { PLAIN } else { ENCRYPTED }
+    }
+
+    async fn put(&self, name: &str, mut content: Vec<u8>) -> Result<(), String> {
+        if name.ends_with(ENCRYPTED) {
+            if self.recipients.is_empty() {
+                return Err("the file is encrypted, and archive.recipients is not set".to_owned());
+            }
+            let recipients = self.recipients.clone();
+            content = compute(move || recipients.encrypt(&content)).await.map_err(text)?.map_err(text)?;
+        }
+        self.destination.put_path(name, content).await.map_err(text)
+    }
+
+    async fn get(&self, name: &str) -> Result<Vec<u8>, String> {
+        let content = self.destination.get_path(name).await.map_err(text)?.ok_or("the file is missing")?;
+        if !name.ends_with(ENCRYPTED) {
+            return Ok(content);
+        }
+        let identities =
+            self.identities.clone().ok_or("the file is encrypted, and archive.identity_file is not set")?;
+        compute(move || identities.decrypt(&content)).await.map_err(text)?.map_err(text)
+    }
+
+    async fn probe(&self, name: &str) -> Result<(), String> {
+        // The content is requested but not read.
+        self.destination
+            .read_path(name)
+            .await
+            .map_err(text)?
+            .map(drop)
+            .ok_or_else(|| "the file is missing".to_owned())
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
