@@ -18,8 +18,9 @@ use crate::node::{BINARY, Ended, Node, bowline_in, run_program};
 use crate::site::{TestSite, from_xtask};
 
 // Keys from `age-keygen` that only these tests use.
-const RECIPIENT: &str = "age1gwxcz82rar33sgal9r9e8wfmpgzw9t059f40s386g34sdz66dcwst52cxn";
-const IDENTITY: &str = "AGE-SECRET-KEY-1P8CNMVRKY5RX6PW80VGVU6JXDFF70H38VF5FDFD663LAPK64Z2MQHF57TK";
+pub(crate) const RECIPIENT: &str = "age1gwxcz82rar33sgal9r9e8wfmpgzw9t059f40s386g34sdz66dcwst52cxn";
+pub(crate) const IDENTITY: &str =
+    "AGE-SECRET-KEY-1P8CNMVRKY5RX6PW80VGVU6JXDFF70H38VF5FDFD663LAPK64Z2MQHF57TK";
 const OTHER_IDENTITY: &str = "AGE-SECRET-KEY-1F7UL0DL8D0L6U5DGYGK89T6AT3FLANEUHZGM4L5AA7QRW4KJZDHQJL7PQA";
 
 /// Appends one encrypted event, and prints all payloads of the stream.

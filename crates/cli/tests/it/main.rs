@@ -180,6 +180,7 @@ macro_rules! on_both {
 
 mod agents_page;
 mod agents_tools;
+mod archive;
 mod cluster_faults;
 mod external;
 mod of_agents;

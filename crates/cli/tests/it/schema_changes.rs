@@ -33,13 +33,13 @@ pub(crate) async fn a_node_runs_on_the_expanded_schema_of_the_next_release(site:
     assert_eq!(Doctor::of(&site, &node, site.database_url()).finds("migrations").await["status"], "warn");
 }
 
-/// The rollback in `docs/upgrading.md` deletes the records of migrations 76 to 81 and leaves their tables.
+/// The rollback in `docs/upgrading.md` deletes the records of migrations 76 to 84 and leaves their tables.
 pub(crate) async fn a_rolled_back_database_can_be_upgraded_again(site: Arc<TestSite>) {
     let mut node = site.node("data").start().await;
     let author = Author::known_to(&node.api()).await;
     author.grow(&node.api(), 1).await;
     node.kill();
-    site.execute_past("data", "DELETE FROM schema_migrations WHERE version BETWEEN 76 AND 81").await;
+    site.execute_past("data", "DELETE FROM schema_migrations WHERE version BETWEEN 76 AND 84").await;
     let node = node.again().await;
     assert_eq!(author.head(&node.api()).await["head_sequence"], 1);
     assert_eq!(Doctor::of(&site, &node, site.database_url()).finds("migrations").await["status"], "ok");

@@ -1,0 +1,70 @@
+//! An archive that loses, truncates or changes files.
+
+use std::io::read_to_string;
+use std::sync::Arc;
+
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::whole;
+use bowline_store::{ReadQuery, archive};
+use bowline_types::Code;
+use flate2::read::GzDecoder;
+
+use crate::rig::{EVENTS, Fault, Rig};
+
+pub(crate) async fn rows_stay_until_the_file_has_been_read_back(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database, 3).await;
+    let before = whole(&rig.line.store, rig.stream).await;
+    for fault in [Fault::Unreachable, Fault::LosesWrites, Fault::TruncatesWrites] {
+        rig.fail(Some(fault));
+        assert_eq!(
+            rig.archiver.step(rig.stream).await.unwrap_err().code(),
+            Code::ArchiveUnavailable,
+            "{fault:?}"
+        );
+        assert_eq!(whole(&rig.line.store, rig.stream).await, before);
+    }
+    // More is due now, but the interrupted file is replaced instead of being left behind.
+    rig.fail(None);
+    rig.commit(10).await;
+    assert_eq!(rig.run().await, 10);
+    assert_eq!(rig.files.contents.lock().unwrap().len(), 2);
+    assert_eq!(whole(&rig.line.store, rig.stream).await, before);
+
+    rig.files.contents.lock().unwrap().clear();
+    rig.commit(EVENTS).await;
+    assert_eq!(rig.archiver.step(rig.stream).await.unwrap_err().code(), Code::ArchiveUnavailable);
+}
+
+pub(crate) async fn a_changed_file_is_never_served(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database, 14).await;
+    rig.run().await;
+    let files = rig.files.contents.lock().unwrap().clone();
+    let texts: Vec<_> =
+        files.values().map(|file| read_to_string(GzDecoder::new(&file[..])).unwrap()).collect();
+    let read = async |text: &str| {
+        *rig.files.contents.lock().unwrap().values_mut().next().unwrap() =
+            archive::compress(text.as_bytes()).unwrap();
+        rig.line.store.read(ReadQuery::from(rig.stream, 1, 1)).await
+    };
+    let [command, other] = [0, 1].map(|index| rig.events[index].envelope.command_id.unwrap().to_string());
+    let removed = texts[0].replace(r#"{"n": 1}"#, r#"null,"payload_removed":true"#);
+    for changed in [
+        String::new(),
+        texts[1].clone(),
+        texts[0].replace(r#""n": 3"#, r#""n": 4"#),
+        texts[0].replace("type-1", "type-2"),
+        texts[0].replace(&command, &other),
+        removed.replacen('\n', "\n{\"erasure\":{}}\n", 1),
+        removed,
+    ] {
+        assert_eq!(read(&changed).await.unwrap_err().code(), Code::ArchiveUnavailable);
+    }
+    read(&texts[0]).await.unwrap();
+
+    let engine = rig.line.store.engine();
+    let segment = archive::segment_at(&engine, rig.stream, 1).await.unwrap().unwrap();
+    let verified = archive::verify(&engine, &segment).await.unwrap();
+    archive::verify_index(&engine, &verified).await.unwrap();
+    database.execute("DELETE FROM archive_keys WHERE sequence_number = 1").await;
+    archive::verify_index(&engine, &verified).await.unwrap_err();
+}

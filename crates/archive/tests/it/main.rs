@@ -1,0 +1,21 @@
+//! Archival on both engines, with an archive in memory that fails on demand.
+
+// Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod faults;
+mod rig;
+mod transparency;
+
+bowline_conformance::conformance! {
+    bowline_store::Schema::default();
+    transparency {
+        every_query_returns_the_same_page_before_and_after_archival,
+        appends_remember_archived_events,
+        policies_commitments_and_cursors_limit_archival,
+    }
+    faults {
+        rows_stay_until_the_file_has_been_read_back,
+        a_changed_file_is_never_served,
+    }
+}

@@ -1,0 +1,126 @@
+//! A line with one stream and an archive in memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use bowline_archive::{Archiver, Config};
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::{agent_key, append_at, at, draft, new_stream, signed, signer};
+use bowline_line::{CommitRange, Dependencies, Handle, Service, own_key_id};
+use bowline_runtime::{ManualClock, Shutdown, Tasks};
+use bowline_store::CommitmentOrigin;
+use bowline_store::archive::{self, ArchiveFiles, Policy};
+use bowline_types::{CommandId, StreamId};
+use bowline_ves::{Draft, VerifiedEvent};
+
+pub(crate) const EVENTS: u64 = 40;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Unreachable,
+    LosesWrites,
+    TruncatesWrites,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct MemoryFiles {
+    pub(crate) contents: Mutex<BTreeMap<String, Vec<u8>>>,
+    pub(crate) fault: Mutex<Option<Fault>>,
+}
+
+#[async_trait]
+impl ArchiveFiles for MemoryFiles {
+    fn extension(&self) -> &'static str {
+        "gz"
+    }
+
+    async fn put(&self, name: &str, mut content: Vec<u8>) -> Result<(), String> {
+        match *self.fault.lock().unwrap() {
+            Some(Fault::Unreachable) => return Err("unreachable".to_owned()),
+            Some(Fault::LosesWrites) => return Ok(()),
+            Some(Fault::TruncatesWrites) => content.truncate(content.len() - 1),
+            None => {}
+        }
+        self.contents.lock().unwrap().insert(name.to_owned(), content);
+        Ok(())
+    }
+
+    async fn get(&self, name: &str) -> Result<Vec<u8>, String> {
+        let is_reachable = *self.fault.lock().unwrap() != Some(Fault::Unreachable);
+        self.contents.lock().unwrap().get(name).filter(|_| is_reachable).cloned().ok_or("missing".to_owned())
+    }
+
+    async fn probe(&self, name: &str) -> Result<(), String> {
+        self.get(name).await.map(drop)
+    }
+}
+
+pub(crate) struct Rig {
+    pub(crate) line: Handle,
+    pub(crate) stream: StreamId,
+    pub(crate) events: Vec<VerifiedEvent>,
+    pub(crate) files: Arc<MemoryFiles>,
+    pub(crate) archiver: Archiver,
+    _tasks: Tasks,
+}
+
+impl Rig {
+    /// Event `n` is `100 - n` seconds old, and a segment has 7 events.
+    pub(crate) async fn new(database: &TestDatabase, committed: u64) -> Self {
+        let (store, stream, signer) = (database.open().await, new_stream(), signer());
+        store
+            .register_sequencer_key(signer.sequencer_id, signer.key.public().to_bytes(), at(0))
+            .await
+            .unwrap();
+        let agent = (stream.tenant_id, draft(stream).source_agent_id);
+        own_key_id(store.as_ref(), agent, agent_key().public().to_bytes(), at(0)).await.unwrap();
+        let mut events = Vec::new();
+        for n in 1..=EVENTS {
+            let event = signed(Draft {
+                entity_type: format!("kind-{}", n % 2),
+                entity_id: format!("id-{}", n * n % 5 + n / 17),
+                event_type: format!("type-{}", n % 11 % 4),
+                payload: format!(r#"{{"n": {n}}}"#).into(),
+                command_id: Some(CommandId::random()),
+                ..draft(stream)
+            });
+            append_at(&store, vec![event.clone()], at(n.cast_signed())).await;
+            events.push(event);
+        }
+        let files = Arc::new(MemoryFiles::default());
+        archive::attach(&store.engine(), Arc::clone(&files) as _);
+        let dependencies =
+            Dependencies { store, signer, clock: Arc::new(ManualClock::at(at(100))), payloads: None };
+        let (service, line) = Service::build(&bowline_line::Config::default(), dependencies);
+        let tasks = Tasks::new(Shutdown::new());
+        service.spawn(&tasks);
+        let archiver =
+            Archiver::new(line.clone(), Config { segment_events: 7, ..Config::default() }, Vec::new());
+        let rig = Self { line, stream, events, files, archiver, _tasks: tasks };
+        rig.commit(committed).await;
+        rig.keep(Some(0), None).await;
+        rig
+    }
+
+    pub(crate) async fn commit(&self, end: u64) {
+        let range = CommitRange { sequence_start: None, sequence_end: Some(end) };
+        self.line.commitments.commit(self.stream, range, CommitmentOrigin::Client).await.unwrap();
+    }
+
+    pub(crate) async fn keep(&self, keep_secs: Option<u64>, keep_bytes: Option<u64>) {
+        archive::set_policy(&self.line.store.engine(), self.stream, Policy { keep_secs, keep_bytes })
+            .await
+            .unwrap();
+    }
+
+    /// Archives what is due, and returns the last archived number.
+    pub(crate) async fn run(&self) -> u64 {
+        while self.archiver.step(self.stream).await.unwrap().is_some() {}
+        archive::stream(&self.line.store.engine(), self.stream).await.unwrap().through
+    }
+
+    pub(crate) fn fail(&self, fault: Option<Fault>) {
+        *self.files.fault.lock().unwrap() = fault;
+    }
+}
