@@ -163,6 +163,7 @@ pub(crate) fn check_hashes_by(envelope: &Envelope, rules: Rules) -> Result<(), R
             }
             Ok(())
         }
+        Payload::Encrypted(text) if text.is_empty() => Err(missing_payload()),
         Payload::Encrypted(text) => {
             // The two forms can have the same JSON, so only the hash distinguishes them.
             let hash = EncryptedPayload::parse_by(text, rules)
@@ -176,12 +177,14 @@ pub(crate) fn check_hashes_by(envelope: &Envelope, rules: Rules) -> Result<(), R
                 Ok(_) | Err(_) => Err(Rejection::InvalidCipherHash),
             }
         }
-        Payload::Removed if envelope.stream.tenant_id != public_tenant() => {
-            Err(malformed(PAYLOAD_REMOVED, "only a chain event may omit its payload"))
-        }
+        Payload::Removed if envelope.stream.tenant_id != public_tenant() => Err(missing_payload()),
         Payload::Removed if envelope.payload_cipher_hash != Hash::ZERO => Err(Rejection::InvalidCipherHash),
         Payload::Removed => Ok(()),
     }
+}
+
+fn missing_payload() -> Rejection {
+    malformed(PAYLOAD_REMOVED, "only a chain event may omit its payload without a signed erasure")
 }
 
 /// Whether the envelope carries that key's signature over `signing_hash`.

@@ -97,9 +97,9 @@ pub struct Envelope {
 pub enum Payload {
     /// Kind 0: any JSON value, `null` included.
     Plain(Box<str>),
-    /// Kind 1: the object of VES-ENC-1.
+    /// Kind 1: the object of VES-ENC-1; empty if it was erased.
     Encrypted(Box<str>),
-    /// Kind 0: the line has removed the text of a chain's event and kept its hash, which the signature binds.
+    /// Kind 0: the line has pruned or erased the text and kept its hash, which the signature binds.
     Removed,
 }
 
@@ -117,6 +117,24 @@ impl Payload {
         match self {
             Self::Plain(text) | Self::Encrypted(text) => text,
             Self::Removed => "",
+        }
+    }
+
+    /// Whether the text was pruned or erased.
+    pub fn is_removed(&self) -> bool {
+        match self {
+            Self::Plain(_) => false,
+            Self::Encrypted(text) => text.is_empty(),
+            Self::Removed => true,
+        }
+    }
+
+    /// This payload without its text. It keeps its kind, which is signed.
+    #[must_use]
+    pub fn erased(&self) -> Self {
+        match self {
+            Self::Plain(_) | Self::Removed => Self::Removed,
+            Self::Encrypted(_) => Self::Encrypted(Box::default()),
         }
     }
 }
@@ -270,8 +288,8 @@ impl Envelope {
         object.number("payload_kind", u64::from(self.payload.kind()));
         match &self.payload {
             Payload::Plain(text) => object.raw("payload", text),
-            Payload::Encrypted(text) => object.raw("payload_encrypted", text),
-            Payload::Removed => {
+            Payload::Encrypted(text) if !text.is_empty() => object.raw("payload_encrypted", text),
+            Payload::Encrypted(_) | Payload::Removed => {
                 object.raw("payload", "null");
                 object.raw(PAYLOAD_REMOVED, "true");
             }
@@ -359,9 +377,15 @@ impl RawEnvelope<'_> {
                 Some("true") if plain.get() == "null" => Ok(Payload::Removed),
                 Some(_) => Err(malformed(PAYLOAD_REMOVED, "must be absent, or true with a null payload")),
             },
-            (1, _, _) if self.payload_removed.is_some() => {
-                Err(malformed(PAYLOAD_REMOVED, "must be absent if payload_kind is 1"))
+            (1, Some(plain), None)
+                if plain.get() == "null" && self.payload_removed.map(RawValue::get) == Some("true") =>
+            {
+                Ok(Payload::Encrypted(Box::default()))
             }
+            (1, _, _) if self.payload_removed.is_some() => Err(malformed(
+                PAYLOAD_REMOVED,
+                "must be absent, or true with a null payload and no payload_encrypted",
+            )),
             (1, Some(plain), _) if plain.get() != "null" => {
                 Err(malformed("payload", "must be absent if payload_kind is 1"))
             }

@@ -11,7 +11,8 @@
 //! 5. `{"end":{event_count, head_sequence, content_hash}}`, the hash being SHA-256 over all bytes before
 //!
 //! Version 2 is for hybrid signatures: a key may have `ml_dsa_65_public_key`, and its events have `agent_signature_bundle`.
-//! Version 3 is a superset of version 2, whose header may have `key_successions`.
+//! Version 3 is a superset of version 2. Its header may have `key_successions`, and `{"erasure":{…}}` precedes each
+//! erased event, with no other event in between.
 //!
 //! The writer refuses lines that would make the file unverifiable: a gap, a repeated number, a commitment out
 //! of place, an end before the last event.
@@ -151,7 +152,7 @@ impl<W: Write> ExportWriter<W> {
         Self::start(sink, header, HYBRID_EXPORT_VERSION, None)
     }
 
-    /// Starts a file of version 3, which can also contain the successions of the sequencer's keys.
+    /// Starts a file of version 3, which can also contain erasures and the successions of the sequencer's keys.
     pub fn new_v3(sink: W, header: &ExportHeader, successions: &[KeySuccession]) -> io::Result<Self> {
         Self::start(sink, header, EXPORT_VERSION_3, Some(successions.to_vec()))
     }
@@ -206,6 +207,15 @@ impl<W: Write> ExportWriter<W> {
         self.line.extend_from_slice(b"{\"agent_key\":");
         serde_json::to_writer(&mut self.line, key)?;
         self.line.push(b'}');
+        self.write_line()
+    }
+
+    /// Writes the erasure event of the next event.
+    pub fn erasure(&mut self, erasure: &Envelope) -> io::Result<()> {
+        if self.version < EXPORT_VERSION_3 || self.next > self.sequence_end {
+            return Err(misuse("an erasure requires an export of version 3 and a following event"));
+        }
+        write!(self.line, "{{\"erasure\":{}}}", erasure.to_json())?;
         self.write_line()
     }
 

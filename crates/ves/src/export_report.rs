@@ -63,3 +63,6 @@ pub const UNPROVEN: [&str; 7] = [
 
 /// The key in [`ExportReport::unproven`] that counts payloads for which [`crate::check_stored_hashes`] warns.
 pub const AMBIGUOUS_PAYLOAD: &str = "event.ambiguous_payload";
+
+/// The key in [`ExportReport::unproven`] that counts erased payloads. Each erasure is verified, but the payload's hash cannot be recomputed.
+pub const ERASED_PAYLOAD: &str = "event.erased_payload";

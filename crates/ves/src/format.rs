@@ -53,7 +53,9 @@ impl NewerFormat {
                 "ves_version" => marker("VES", 2),
                 "enc_version" => marker("encrypted payload", 3),
                 "version" if parent == "attestation" => marker("attestation", 3),
-                "event" | "receipt" | "attestation" | "commitment" | "payload_encrypted" => nested(value),
+                "event" | "erasure" | "receipt" | "attestation" | "commitment" | "payload_encrypted" => {
+                    nested(value)
+                }
                 "events" | "commitments" => {
                     serde_json::from_str::<Vec<&RawValue>>(value.get()).ok()?.into_iter().find_map(nested)
                 }

@@ -16,6 +16,7 @@ mod commitment;
 mod curve;
 mod encrypted;
 mod envelope;
+pub mod erasure;
 mod export;
 mod export_error;
 mod export_lines;
@@ -60,7 +61,7 @@ pub use export::{
     AgentKeyRecord, EXPORT_VERSION, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord,
 };
 pub use export_error::ExportError;
-pub use export_report::{AMBIGUOUS_PAYLOAD, ExportReport, UNPROVEN};
+pub use export_report::{AMBIGUOUS_PAYLOAD, ERASED_PAYLOAD, ExportReport, UNPROVEN};
 pub use format::NewerFormat;
 pub use hash::{Hash, HexError, Signature};
 pub use history::check_stored_hashes;
@@ -81,4 +82,6 @@ pub use sign::{Draft, sign_envelope, sign_envelope_v2, sign_events, sign_objects
 pub use succession::{KEY_SUCCESSIONS_MAX, KeySuccession, SuccessionError, follow_successions};
 pub use tiled::TiledTree;
 pub use trust::{AGENT_KEYS_MAX, TrustedKeys};
-pub use verify_export::{EXPORT_LINE_BYTES_MAX, verify_export, verify_export_without_successions};
+pub use verify_export::{
+    EXPORT_LINE_BYTES_MAX, verify_export, verify_export_with_erasures, verify_export_without_successions,
+};

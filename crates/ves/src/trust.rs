@@ -64,6 +64,10 @@ impl SequencerKeys {
         Ok(Self(keys))
     }
 
+    pub(crate) fn trusted(&self) -> impl Iterator<Item = &PreparedKey> {
+        self.0.values().flatten()
+    }
+
     pub(crate) fn get(&self, sequencer_id: Uuid, version: u32) -> Result<&PreparedKey, String> {
         match self.0.get(&(sequencer_id, version)) {
             Some(entry) => entry.as_ref().map_err(String::clone),

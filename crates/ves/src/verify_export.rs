@@ -17,13 +17,14 @@ use sha2::Digest;
 
 use crate::chain::{Chain, ReadPosition, bad};
 use crate::commitment::{Commitment, MEMBERS};
-use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, Payload, UNPROVEN_MEMBERS};
+use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, UNPROVEN_MEMBERS};
+use crate::erasure::{self, Erasure};
 use crate::export::{
     EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, ExportedKey, HYBRID_EXPORT_VERSION, WireEnd, WireHeader,
 };
 use crate::export_error::ExportError;
 use crate::export_lines::{Line, Lines};
-use crate::export_report::{AMBIGUOUS_PAYLOAD, ExportReport};
+use crate::export_report::{AMBIGUOUS_PAYLOAD, ERASED_PAYLOAD, ExportReport};
 use crate::fields::{shown, unknown_members};
 use crate::hash::Hash;
 use crate::history::check_stored_hashes;
@@ -45,8 +46,7 @@ pub fn verify_export<R: BufRead>(
     pinned: &TrustedKeys,
     progress: impl FnMut(u64),
 ) -> Result<ExportReport, ExportError> {
-    let mut lines = Lines::new(reader);
-    verify_lines(&mut lines, pinned, true, progress).map_err(|error| lines.classify(error))
+    verify_export_with_erasures(reader, pinned, true, without_erasures(progress))
 }
 
 /// [`verify_export`] that trusts only the pinned keys themselves. Use it if one of them has leaked.
@@ -55,15 +55,29 @@ pub fn verify_export_without_successions<R: BufRead>(
     pinned: &TrustedKeys,
     progress: impl FnMut(u64),
 ) -> Result<ExportReport, ExportError> {
+    verify_export_with_erasures(reader, pinned, false, without_erasures(progress))
+}
+
+/// [`verify_export`] that also passes each erased event's verified erasure to `progress`.
+pub fn verify_export_with_erasures<R: BufRead>(
+    reader: R,
+    pinned: &TrustedKeys,
+    trusts_successors: bool,
+    progress: impl FnMut(u64, Option<Erasure>),
+) -> Result<ExportReport, ExportError> {
     let mut lines = Lines::new(reader);
-    verify_lines(&mut lines, pinned, false, progress).map_err(|error| lines.classify(error))
+    verify_lines(&mut lines, pinned, trusts_successors, progress).map_err(|error| lines.classify(error))
+}
+
+fn without_erasures(mut progress: impl FnMut(u64)) -> impl FnMut(u64, Option<Erasure>) {
+    move |sequence_number, _| progress(sequence_number)
 }
 
 fn verify_lines<R: BufRead>(
     lines: &mut Lines<R>,
     pinned: &TrustedKeys,
     trusts_successors: bool,
-    mut progress: impl FnMut(u64),
+    mut progress: impl FnMut(u64, Option<Erasure>),
 ) -> Result<ExportReport, ExportError> {
     let mut verifier = Verifier::open(lines, pinned, trusts_successors)?;
     loop {
@@ -75,7 +89,7 @@ fn verify_lines<R: BufRead>(
             return Err(verifier.truncated(lines.number));
         };
         match verifier.line(text)? {
-            LineKind::Event(sequence_number) => progress(sequence_number),
+            LineKind::Event(sequence_number, erasure) => progress(sequence_number, erasure),
             LineKind::Other => {}
             LineKind::End(end) => {
                 let computed = Hash::new(content.finalize().into());
@@ -87,7 +101,7 @@ fn verify_lines<R: BufRead>(
 
 /// The kind of a line.
 enum LineKind {
-    Event(u64),
+    Event(u64, Option<Erasure>),
     Other,
     End(WireEnd),
 }
@@ -102,6 +116,7 @@ struct WireLine<'a> {
     receipt: Option<&'a RawValue>,
     commitment: Option<&'a RawValue>,
     end: Option<&'a RawValue>,
+    erasure: Option<&'a RawValue>,
 }
 
 /// The fields that the sequencer adds to an envelope.
@@ -126,6 +141,8 @@ struct Verifier<'p> {
     chain: Chain,
     unproven: BTreeMap<&'static str, u64>,
     attested: LastAttestation,
+    /// The erasure line that the next event must match.
+    pending_erasure: Option<String>,
 }
 
 impl<'p> Verifier<'p> {
@@ -154,6 +171,7 @@ impl<'p> Verifier<'p> {
             chain: Chain::default(),
             unproven: BTreeMap::from([("header.exported_at", 1), ("end.head_sequence", 1)]),
             attested: LastAttestation::default(),
+            pending_erasure: None,
         })
     }
 
@@ -163,18 +181,24 @@ impl<'p> Verifier<'p> {
         }
         let wire: WireLine<'_> =
             serde_json::from_str(line.text).map_err(|problem| self.unreadable(line, &in_line(problem)))?;
-        match (wire.agent_key, wire.event, wire.receipt, wire.commitment, wire.end) {
-            (Some(key), None, None, None, None) => self.agent_key(line.number, key).map(|()| LineKind::Other),
-            (None, Some(event), Some(receipt), None, None) => {
-                self.event(line.number, event.get(), receipt.get()).map(LineKind::Event)
+        match (wire.agent_key, wire.event, wire.receipt, wire.commitment, wire.end, wire.erasure) {
+            (Some(key), None, None, None, None, None) => {
+                self.agent_key(line.number, key).map(|()| LineKind::Other)
             }
-            (None, None, None, Some(commitment), None) => {
+            (None, Some(event), Some(receipt), None, None, None) => {
+                self.event(line.number, event.get(), receipt.get())
+            }
+            (None, None, None, Some(commitment), None, None) => {
                 self.commitment(line.number, commitment.get()).map(|()| LineKind::Other)
             }
-            (None, None, None, None, Some(end)) => serde_json::from_str(end.get())
+            (None, None, None, None, None, Some(record)) => {
+                self.erasure(line.number, record).map(|()| LineKind::Other)
+            }
+            (None, None, None, None, Some(end), None) => serde_json::from_str(end.get())
                 .map(LineKind::End)
                 .map_err(|e| ExportError::BadLine { line: line.number, problem: in_line(e) }),
-            _ => Err(self.unreadable(line, "expected one of agent_key, event with receipt, commitment, end")),
+            _ => Err(self
+                .unreadable(line, "expected one of agent_key, event with receipt, commitment, end, erasure")),
         }
     }
 
@@ -202,7 +226,19 @@ impl<'p> Verifier<'p> {
         self.agents.accept(&record, line).map_err(|problem| ExportError::BadKey { line, problem })
     }
 
-    fn event(&mut self, line: u64, event: &str, receipt: &str) -> Result<u64, ExportError> {
+    fn erasure(&mut self, line: u64, record: &RawValue) -> Result<(), ExportError> {
+        let problem = if self.version < EXPORT_VERSION_3 {
+            "an erasure requires format version 3"
+        } else if self.pending_erasure.is_some() || self.next > self.header.sequence_end {
+            "an erasure must be followed by its event"
+        } else {
+            self.pending_erasure = Some(record.get().to_owned());
+            return Ok(());
+        };
+        Err(ExportError::BadLine { line, problem: problem.to_owned() })
+    }
+
+    fn event(&mut self, line: u64, event: &str, receipt: &str) -> Result<LineKind, ExportError> {
         let due = self.next;
         let sequenced: WireSequenced =
             serde_json::from_str(event).map_err(|e| self.bad_event(due, line, in_line(e)))?;
@@ -210,12 +246,12 @@ impl<'p> Verifier<'p> {
         if found != due || due > self.header.sequence_end {
             return Err(self.out_of_order(line, found));
         }
-        let leaf = self
+        let (leaf, erasure) = self
             .check_event(event, receipt, &sequenced)
             .map_err(|problem| self.bad_event(due, line, problem))?;
         self.leaves.push(leaf);
         self.next += 1;
-        Ok(due)
+        Ok(LineKind::Event(due, erasure))
     }
 
     fn out_of_order(&self, line: u64, found: u64) -> ExportError {
@@ -230,15 +266,28 @@ impl<'p> Verifier<'p> {
         self.bad_event(due, line, format!("is missing; found {found} instead"))
     }
 
-    /// Everything about one event; returns its leaf.
-    fn check_event(&mut self, event: &str, receipt: &str, sequenced: &WireSequenced) -> Result<Hash, String> {
+    /// Everything about one event; returns its leaf and its erasure.
+    fn check_event(
+        &mut self,
+        event: &str,
+        receipt: &str,
+        sequenced: &WireSequenced,
+    ) -> Result<(Hash, Option<Erasure>), String> {
         let envelope = Envelope::parse_stored(event).map_err(in_line)?;
         self.check_members(event, &envelope)?;
         if envelope.stream != self.header.stream {
             return Err(format!("it belongs to stream {}", envelope.stream));
         }
         let receipt = Receipt::parse(receipt).map_err(in_line)?;
-        if check_stored_hashes(&envelope, Some(&receipt.attestation)).map_err(|e| e.to_string())?.is_some() {
+        let (number, record) = (sequenced.sequence_number, self.pending_erasure.take());
+        let erasure =
+            record.map(|record| erasure::verify(&record, &envelope, number, self.sequencer_keys.trusted()));
+        let erasure = erasure.transpose().map_err(in_line)?;
+        if erasure.is_none()
+            && check_stored_hashes(&envelope, Some(&receipt.attestation))
+                .map_err(|e| e.to_string())?
+                .is_some()
+        {
             *self.unproven.entry(AMBIGUOUS_PAYLOAD).or_default() += 1;
         }
         let signing_hash = event_signing_hash(&envelope);
@@ -258,8 +307,7 @@ impl<'p> Verifier<'p> {
         }
         let key = self.sequencer_keys.get(receipt.sequencer_id, receipt.key_version)?;
         self.attested.verify(&receipt, &signing_hash, key).map_err(|e| e.to_string())?;
-        let number = sequenced.sequence_number;
-        Ok(leaf_hash(envelope.stream, number, &signing_hash, &envelope.agent_signature))
+        Ok((leaf_hash(envelope.stream, number, &signing_hash, &envelope.agent_signature), erasure))
     }
 
     /// Refuses members that an event does not have, and counts those that nothing proves.
@@ -270,8 +318,10 @@ impl<'p> Verifier<'p> {
             {
                 continue;
             }
-            if envelope.payload == Payload::Removed && name == PAYLOAD_REMOVED {
-                *self.unproven.entry("event.payload_removed").or_default() += 1;
+            if envelope.payload.is_removed() && name == PAYLOAD_REMOVED {
+                let kind =
+                    if self.pending_erasure.is_some() { ERASED_PAYLOAD } else { "event.payload_removed" };
+                *self.unproven.entry(kind).or_default() += 1;
                 continue;
             }
             match UNPROVEN_MEMBERS.iter().find(|known| **known == name) {
