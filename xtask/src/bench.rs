@@ -44,7 +44,7 @@ pub(crate) enum Benchmark {
     /// Takes about five minutes. The tables go to stderr while it runs, the Markdown to stdout and
     /// into the output file, between its `bench ingest` marks.
     Ingest(Options),
-    /// Measure whether a store that holds ten million events takes them as fast as a new one
+    /// Measure whether a store that holds ten million events takes them as fast as a new one, and what archival costs
     ///
     /// Writes ten million events to each store, so it takes long, and some 1 KB an event in the temporary folder. The
     /// Markdown goes to stdout and into the output file, between its `bench growth` marks.

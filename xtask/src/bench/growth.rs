@@ -3,6 +3,8 @@
 //! The first events go to a fresh node over HTTP, and the last ones to a node on the same store; in between the generator
 //! fills the store without a server. R is measured before either, because the machine's speed may have changed by then.
 
+mod archival;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::ops::Range;
@@ -38,6 +40,10 @@ pub(crate) struct GrowthOptions {
     /// Events in the store at the end [default: 10000000, or 500000 with --quick]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(10_000..=1_000_000_000))]
     events: Option<u64>,
+
+    /// Measure only archival, with a tenth of the events and with all
+    #[arg(long, conflicts_with_all = ["compare", "base_binary"])]
+    archival: bool,
 }
 
 impl GrowthOptions {
@@ -73,13 +79,26 @@ pub(super) struct Row {
 
 /// Measures both stores and writes the report; `false` if a request failed.
 pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool> {
-    let GrowthOptions { common, events } = options;
+    let GrowthOptions { common, events, .. } = options;
     let build = build(workspace, common)?;
+    let words = events.map(|events| format!(" --events {events}")).unwrap_or_default();
+    let mut archived = Vec::new();
+    for store in Store::ALL {
+        for events in [options.events() / 10, options.events()] {
+            eprintln!("{}: archiving {events} events", store.name());
+            archived.push(on_site(&build, store, options, |site| site.archive(events))?);
+        }
+    }
+    let command = format!("`cargo xtask bench growth --archival{}{words}`", options_words(common));
+    publish(workspace, common, "archival", &archival::markdown(&command, &archived))?;
+    let errors: u64 = archived.iter().map(|row| row.errors).sum();
+    if options.archival {
+        return Ok(without_errors(errors));
+    }
     let mut rows = Vec::new();
     for store in Store::ALL {
         rows.extend(measure(&build, store, options)?);
     }
-    let words = events.map(|events| format!(" --events {events}")).unwrap_or_default();
     let facts = [
         ("Command", format!("`cargo xtask bench growth{}{words}`", options_words(common))),
         ("Machine", report::machine(&std::env::temp_dir())?),
@@ -92,11 +111,20 @@ pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool
         ("R", "strict Ed25519 verifications/s on one core, measured before each row".to_owned()),
     ];
     publish(workspace, common, "growth", &markdown(&facts, &rows))?;
-    Ok(without_errors(rows.iter().map(|row| row.load.errors).sum()))
+    Ok(without_errors(errors + rows.iter().map(|row| row.load.errors).sum::<u64>()))
 }
 
 /// The first events and the last ones of a new store, which is removed afterwards.
 pub(super) fn measure(build: &Build, store: Store, options: &GrowthOptions) -> Result<[Row; 2]> {
+    on_site(build, store, options, |site| site.grow(options.events()))
+}
+
+fn on_site<T>(
+    build: &Build,
+    store: Store,
+    options: &GrowthOptions,
+    work: impl FnOnce(&Site<'_>) -> Result<T>,
+) -> Result<T> {
     let generator =
         Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing: timing(&options.common) };
     let (scratch, postgres) = (scratch()?, PrivatePostgres::start_for_benchmarks()?);
@@ -107,7 +135,7 @@ pub(super) fn measure(build: &Build, store: Store, options: &GrowthOptions) -> R
     let folder = scratch.path().join(store.name());
     let site =
         Site { store, generator: &generator, node: &build.node, folder, postgres: &postgres, database_url };
-    site.grow(options.events())
+    work(&site)
 }
 
 impl Site<'_> {
@@ -146,14 +174,18 @@ impl Site<'_> {
     /// Size of the store with its indexes; its node is stopped.
     fn bytes(&self) -> Result<u64> {
         let Some(url) = &self.database_url else { return embedded_bytes(&self.folder.join("data")) };
+        let answer = self.psql(url, "SELECT pg_database_size(current_database())")?;
+        answer.trim().parse().with_context(|| format!("psql says that the database has `{answer}` bytes"))
+    }
+
+    fn psql(&self, url: &str, sql: &str) -> Result<String> {
         let mut ask = Command::new(self.postgres.bindir().join("psql"));
-        ask.args(["-X", "-A", "-t", "-d", url, "-c", "SELECT pg_database_size(current_database())"]);
+        ask.args(["-X", "-A", "-t", "-d", url, "-c", sql]);
         let output = ask.output().context("cannot run psql")?;
         if !output.status.success() {
             bail!("psql ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
         }
-        let answer = String::from_utf8_lossy(&output.stdout);
-        answer.trim().parse().with_context(|| format!("psql says that the database has `{answer}` bytes"))
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
 

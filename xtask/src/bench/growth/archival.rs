@@ -1,0 +1,182 @@
+//! The archival part of `bench growth`: local size, ingest rate and memory.
+//!
+//! Ingest is measured before, during and after the automatic archival of a backlog. Then every stream is archived and the
+//! database is compacted. Sizes exclude that of an empty database.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::process::{Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::{SHAPE, Site};
+use crate::bench::node::{Launch, Node};
+use crate::bench::{ADMIN_API_KEY, Store};
+
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+pub(super) struct Row {
+    store: Store,
+    events: u64,
+    bytes_before: f64,
+    bytes_after: f64,
+    file_bytes: f64,
+    ingest_ratio: f64,
+    archived_per_sec: f64,
+    peak_kib: u64,
+    pub(super) errors: u64,
+}
+
+impl Site<'_> {
+    pub(super) fn archive(&self, events: u64) -> Result<Row> {
+        self.start_archiving(0)?.stop()?;
+        let empty = self.bytes()?;
+        self.generator.fill(&self.folder.join("data"), self.database_url.as_deref(), events)?;
+        let bytes_before = self.bytes()?.saturating_sub(empty) as f64 / events as f64;
+
+        let node = self.start_archiving(1)?;
+        let backlog = self.committed_streams(&node)?;
+        let before = self.generator.ingest(&node.url(), SHAPE)?;
+        self.set_policies(&node, &backlog, "--keep=0s")?;
+        wait(|| Ok(self.total(&node, "archived_through")? > 0.0))?;
+        let during = self.generator.ingest(&node.url(), SHAPE)?;
+        ensure!(
+            self.total(&node, "ready_events")? >= 4_096.0,
+            "archival finished before the load; raise --events"
+        );
+        self.set_policies(&node, &backlog, "--off")?;
+        let after = self.generator.ingest(&node.url(), SHAPE)?;
+        let streams = self.committed_streams(&node)?;
+        node.stop()?;
+
+        let node = self.start_archiving(0)?;
+        self.set_policies(&node, &streams, "--keep=0s")?;
+        let began = Instant::now();
+        let moved =
+            self.cli(&node, "archive run")?["events"].as_f64().context("`archive run` has no count")?;
+        let (archived_per_sec, peak_kib) = (moved / began.elapsed().as_secs_f64(), node.peak_memory_kib()?);
+        let (archived, file_bytes) =
+            (self.total(&node, "archived_through")?, self.total(&node, "archive_bytes")?);
+        match &self.database_url {
+            // The index of archived events is left as it grew.
+            Some(url) => drop(self.psql(url, "VACUUM FULL ves_events")?),
+            None => drop(self.cli(&node, "compact --yes")?),
+        }
+        node.stop()?;
+        Ok(Row {
+            store: self.store,
+            events,
+            bytes_before,
+            bytes_after: self.bytes()?.saturating_sub(empty) as f64 / archived,
+            file_bytes: file_bytes / archived,
+            ingest_ratio: during.events_per_sec / before.events_per_sec.midpoint(after.events_per_sec),
+            archived_per_sec,
+            peak_kib,
+            errors: before.errors + during.errors + after.errors,
+        })
+    }
+
+    fn start_archiving(&self, interval_secs: u64) -> Result<Node> {
+        let (destination, config) = (self.folder.join("archive"), self.folder.join("node.yaml"));
+        fs::create_dir_all(&destination)?;
+        let settings = json!({
+            "archive": { "destination": destination, "interval_secs": interval_secs },
+            "line": { "commitments": { "auto": "all", "age_secs": 1 } },
+        });
+        fs::write(&config, settings.to_string())?;
+        Node::start(&Launch {
+            binary: self.node,
+            folder: &self.folder,
+            api_key: ADMIN_API_KEY,
+            database_url: self.database_url.as_deref(),
+            config: Some(&config),
+            environment: &[],
+        })
+    }
+
+    fn committed_streams(&self, node: &Node) -> Result<Vec<Value>> {
+        wait(|| {
+            Ok(self
+                .list(node, "head")?
+                .iter()
+                .all(|head| head["committed_sequence"] == head["head_sequence"]))
+        })?;
+        self.list(node, "head")
+    }
+
+    fn set_policies(&self, node: &Node, streams: &[Value], flag: &str) -> Result<()> {
+        for stream in streams {
+            let id = |name: &str| stream[name].as_str().context("a stream has no ID");
+            self.cli(
+                node,
+                &format!("archive policy {flag} --tenant {} --store {}", id("tenant_id")?, id("store_id")?),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn total(&self, node: &Node, member: &str) -> Result<f64> {
+        let sum: Option<f64> =
+            self.list(node, "archive status")?.iter().map(|status| status[member].as_f64()).sum();
+        sum.with_context(|| format!("`archive status` has no `{member}`"))
+    }
+
+    fn list(&self, node: &Node, command: &str) -> Result<Vec<Value>> {
+        Ok(serde_json::from_value(self.cli(node, command)?["data"].take())?)
+    }
+
+    fn cli(&self, node: &Node, command: &str) -> Result<Value> {
+        let flags = ["--url", &node.url(), "--api-key", ADMIN_API_KEY, "--output", "json"];
+        let output =
+            Command::new(self.node).args(command.split(' ')).args(flags).stderr(Stdio::inherit()).output()?;
+        ensure!(
+            output.status.success(),
+            "`bowline {command}` failed; the node's log says:\n{}",
+            node.log_tail()
+        );
+        Ok(serde_json::from_slice(&output.stdout)?)
+    }
+}
+
+fn wait(is_done: impl Fn() -> Result<bool>) -> Result<()> {
+    let began = Instant::now();
+    while !is_done()? {
+        ensure!(began.elapsed() < WAIT_MAX, "the node did not commit or archive within {WAIT_MAX:?}");
+        sleep(Duration::from_millis(200));
+    }
+    Ok(())
+}
+
+pub(super) fn markdown(command: &str, rows: &[Row]) -> String {
+    let mut text = format!(
+        "<!-- bench archival begin -->\n\n{command}\n\n\
+         | Store | Events | Local bytes per event | After archival | Ratio | File bytes per event | Ingest during archival \
+         | Archived/s | Peak RSS, MiB |\n|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
+    );
+    for Row {
+        store,
+        events,
+        bytes_before,
+        bytes_after,
+        file_bytes,
+        ingest_ratio,
+        archived_per_sec,
+        peak_kib,
+        ..
+    } in rows
+    {
+        // Writing to a string does not fail.
+        let _ = writeln!(
+            text,
+            "| {} | {events} | {bytes_before:.0} | {bytes_after:.0} | {:.2} | {file_bytes:.0} | {ingest_ratio:.2} \
+             | {archived_per_sec:.0} | {} |",
+            store.name(),
+            bytes_after / bytes_before,
+            peak_kib / 1024
+        );
+    }
+    text + "\n<!-- bench archival end -->"
+}
