@@ -75,11 +75,12 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 16] = [
+const TARGETS: [&str; 17] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
     "apply_variables",
+    "archive_segment",
     "canonical",
     "cluster_frame",
     "envelope",
