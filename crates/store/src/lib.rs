@@ -102,6 +102,7 @@ pub use snapshot::{
 pub use sources::SourceStore;
 pub use sources::records::{SourceAdvance, SourceBlock, SourceBreak, SourceCheckpoint, SourceTrace};
 pub use sources::times::{SourceTime, source_time};
+pub use sqlite::compaction::DatabaseSize;
 pub use sqlite::copy::{copy_sqlite, fold_sqlite_log, sqlite_companions};
 pub use sqlite::execution::{DiskLatency, Execution};
 pub use sqlite::{SqliteConfig, SqliteStore};
@@ -110,6 +111,7 @@ pub use tail::{GrownStreams, Listening, Tail};
 pub mod agent_cursors;
 pub mod archive;
 pub mod entities;
+pub mod erasures;
 pub mod key_bundles;
 pub mod key_rotations;
 pub mod key_successions;

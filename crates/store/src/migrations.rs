@@ -96,6 +96,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         81 "0081_agent_cursors_min_75",
         82 "0082_key_rotations_min_75",
         83 "0083_archive_min_75",
+        84 "0084_erasures_min_75",
     ],
 };
 

@@ -44,10 +44,13 @@ async fn keep(
 
 async fn keep_locked(
     connection: &mut PgConnection,
-    letters: Vec<NewDeadLetter>,
+    mut letters: Vec<NewDeadLetter>,
     limits: LetterLimits,
     now: Timestamp,
 ) -> sqlx::Result<LettersKept> {
+    let events = letters.iter().map(|letter| (letter.stream, letter.event_id)).collect();
+    let erased = crate::erasures::postgres::fence(connection, &events).await?;
+    letters.retain(|letter| !erased.contains(&(letter.stream, letter.event_id)));
     sqlx::query("SELECT pg_advisory_xact_lock($1)").bind(LETTERS_LOCK).execute(&mut *connection).await?;
     let mut arrived = Arrived::of(letters);
     let known = known(connection, &arrived).await?;

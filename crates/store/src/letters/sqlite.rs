@@ -27,11 +27,14 @@ const AT_REST: &str = "CASE WHEN retry_count >= max_retries THEN 'failed' ELSE '
 
 fn keep(
     connection: &mut Connection,
-    letters: Vec<NewDeadLetter>,
+    mut letters: Vec<NewDeadLetter>,
     limits: LetterLimits,
     now: Timestamp,
 ) -> Result<LettersKept, Failure> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let events = letters.iter().map(|letter| (letter.stream, letter.event_id)).collect();
+    let erased = crate::erasures::sqlite::fence(&transaction, &events)?;
+    letters.retain(|letter| !erased.contains(&(letter.stream, letter.event_id)));
     let mut arrived = Arrived::of(letters);
     let known = known(&transaction, &arrived)?;
     let (mut held, mut evicted) = (taken(&transaction, &arrived)?, 0);

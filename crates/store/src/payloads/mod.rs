@@ -2,7 +2,7 @@
 //!
 //! An event stays on the line for ever with its number, hashes, signature, receipt and leaf, so every commitment and proof
 //! holds without its payload. Payloads go from the oldest event on, so those that are left begin behind one number. An empty
-//! text, which no JSON text is, stands for a removed payload. Streams of organizations keep theirs: nothing here removes them.
+//! text, which no JSON text is, stands for a removed payload. Only `erasures` removes an organization's payloads.
 
 pub(crate) mod postgres;
 pub(crate) mod sqlite;
@@ -90,8 +90,14 @@ pub trait PayloadStore: Debug + Send + Sync + 'static {
 /// Payloads from which the size of all is estimated.
 const SAMPLES: u64 = 500;
 
+/// The text of an erased payload. It is neither JSON nor empty, so that a truncated column remains a fault.
+pub(crate) const ERASED: &str = "~";
+
 /// A stored payload. An organization's event without its text was tampered with, and stays what it is.
 pub(crate) fn stored_payload(text: Box<str>, is_plain: bool, stream: StreamId) -> Payload {
+    if &*text == ERASED && stream.tenant_id != public_tenant() {
+        return if is_plain { Payload::Removed } else { Payload::Encrypted(Box::default()) };
+    }
     match is_plain {
         true if text.is_empty() && stream.tenant_id == public_tenant() => Payload::Removed,
         true => Payload::Plain(text),

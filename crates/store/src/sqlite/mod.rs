@@ -4,6 +4,7 @@
 //! a busy database; reads use a small pool of their own connections and never block it. The file belongs to
 //! one process, the one that holds the data folder's lock (the node sees to that).
 
+pub(crate) mod compaction;
 pub(crate) mod copy;
 pub(crate) mod execution;
 pub(crate) mod pool;
