@@ -172,9 +172,13 @@ pub struct SequencedEvent {
     /// The plain payload, as it was signed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload: Option<Value>,
-    /// `true` if the line has removed the payload of an old event; its hash remains.
+    /// `true` if the payload was pruned or erased; its hash remains.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_removed: Option<bool>,
+    /// The signed erasure event that accounts for an erased payload. Live streams and consumers omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub erasure: Option<Value>,
     /// The encrypted payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bowline_store::{AgentKeyRecord, LineStore, SequencerKeyRecord, StoreError, StoredEvent};
 use bowline_types::{TenantId, Timestamp};
+use bowline_ves::erasure::{Erasure, ErasureError};
 use bowline_ves::{
     AgentPublicKey, Payload, check_signature, check_stored_hashes, event_signing_hash, leaf_hash,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::ErasureRecords;
 use crate::commitments::{Commitments, ProveError};
 
 /// The event that is explained.
@@ -147,14 +149,16 @@ impl ChapterSource for LineChapters {
         let key =
             self.store.agent_key(stream.tenant_id, envelope.source_agent_id, envelope.agent_key_id).await?;
         let sequencer_key = self.sequencer_key(subject).await?;
+        let erasure = ErasureRecords::verify(self.store.as_ref(), &subject.event).await?;
         let mut chapters = vec![
             created(subject),
             sequenced(subject, sequencer_key.as_ref()),
-            verified(subject, key.as_ref()),
+            verified(subject, key.as_ref(), matches!(erasure, Some(Ok(_)))),
         ];
         let number = subject.event.receipt.sequence_number;
         let Some(record) = self.store.commitment_covering(stream, number).await? else {
             chapters.push(Chapter::pending("committed", "no commitment covers it yet"));
+            chapters.extend(erasure.map(erased));
             return Ok(chapters);
         };
         let commitment = &record.commitment;
@@ -175,6 +179,7 @@ impl ChapterSource for LineChapters {
             Err(ProveError::Store(error)) => return Err(error),
             Err(error) => Chapter::wrong("proven", None, format!("there is no proof: {error}")),
         });
+        chapters.extend(erasure.map(erased));
         Ok(chapters)
     }
 }
@@ -226,7 +231,7 @@ fn sequenced(subject: &Subject, key: Option<&SequencerKeyRecord>) -> Chapter {
 }
 
 /// Verified now from the stored bytes; ingest made the same check before it assigned the number.
-fn verified(subject: &Subject, key: Option<&AgentKeyRecord>) -> Chapter {
+fn verified(subject: &Subject, key: Option<&AgentKeyRecord>, is_erased: bool) -> Chapter {
     let StoredEvent { envelope, signing_hash, receipt, .. } = &subject.event;
     let at = Some(receipt.sequenced_at);
     let public_key = key.and_then(|key| AgentPublicKey::from_bytes(&key.public_key).ok());
@@ -234,18 +239,24 @@ fn verified(subject: &Subject, key: Option<&AgentKeyRecord>) -> Chapter {
         let (agent, id) = (envelope.source_agent_id, envelope.agent_key_id);
         return Chapter::wrong("verified", at, format!("key {id} of agent {agent} is no longer registered"));
     };
-    let checked =
-        check_stored_hashes(envelope, receipt.signatures.as_ref().map(|signed| &signed.attestation))
-            .and_then(|warning| {
-                check_signature(envelope, &event_signing_hash(envelope), &public_key).map(|()| warning)
-            })
-            .map_err(|rejection| rejection.message());
+    let attestation = receipt.signatures.as_ref().map(|signed| &signed.attestation);
+    let hashes = if is_erased { Ok(None) } else { check_stored_hashes(envelope, attestation) };
+    let checked = hashes
+        .and_then(|warning| {
+            check_signature(envelope, &event_signing_hash(envelope), &public_key).map(|()| warning)
+        })
+        .map_err(|rejection| rejection.message());
     let same_hash = event_signing_hash(envelope) == *signing_hash;
     let chapter = match checked {
         Ok(Some(warning)) if same_hash => Chapter::done(
             "verified",
             at,
             format!("it is valid under the rules of an earlier release; warning: {warning}"),
+        ),
+        Ok(None) if same_hash && is_erased => Chapter::done(
+            "verified",
+            at,
+            "its agent's signature is valid; only the hash of its payload remains",
         ),
         Ok(None) if same_hash && envelope.payload == Payload::Removed => {
             let told =
@@ -267,6 +278,19 @@ fn verified(subject: &Subject, key: Option<&AgentKeyRecord>) -> Chapter {
     match key {
         Some(key) => chapter.with("key_status", key.status.as_str()),
         None => chapter,
+    }
+}
+
+fn erased(erasure: Result<Erasure, ErasureError>) -> Chapter {
+    match erasure {
+        Ok(Erasure { erasure_event_id, erased_at, reason, requested_by, .. }) => {
+            let told = format!("its payload was erased at the request of {requested_by}: {reason}");
+            Chapter::done("erased", erased_at.parse().ok(), told.replace(char::is_control, " "))
+                .with("erasure_event_id", &erasure_event_id)
+                .with("reason", &reason)
+                .with("requested_by", &requested_by)
+        }
+        Err(error) => Chapter::wrong("erased", None, error.to_string()),
     }
 }
 

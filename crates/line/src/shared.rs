@@ -2,12 +2,14 @@
 //!
 //! An event may have tens of megabytes, and a thousand readers wait for it together. The events that were read last serve every
 //! reader among them, a large event is in memory once for all who hold it, and few pages are read at a time.
+//! A reader never gets a page whose read began before it joined, because any process may have erased a payload since then.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
-use bowline_types::StreamId;
+use bowline_types::{StreamId, public_tenant};
 use tokio::sync::Semaphore;
 
 use crate::reader::{Growth, LineReader, TAIL_PAGE_BYTES, TAIL_PAGE_EVENTS};
@@ -34,6 +36,8 @@ struct Inner<T> {
     form: fn(StoredEvent) -> T,
     reads: Semaphore,
     waking: Semaphore,
+    /// Increases when a reader joins.
+    generation: AtomicU64,
     last: Mutex<Window<T>>,
     /// Large events that are held, by their numbers.
     large: Mutex<HashMap<u64, Weak<T>>>,
@@ -45,19 +49,25 @@ struct Window<T> {
     events: SharedPage<T>,
     /// Payload bytes of each of them.
     bytes: VecDeque<usize>,
+    /// The generation in which they were read.
+    generation: u64,
 }
 
 impl<T> Window<T> {
-    /// Its events from a number on; none if it lacks that one.
-    fn page(&self, from: u64) -> Option<SharedPage<T>> {
+    /// Its events from a number on; none if it lacks that one or is too old for the reader.
+    fn page(&self, from: u64, joined: u64) -> Option<SharedPage<T>> {
+        if self.generation < joined {
+            return None;
+        }
         let at = self.events.binary_search_by_key(&from, |(number, _)| *number).ok()?;
         Some(self.events.range(at..).cloned().collect())
     }
 
     /// Takes the page that was read from a number on.
-    fn take(&mut self, from: u64, page: &SharedPage<T>, bytes: Vec<usize>) {
+    fn take(&mut self, from: u64, page: &SharedPage<T>, bytes: Vec<usize>, generation: u64) {
         let before = self.events.binary_search_by_key(&from.saturating_sub(1), |(number, _)| *number);
-        let kept = before.map_or(0, |at| at + 1);
+        let kept = if generation == self.generation { before.map_or(0, |at| at + 1) } else { 0 };
+        self.generation = generation;
         self.events.truncate(kept);
         self.bytes.truncate(kept);
         self.events.extend(page.iter().cloned());
@@ -81,15 +91,30 @@ impl<T> Clone for SharedPages<T> {
 impl<T> SharedPages<T> {
     /// The pages of a stream; `form` makes of an event what its readers share.
     pub fn new(reader: LineReader, stream: StreamId, form: fn(StoredEvent) -> T) -> Self {
-        let last = Mutex::new(Window { events: SharedPage::new(), bytes: VecDeque::new() });
+        let last = Mutex::new(Window { events: SharedPage::new(), bytes: VecDeque::new(), generation: 0 });
         let (reads, waking) = (Semaphore::new(READS_MAX), Semaphore::new(WAKING_MAX));
-        Self(Arc::new(Inner { reader, stream, form, reads, waking, last, large: Mutex::default() }))
+        Self(Arc::new(Inner {
+            reader,
+            stream,
+            form,
+            reads,
+            waking,
+            generation: AtomicU64::new(0),
+            last,
+            large: Mutex::default(),
+        }))
     }
 
     /// A reader that begins with that number.
     pub fn reader(&self, from: u64) -> SharedReader<T> {
         let growth = self.0.reader.growth(self.0.stream);
-        SharedReader { pages: self.clone(), growth, next: from.max(1), ready: SharedPage::new() }
+        SharedReader {
+            pages: self.clone(),
+            growth,
+            joined: self.join(),
+            next: from.max(1),
+            ready: SharedPage::new(),
+        }
     }
 
     /// The events from a number on, as many as fit on a page; none at the stream's end.
@@ -97,8 +122,20 @@ impl<T> SharedPages<T> {
     /// # Errors
     /// The store's.
     pub async fn read(&self, from: u64) -> Result<SharedPage<T>, StoreError> {
+        self.read_since(from, self.join()).await
+    }
+
+    /// The generation of a new reader. The payloads of chains are never erased.
+    fn join(&self) -> u64 {
+        match self.0.stream.tenant_id == public_tenant() {
+            true => 0,
+            false => self.0.generation.fetch_add(1, Ordering::SeqCst) + 1,
+        }
+    }
+
+    async fn read_since(&self, from: u64, joined: u64) -> Result<SharedPage<T>, StoreError> {
         let Inner { reader, stream, reads, last, .. } = &*self.0;
-        let known = || lock(last).page(from);
+        let known = || lock(last).page(from, joined);
         if let Some(known) = known() {
             return Ok(known);
         }
@@ -109,11 +146,12 @@ impl<T> SharedPages<T> {
         }
         let mut query = ReadQuery::from(*stream, from, TAIL_PAGE_EVENTS);
         query.bytes_max = TAIL_PAGE_BYTES;
+        let generation = self.0.generation.load(Ordering::SeqCst);
         let read = reader.read(query).await?;
         let bytes = read.events.iter().map(|event| event.envelope.payload.text().len()).collect();
         let page: SharedPage<T> = read.events.into_iter().map(|event| self.hold(event)).collect();
         if !page.is_empty() {
-            lock(last).take(from, &page, bytes);
+            lock(last).take(from, &page, bytes, generation);
         }
         Ok(page)
     }
@@ -150,6 +188,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub struct SharedReader<T> {
     pages: SharedPages<T>,
     growth: Growth,
+    joined: u64,
     next: u64,
     ready: SharedPage<T>,
 }
@@ -170,7 +209,7 @@ impl<T> SharedReader<T> {
                 return Ok(event);
             }
             self.growth.forget();
-            self.ready = self.pages.read(self.next).await?;
+            self.ready = self.pages.read_since(self.next, self.joined).await?;
             if self.ready.is_empty() {
                 self.wait().await;
             }

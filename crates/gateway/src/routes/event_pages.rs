@@ -3,6 +3,7 @@
 //! A page ends where one single read would have ended it. Payloads are passed on as their stored text.
 
 use bowline_http::{AnswerSource, ApiError, PIECE_BYTES, PIECE_ITEMS, Piece, Principal};
+use bowline_line::ErasureRecords;
 use bowline_store::{HeadsQuery, ReadQuery, key_bundles};
 use bowline_types::{StreamId, TenantId, public_tenant};
 
@@ -69,6 +70,7 @@ impl AnswerSource for EventPage {
         read.bytes_max = read.bytes_max.min(PIECE_BYTES);
         let mut page = self.api.line.reader.read(read).await?;
         let signatures = key_bundles::signatures(&self.api.line.store.engine(), &page.events).await?;
+        let erasures = ErasureRecords::of(self.api.line.store.as_ref(), &page.events).await?;
         let bytes: usize = page.events.iter().map(|event| event.envelope.payload.text().len()).sum();
         if self.shape == EventShape::WithReceipt {
             page.events = self.api.line.with_receipts(page.events).await?;
@@ -78,7 +80,7 @@ impl AnswerSource for EventPage {
             if self.count > 0 {
                 text.push(',');
             }
-            text.push_str(&self.shape.json(event, &signatures));
+            text.push_str(&self.shape.json(event, &signatures, &erasures));
             self.left.from = event.receipt.sequence_number + 1;
             self.count += 1;
         }

@@ -2,7 +2,7 @@
 //!
 //! Shapes are composed as text, so a payload is never parsed or rewritten.
 
-use bowline_line::event_json;
+use bowline_line::ErasureRecords;
 use bowline_store::StoredEvent;
 use bowline_store::key_bundles::MlDsaSignatures;
 
@@ -28,8 +28,13 @@ impl EventShape {
         }
     }
 
-    pub(super) fn json(self, event: &StoredEvent, signatures: &MlDsaSignatures) -> String {
-        let mut json = event_json(event, self == Self::WithReceipt);
+    pub(super) fn json(
+        self,
+        event: &StoredEvent,
+        signatures: &MlDsaSignatures,
+        erasures: &ErasureRecords,
+    ) -> String {
+        let mut json = erasures.event_json(event, self == Self::WithReceipt);
         if let Some(signature) = signatures.get(&event.signing_hash) {
             signature.attach(&mut json, &event.envelope);
         }

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal, Reader, StreamQuery, schemas};
+use bowline_line::ErasureRecords;
 use bowline_store::{EntityFilter, Permission, ReadQuery, StoredEvent, StreamHead, key_bundles};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::Receipt;
@@ -127,7 +128,8 @@ pub(super) async fn get(
 ) -> Result<Response, ApiError> {
     let event = find(&api, (&principal, &room), event_id, query).await?;
     let signatures = key_bundles::signatures(&api.line.store.engine(), std::slice::from_ref(&event)).await?;
-    Ok(json_text(EventShape::WithReceipt.json(&event, &signatures)))
+    let erasures = ErasureRecords::of(api.line.store.as_ref(), std::slice::from_ref(&event)).await?;
+    Ok(json_text(EventShape::WithReceipt.json(&event, &signatures, &erasures)))
 }
 
 /// Retrieve an event's receipt as originally issued. Receipts for chain events are signed on request with the current key.

@@ -20,7 +20,6 @@ mod event_shape;
 mod events;
 pub(crate) mod explain;
 mod export;
-mod export_chain;
 mod figures;
 mod follow;
 pub(crate) mod health;

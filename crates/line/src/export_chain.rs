@@ -16,7 +16,7 @@ use bowline_ves::Commitment;
 const COMMITMENTS_PER_READ: usize = 100;
 
 /// Reads a chain in pages.
-pub(super) struct ChainReader {
+pub(crate) struct ChainReader {
     store: Arc<dyn LineStore>,
     query: ChainQuery,
     range: RangeInclusive<u64>,
@@ -36,7 +36,7 @@ enum Run {
 }
 
 impl ChainReader {
-    pub(super) async fn open(
+    pub(crate) async fn open(
         store: Arc<dyn LineStore>,
         stream: StreamId,
         range: RangeInclusive<u64>,
@@ -57,7 +57,7 @@ impl ChainReader {
     }
 
     /// The next commitment to write after event `number`; none if another event comes first.
-    pub(super) async fn next_at(&mut self, number: u64) -> Result<Option<Commitment>, StoreError> {
+    pub(crate) async fn next_at(&mut self, number: u64) -> Result<Option<Commitment>, StoreError> {
         while self.fill().await? {
             let Some(next) = self.ready.front() else { break };
             let within = self.range.contains(&next.sequence_start) && self.range.contains(&next.sequence_end);

@@ -1,0 +1,62 @@
+//! Finds the erasure events that readers pass on with erased events.
+//!
+//! Events that have their payloads cost no query. A database restored from an older backup can lack the erasure of an archived
+//! event, so the archive is the fallback.
+
+use std::collections::BTreeMap;
+
+use bowline_store::{LineStore, StoreError, StoredEvent, archive, erasures};
+use bowline_types::public_tenant;
+use bowline_ves::AgentPublicKey;
+use bowline_ves::erasure::{self, Erasure, ErasureError};
+
+/// The erasure events of a page, by the number of the erased event.
+#[derive(Debug, Default)]
+pub struct ErasureRecords(BTreeMap<u64, String>);
+
+impl ErasureRecords {
+    /// Loads the erasures of events that all belong to one stream.
+    pub async fn of(store: &dyn LineStore, events: &[StoredEvent]) -> Result<Self, StoreError> {
+        let mut records = BTreeMap::new();
+        for event in events {
+            let (stream, number) = (event.envelope.stream, event.receipt.sequence_number);
+            if !event.envelope.payload.is_removed() || stream.tenant_id == public_tenant() {
+                continue;
+            }
+            let engine = store.engine();
+            let record = match erasures::records(&engine, stream, number..=number).await?.remove(&number) {
+                Some(record) => Some(record),
+                None => Box::pin(archive::erasure_record(&engine, stream, number)).await?,
+            };
+            records.extend(record.map(|record| (number, record)));
+        }
+        Ok(Self(records))
+    }
+
+    /// Verifies an event's erasure under the registered sequencer keys; `None` if it has no erasure.
+    pub async fn verify(
+        store: &dyn LineStore,
+        event: &StoredEvent,
+    ) -> Result<Option<Result<Erasure, ErasureError>>, StoreError> {
+        let records = Self::of(store, std::slice::from_ref(event)).await?;
+        let Some(record) = records.get(event) else { return Ok(None) };
+        let keys = store.sequencer_keys().await?;
+        let keys: Vec<_> =
+            keys.iter().filter_map(|key| AgentPublicKey::from_bytes(&key.public_key).ok()).collect();
+        Ok(Some(erasure::verify(record, &event.envelope, event.receipt.sequence_number, &keys)))
+    }
+
+    /// The JSON of an event's erasure.
+    pub fn get(&self, event: &StoredEvent) -> Option<&str> {
+        self.0.get(&event.receipt.sequence_number).map(String::as_str)
+    }
+
+    /// [`crate::event_json()`], with the member `erasure` if the event has one.
+    pub fn event_json(&self, event: &StoredEvent, receipt: bool) -> String {
+        let json = crate::event_json(event, receipt);
+        if let (Some(record), Some(members)) = (self.get(event), json.strip_suffix('}')) {
+            return format!(r#"{members},"erasure":{record}}}"#);
+        }
+        json
+    }
+}

@@ -1,0 +1,217 @@
+//! Writes a range of a stream as an export, one page at a time, for the gateway and the archive.
+//!
+//! The header has the lowest format version that the range is known to allow, so that older verifiers can read the file. If an
+//! erasure then needs a version or a key that the header lacks, the export fails and can be repeated.
+
+use std::collections::HashSet;
+use std::fmt;
+use std::io::{self, Write};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bowline_store::{
+    AgentKeyName, ReadQuery, StoreError, StoredEvent, archive, erasures, key_bundles, key_successions,
+};
+use bowline_types::{AgentId, StreamId, public_tenant};
+use bowline_ves::erasure::{self, ErasureError};
+use bowline_ves::{
+    AgentPublicKey, Envelope, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord, SequencerSigner,
+};
+
+use crate::export_chain::ChainReader;
+use crate::{ErasureRecords, Handle};
+
+/// The limits of one piece, which equal those of the HTTP server's long responses.
+const PIECE_ITEMS: usize = 500;
+const PIECE_BYTES: usize = 256 << 10;
+
+/// An export in progress.
+pub struct Export {
+    line: Handle,
+    /// Fixed for the whole file, because the header cannot list a later key.
+    signer: Arc<SequencerSigner>,
+    /// The keys under which the file can have erasures; empty before version 3.
+    erasure_keys: Vec<AgentPublicKey>,
+    stream: StreamId,
+    /// The first event of the next piece.
+    next: u64,
+    end: u64,
+    head: u64,
+    sink: Sink,
+    /// `None` after the last line or an error.
+    writer: Option<ExportWriter<Sink>>,
+    chain: ChainReader,
+    known_keys: HashSet<(AgentId, u32)>,
+}
+
+impl fmt::Debug for Export {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Export").finish_non_exhaustive()
+    }
+}
+
+/// Why an export broke off.
+#[derive(Debug, thiserror::Error)]
+enum Broken {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Write(#[from] io::Error),
+    #[error("the receipt of event {0} was not signed")]
+    Unsigned(u64),
+    #[error("the stored key {1} of agent {0} is missing or invalid")]
+    Key(AgentId, u32),
+    #[error("event {0} is missing")]
+    Missing(u64),
+}
+
+impl From<Broken> for StoreError {
+    fn from(broken: Broken) -> Self {
+        match broken {
+            Broken::Store(error) => error,
+            defect => Self::Internal(defect.to_string()),
+        }
+    }
+}
+
+impl Export {
+    /// Starts the export of `range`, which must end at or before `head`, the stream's last number.
+    pub async fn begin(
+        line: Handle,
+        stream: StreamId,
+        range: RangeInclusive<u64>,
+        head: u64,
+    ) -> Result<Self, StoreError> {
+        let (signer, engine, sink) = (line.current_signer(), line.store.engine(), Sink::default());
+        let (next, end) = (*range.start(), *range.end());
+        let mut sequencer_keys = Vec::new();
+        for key in line.store.sequencer_keys().await? {
+            let public_key = AgentPublicKey::from_bytes(&key.public_key).map_err(StoreError::damaged)?;
+            sequencer_keys.push(SequencerKeyRecord {
+                key_version: key.key_version,
+                sequencer_id: key.sequencer_id,
+                public_key,
+            });
+        }
+        let exported_at = line.clock.now();
+        let header =
+            ExportHeader { stream, sequence_start: next, sequence_end: end, exported_at, sequencer_keys };
+        let successions = key_successions::list(&engine).await?;
+        // Only reading every archive file would show whether one has an erasure that a restored database lacks.
+        let may_have_erasures = stream.tenant_id != public_tenant()
+            && (next <= archive::stream(&engine, stream).await?.through
+                || erasures::any(&engine, stream, next..=end).await?);
+        let is_hybrid = key_bundles::has_signatures(&engine, stream).await?;
+        let chain = ChainReader::open(Arc::clone(&line.store), stream, range).await?;
+        let mut erasure_keys = Vec::new();
+        let writer = if may_have_erasures || !successions.is_empty() {
+            erasure_keys.extend(header.sequencer_keys.iter().map(|key| key.public_key));
+            ExportWriter::new_v3(sink.clone(), &header, &successions)
+        } else if is_hybrid {
+            ExportWriter::new_hybrid(sink.clone(), &header)
+        } else {
+            ExportWriter::new(sink.clone(), &header)
+        };
+        let (writer, known_keys) = (Some(writer.map_err(Broken::from)?), HashSet::new());
+        Ok(Self { line, signer, erasure_keys, stream, next, end, head, sink, writer, chain, known_keys })
+    }
+
+    /// The next whole lines of the file; `None` after the last. An export cannot continue after an error.
+    pub async fn next_piece(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+        let Some(mut writer) = self.writer.take() else { return Ok(None) };
+        if self.next <= self.end {
+            Box::pin(self.write_events(&mut writer)).await?;
+        }
+        if self.next > self.end {
+            writer.finish(self.head).map_err(Broken::from)?;
+        } else {
+            self.writer = Some(writer);
+        }
+        Ok(Some(self.sink.take()))
+    }
+
+    /// Whether no piece follows.
+    pub fn is_finished(&self) -> bool {
+        self.writer.is_none()
+    }
+
+    /// Writes some events, with the keys and commitments that stand beside them.
+    async fn write_events(&mut self, writer: &mut ExportWriter<Sink>) -> Result<(), Broken> {
+        let mut query = ReadQuery::from(self.stream, self.next, PIECE_ITEMS);
+        query.to = Some(self.end);
+        query.bytes_max = PIECE_BYTES;
+        let events = self.line.reader.read(query).await?.events;
+        let events = Handle::with_receipts_by(Arc::clone(&self.signer), events).await?;
+        let last = events.last().ok_or(Broken::Missing(self.next))?;
+        self.next = last.receipt.sequence_number + 1;
+        let signatures = key_bundles::signatures(&self.line.store.engine(), &events).await?;
+        let records = ErasureRecords::of(self.line.store.as_ref(), &events).await?;
+        for event in &events {
+            self.write_key(writer, event).await?;
+            let number = event.receipt.sequence_number;
+            let receipt = event.receipt.signed().ok_or(Broken::Unsigned(number))?;
+            if let Some(record) = records.get(event) {
+                writer.erasure(&self.verified_erasure(record, event)?)?;
+            }
+            writer.event_with(&event.envelope, &receipt, signatures.get(&event.signing_hash))?;
+            while let Some(commitment) = self.chain.next_at(number).await? {
+                writer.commitment(&commitment)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The archive replaces its only copy with this export, so it must not get an erasure that does not verify.
+    fn verified_erasure(&self, record: &str, event: &StoredEvent) -> Result<Envelope, StoreError> {
+        let number = event.receipt.sequence_number;
+        match erasure::verify(record, &event.envelope, number, &self.erasure_keys) {
+            Ok(_) => Envelope::parse(record).map_err(StoreError::damaged),
+            Err(ErasureError::Signature) => Err(StoreError::Unavailable(format!(
+                "event {number} was erased during the export, or no registered key signed its erasure"
+            ))),
+            Err(error) => Err(StoreError::damaged(format!("event {number}: {error}"))),
+        }
+    }
+
+    async fn write_key(
+        &mut self,
+        writer: &mut ExportWriter<Sink>,
+        event: &StoredEvent,
+    ) -> Result<(), Broken> {
+        let (agent_id, agent_key_id) = (event.envelope.source_agent_id, event.envelope.agent_key_id);
+        if !self.known_keys.insert((agent_id, agent_key_id)) {
+            return Ok(());
+        }
+        let record = self.line.store.agent_key(self.stream.tenant_id, agent_id, agent_key_id).await?;
+        let public_key = record.and_then(|record| AgentPublicKey::from_bytes(&record.public_key).ok());
+        let public_key = public_key.ok_or(Broken::Key(agent_id, agent_key_id))?;
+        let name = AgentKeyName { tenant_id: self.stream.tenant_id, agent_id, key_id: agent_key_id };
+        let ml_dsa_65_public_key = match event.envelope.is_hybrid() {
+            true => key_bundles::ml_dsa_key(&self.line.store.engine(), name).await?,
+            false => None,
+        };
+        writer.exported_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key })?;
+        Ok(())
+    }
+}
+
+/// Buffers the writer's lines until the page is sent.
+#[derive(Debug, Clone, Default)]
+struct Sink(Arc<Mutex<Vec<u8>>>);
+
+impl Sink {
+    fn take(&self) -> Vec<u8> {
+        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Write for Sink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
