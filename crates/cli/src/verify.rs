@@ -17,7 +17,8 @@ pub(crate) mod store;
 use std::path::Path;
 
 use bowline_types::Timestamp;
-use bowline_ves::{Envelope, Hash, NewerFormat, event_signing_hash};
+use bowline_ves::erasure::{self, Erasure};
+use bowline_ves::{AgentPublicKey, Envelope, Hash, NewerFormat, event_signing_hash};
 use clap::Subcommand;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -26,6 +27,7 @@ use crate::terminal::context::Context;
 #[cfg(feature = "anchor")]
 use crate::terminal::context::block_on;
 use crate::terminal::exit::{Failure, Outcome};
+use crate::terminal::output;
 
 /// The remedy for a document in a newer format.
 const UPGRADE: &str = "upgrade bowline and verify the file again; until then it is unverified";
@@ -88,6 +90,15 @@ impl From<NewerFormat> for Failure {
     }
 }
 
+/// One line about a verified erasure.
+fn describe_erasure(erasure: &Erasure) -> String {
+    let Erasure { sequence_number, event_id, erased_at, requested_by, reason, .. } = erasure;
+    let text = format!(
+        "the payload of event {sequence_number} ({event_id}) was erased at {erased_at} by {requested_by}: {reason}"
+    );
+    output::shown(&text, usize::MAX)
+}
+
 /// An event in the output format of `bowline events show --output json`.
 struct EventFile {
     envelope: Envelope,
@@ -98,40 +109,60 @@ struct EventFile {
     receipt: Option<Box<RawValue>>,
     /// Members of the file that neither the agent's signature nor the sequencer's covers.
     unproven: Vec<String>,
+    erasure: Option<Erasure>,
 }
 
 impl EventFile {
-    /// Reads an event and checks its payload against the hash that the agent signed.
-    fn read(path: &Path) -> Result<Self, Failure> {
-        Self::parse(&read_document(path)?, path)
+    /// Reads an event and checks its payload against the hash that the agent signed, or its erasure against `sequencer_keys`.
+    fn read(path: &Path, sequencer_keys: &[AgentPublicKey]) -> Result<Self, Failure> {
+        Self::parse(&read_document(path)?, path, sequencer_keys)
     }
 
     /// The same of a text that was read from `path`.
-    fn parse(text: &str, path: &Path) -> Result<Self, Failure> {
+    fn parse(text: &str, path: &Path, sequencer_keys: &[AgentPublicKey]) -> Result<Self, Failure> {
         #[derive(Deserialize)]
         struct Sequenced {
             sequence_number: Option<u64>,
             sequenced_at: Option<Timestamp>,
             receipt: Option<Box<RawValue>>,
+            erasure: Option<Box<RawValue>>,
         }
         NewerFormat::find(text).map_or(Ok(()), Err)?;
         let not_an_event =
             |problem: String| Failure::usage(format!("{} is not an event: {problem}", path.display()));
         let envelope = Envelope::parse_stored(text).map_err(|error| not_an_event(error.to_string()))?;
-        let Sequenced { sequence_number, sequenced_at, receipt } =
+        let Sequenced { sequence_number, sequenced_at, receipt, erasure } =
             serde_json::from_str(text).map_err(|error| not_an_event(error.to_string()))?;
         let own = receipt.as_ref().and_then(|text| bowline_ves::Receipt::parse(text.get()).ok());
-        let warning =
-            bowline_ves::check_stored_hashes(&envelope, own.as_ref().map(|own| &own.attestation))
-                .map_err(|rejection| Failure::no(format!("the event {}: {rejection}", envelope.event_id)))?;
+        let invalid = |problem: String| Failure::no(format!("the event {}: {problem}", envelope.event_id));
+        let (erasure, warning) = match erasure {
+            Some(_) if sequencer_keys.is_empty() => {
+                return Err(Failure::usage(
+                    "the event has an erasure, which only the sequencer's key can verify",
+                )
+                .next("pass the key with --sequencer-key"));
+            }
+            Some(record) => {
+                let number =
+                    sequence_number.ok_or_else(|| not_an_event("it has no sequence_number".to_owned()))?;
+                let verified = erasure::verify(record.get(), &envelope, number, sequencer_keys);
+                (Some(verified.map_err(|error| invalid(error.to_string()))?), None)
+            }
+            None => {
+                let checked =
+                    bowline_ves::check_stored_hashes(&envelope, own.as_ref().map(|own| &own.attestation));
+                (None, checked.map_err(|rejection| invalid(rejection.to_string()))?)
+            }
+        };
         let signing_hash = event_signing_hash(&envelope);
         let mut unproven = Envelope::unproven_members(text);
+        if erasure.is_some() {
+            unproven.retain(|name| name != "erasure" && name != "payload_removed");
+        }
         if let Some(warning) = warning {
-            crate::terminal::output::talk(&format!(
-                "warning: only an earlier release accepted such a payload: {warning}"
-            ));
+            output::talk(&format!("warning: only an earlier release accepted such a payload: {warning}"));
             unproven.push("ambiguous_payload".to_owned());
         }
-        Ok(Self { envelope, signing_hash, sequence_number, sequenced_at, receipt, unproven })
+        Ok(Self { envelope, signing_hash, sequence_number, sequenced_at, receipt, unproven, erasure })
     }
 }

@@ -44,7 +44,7 @@ pub struct Event {
     pub entity_type: String,
     /// The id of that entity.
     pub entity_id: String,
-    /// The payload as it was signed, which may be `null`; none if it is encrypted.
+    /// The payload as it was signed, which may be `null`; none if it is encrypted. A pruned or erased payload is `null`.
     #[serde(default, deserialize_with = "present")]
     pub payload: Option<Box<RawValue>>,
 }

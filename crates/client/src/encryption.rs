@@ -123,6 +123,9 @@ impl DecryptionKey {
 
     /// Returns the event's payload as canonical JSON, after checking both payload hashes.
     pub fn decrypt(&self, event: &Envelope) -> Result<String, EncryptionError> {
+        if event.payload.is_removed() {
+            return Err(EncryptionError::Unsupported);
+        }
         let Payload::Encrypted(text) = &event.payload else { return Err(EncryptionError::Unsupported) };
         let aad = payload_aad(event);
         let parsed = EncryptedPayload::parse(text).ok();

@@ -14,12 +14,15 @@ use utoipa::ToSchema;
 
 pub(crate) const FORMAT: &str = "bowline-proof-bundle/1";
 
+/// The format of a bundle with an erased event, which an older verifier would report as tampering.
+pub(crate) const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
+
 /// A story with everything that is needed to verify it offline.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ProofBundle)]
 pub struct Bundle {
-    /// `bowline-proof-bundle/1`.
+    /// `bowline-proof-bundle/1`, or `bowline-proof-bundle/2` if a payload was erased.
     pub format: String,
     /// The list of steps, with the keys, commitments and anchors.
     #[schema(value_type = Object)]

@@ -6,13 +6,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bowline_http::ApiError;
-use bowline_line::{CommitError, CommitRange, Handle, ProofAnswer, ProveError, event_json};
+use bowline_line::{CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError};
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
 use bowline_ves::{AgentPublicKey, Envelope};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::bundle::{Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
+use crate::bundle::{
+    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
+};
 use crate::story::{PAYLOAD_BYTES_MAX, STEPS_MAX, Story};
 
 /// Commitments that one request makes for an event, which may be far behind the last one.
@@ -42,7 +44,7 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         anchors: Vec::new(),
     };
     let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
-    let (mut events, mut batches) = (Vec::new(), BTreeSet::new());
+    let (mut events, mut batches, mut format) = (Vec::new(), BTreeSet::new(), FORMAT);
     for (mut event, cause) in
         Handle::with_receipts_by(Arc::clone(&signer), stored).await?.into_iter().zip(causes)
     {
@@ -71,12 +73,16 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         if !event.envelope.signs_controls() {
             (event.envelope.command_id, event.envelope.base_version) = (None, None);
         }
-        let event = RawValue::from_string(event_json(&event, true)).map_err(internal)?;
+        let erasures = ErasureRecords::of(line.store.as_ref(), std::slice::from_ref(&event)).await?;
+        if erasures.get(&event).is_some() {
+            format = ERASURE_FORMAT;
+        }
+        let event = RawValue::from_string(erasures.event_json(&event, true)).map_err(internal)?;
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
     }
     let manifest = to_raw_value(&manifest).map_err(internal)?;
     let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
-    let text = serde_json::to_string(&Bundle { format: FORMAT.to_owned(), manifest, signature, events })
+    let text = serde_json::to_string(&Bundle { format: format.to_owned(), manifest, signature, events })
         .map_err(internal)?;
     bowline_runtime::compute(move || crate::verify(&text, None).map(|_| text))
         .await

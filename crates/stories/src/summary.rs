@@ -24,6 +24,11 @@ impl Narrator {
         let via = CausedBy::of(envelope).and_then(|caused_by| caused_by.via);
         let via = via.map_or_else(|| "node".to_owned(), |via| via.to_string());
         let sentence = match (stream.store_id, event_type.as_str()) {
+            _ if envelope.payload.is_removed() && stream.tenant_id != public_tenant() => {
+                format!(
+                    "Signer {source_agent_id} signed `{event_type}` for {entity_type} {entity_id}; its payload was erased"
+                )
+            }
             (names::JOURNAL_STORE, names::MESSAGE_ISSUED) => {
                 format!("The {via} issued a message to the agent `{}`", field("/agent"))
             }

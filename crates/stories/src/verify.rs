@@ -5,14 +5,15 @@
 
 use bowline_causation::{Link, names};
 use bowline_types::{Timestamp, public_tenant};
+use bowline_ves::erasure::{self, Erasure};
 use bowline_ves::{
-    AgentPublicKey, Commitment, Envelope, InclusionProof, NewerFormat, Payload, Receipt, check_hashes,
+    AgentPublicKey, Commitment, Envelope, InclusionProof, NewerFormat, Receipt, check_hashes,
     check_signature, event_signing_hash, leaf_hash,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::bundle::{Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
+use crate::bundle::{Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
 use crate::summary::Narrator;
 
 /// What a valid bundle does not prove.
@@ -41,6 +42,8 @@ pub struct VerifiedStep {
     pub summary: String,
     /// Its evidence.
     pub proven: ProvenEvent,
+    /// The erasure of its payload.
+    pub erasure: Option<Erasure>,
 }
 
 /// Why a bundle is not accepted.
@@ -78,6 +81,7 @@ struct Sequenced {
     receipt: Box<RawValue>,
     sequence_number: u64,
     sequenced_at: Timestamp,
+    erasure: Option<Box<RawValue>>,
 }
 
 impl Manifest {
@@ -104,7 +108,7 @@ pub fn verify(text: &str, trusted: Option<&AgentPublicKey>) -> Result<VerifiedBu
     for (position, listed) in manifest.steps.iter().enumerate() {
         let invalid = |problem: String| manifest.step_error(position, problem);
         let proven = events.next().ok_or_else(|| invalid("it was removed".to_owned()))?;
-        let (envelope, receipt) = verify_event(&proven, listed, &manifest).map_err(invalid)?;
+        let (envelope, receipt, erasure) = verify_event(&proven, listed, &manifest).map_err(invalid)?;
         verify_inclusion(&proven, &envelope, receipt.sequence_number, &commitments).map_err(invalid)?;
         verify_link(&envelope, listed.cause, &steps).map_err(invalid)?;
         steps.push(VerifiedStep {
@@ -112,6 +116,7 @@ pub fn verify(text: &str, trusted: Option<&AgentPublicKey>) -> Result<VerifiedBu
             envelope,
             at: receipt.sequenced_at,
             proven,
+            erasure,
         });
     }
     if events.next().is_some() {
@@ -124,11 +129,15 @@ fn parse(text: &str) -> Result<Bundle, BundleError> {
     let unreadable = |error: serde_json::Error| BundleError::Unreadable(error.to_string());
     let Marker { format } = serde_json::from_str(text).map_err(unreadable)?;
     let version = format.strip_prefix("bowline-proof-bundle/").and_then(|version| version.parse().ok());
-    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 1));
+    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 2));
     if let Some(newer) = newer.or_else(|| NewerFormat::find(text)) {
         return Err(BundleError::NewerFormat(newer));
     }
-    require(format == FORMAT, &format!("its format is not {FORMAT}")).map_err(BundleError::Unreadable)?;
+    require(
+        format == FORMAT || format == ERASURE_FORMAT,
+        &format!("its format is not {FORMAT} or {ERASURE_FORMAT}"),
+    )
+    .map_err(BundleError::Unreadable)?;
     serde_json::from_str(text).map_err(unreadable)
 }
 
@@ -162,7 +171,7 @@ fn verify_event(
     proven: &ProvenEvent,
     listed: &ManifestStep,
     manifest: &Manifest,
-) -> Result<(Envelope, Receipt), String> {
+) -> Result<(Envelope, Receipt, Option<Erasure>), String> {
     let text = proven.event.get();
     let envelope = Envelope::parse_stored(text).map_err(|error| error.to_string())?;
     require(envelope.event_id == listed.event_id, "it was removed or moved; another event is in its place")?;
@@ -172,9 +181,17 @@ fn verify_event(
         is_public || envelope.stream.tenant_id == manifest.tenant_id,
         "it belongs to another organization",
     )?;
-    require(is_public || envelope.payload != Payload::Removed, "its payload was removed")?;
-    if let Some(name) = Envelope::unproven_members(text).into_iter().find(|name| {
-        name != "receipt" && !(name == "payload_removed" && envelope.payload == Payload::Removed)
+    let sequenced: Sequenced = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let erasure = sequenced.erasure.as_ref().map(|record| {
+        erasure::verify(record.get(), &envelope, sequenced.sequence_number, manifest.sequencer_keys.values())
+    });
+    let erasure = erasure.transpose().map_err(|error| error.to_string())?;
+    require(is_public || erasure.is_some() || !envelope.payload.is_removed(), "its payload was removed")?;
+    if let Some(name) = Envelope::unproven_members(text).into_iter().find(|name| match name.as_str() {
+        "receipt" => false,
+        "payload_removed" => !envelope.payload.is_removed(),
+        "erasure" => erasure.is_none(),
+        _ => true,
     }) {
         return Err(format!("it has a member `{name}`, which no signature covers"));
     }
@@ -183,16 +200,17 @@ fn verify_event(
         let is_of_node = manifest.sequencer_keys.values().any(|key| *key == listed.public_key);
         require(is_of_node, "it claims to be derived by the node, but another key signed it")?;
     }
-    let sequenced: Sequenced = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let receipt = Receipt::parse(sequenced.receipt.get()).map_err(|error| error.to_string())?;
     let key = manifest.sequencer_keys.get(&receipt.key_version).ok_or("its receipt names an unknown key")?;
     receipt.verify(Some(&listed.hash), key).map_err(|error| format!("its receipt is invalid: {error}"))?;
     let stated = (envelope.stream, envelope.event_id, sequenced.sequence_number, sequenced.sequenced_at);
     let signed = (receipt.stream, receipt.event_id, receipt.sequence_number, receipt.sequenced_at);
     require(stated == signed, "its position or time differs from its receipt")?;
-    check_hashes(&envelope)
-        .map_err(|rejection| format!("its payload is not the signed one: {}", rejection.message()))?;
-    Ok((envelope, receipt))
+    if erasure.is_none() {
+        check_hashes(&envelope)
+            .map_err(|rejection| format!("its payload is not the signed one: {}", rejection.message()))?;
+    }
+    Ok((envelope, receipt, erasure))
 }
 
 fn verify_inclusion(
@@ -214,8 +232,16 @@ fn verify_inclusion(
 }
 
 fn verify_link(envelope: &Envelope, cause: Option<usize>, earlier: &[VerifiedStep]) -> Result<(), String> {
+    // Where the link was in an erased payload, only the signed manifest states it.
+    let is_erased =
+        |event: &Envelope| event.payload.is_removed() && event.stream.tenant_id != public_tenant();
+    let follows = |cause: &Envelope| match Link::of(envelope) {
+        None => is_erased(envelope),
+        Some(Link::Transaction(_)) if is_erased(cause) => cause.stream.store_id == names::JOURNAL_STORE,
+        Some(_) => Link::joins(cause, envelope),
+    };
     let is_linked = match cause {
-        Some(cause) => earlier.get(cause).is_some_and(|cause| Link::joins(&cause.envelope, envelope)),
+        Some(cause) => earlier.get(cause).is_some_and(|cause| follows(&cause.envelope)),
         None => earlier.is_empty() && matches!(Link::of(envelope), None | Some(Link::Transaction(_))),
     };
     require(is_linked, "the cause that it names does not precede it")

@@ -40,7 +40,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     if context.is_json() {
         let steps = steps.map(|(step, listed)| json!({
             "event_id": listed.event_id, "event_type": step.envelope.event_type, "at": step.at, "summary": step.summary,
-            "cause": listed.cause, "public_key": listed.public_key,
+            "cause": listed.cause, "public_key": listed.public_key, "erasure": step.erasure,
         }));
         let report = json!({
             "valid": true, "tenant_id": manifest.tenant_id, "subject": manifest.subject, "steps": steps.collect::<Vec<_>>(),
@@ -57,6 +57,9 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
             step.at,
             output::shown(&step.summary, usize::MAX)
         ))?;
+        if let Some(erasure) = &step.erasure {
+            output::line(&format!("    {}", super::describe_erasure(erasure)))?;
+        }
     }
     output::fields([
         ("organization", manifest.tenant_id.to_string()),
@@ -89,6 +92,7 @@ pub(crate) fn check(text: &str, trusted: Option<&AgentPublicKey>) -> Result<Veri
         let VerifiedStep { envelope, .. } = step;
         let result =
             match (envelope.stream.store_id, envelope.entity_type.as_str(), envelope.event_type.as_str()) {
+                (names::JOURNAL_STORE, ..) if step.erasure.is_some() => Ok(()),
                 (names::APPROVALS_STORE, names::APPROVAL_OUTCOME, _)
                 | (names::APPROVALS_STORE, _, "approval.started") => check_approval(&bundle, position),
                 (names::JOURNAL_STORE, _, names::CONTRACT_CALLED | names::CONTRACT_FAILED) => {

@@ -9,21 +9,25 @@ use std::path::{Path, PathBuf};
 
 use bowline_files::JsonLines;
 use bowline_types::AgentId;
+use bowline_ves::erasure::Erasure;
 use bowline_ves::{
-    AgentPublicKey, ExportError, ExportReport, KeySuccession, SequencerKeyRecord, TrustedKeys,
-    follow_successions, verify_export, verify_export_without_successions,
+    AgentPublicKey, ERASED_PAYLOAD, ExportError, ExportReport, KeySuccession, SequencerKeyRecord,
+    TrustedKeys, follow_successions, verify_export_with_erasures,
 };
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::is_stdin;
+use super::{describe_erasure, is_stdin};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::{output, progress};
 
 /// Bytes of the first line that are read for its keys; the verifier reads the whole line anyway.
 const HEADER_BYTES_MAX: u64 = 1 << 20;
+
+/// Erasures that the report lists. All are verified and counted.
+const ERASURES_LISTED_MAX: usize = 1_000;
 
 /// `bowline verify export`.
 #[derive(Debug, Args)]
@@ -65,13 +69,15 @@ impl Options {
     }
 }
 
-/// The part of the first line that the report repeats.
+/// What the report repeats from the file: the first line's keys, and the first erasures.
 #[derive(Default, Deserialize)]
 pub(crate) struct Header {
     #[serde(default)]
     sequencer_keys: Vec<SequencerKeyRecord>,
     #[serde(default)]
     key_successions: Vec<KeySuccession>,
+    #[serde(skip)]
+    erasures: Vec<Erasure>,
 }
 
 /// The limit of a report without pinned keys.
@@ -107,16 +113,16 @@ pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
     };
     let (mut header, reader) = peek_header(reader).map_err(refuse)?;
     let mut events: u64 = 0;
-    let count = |_: u64| {
+    let count = |_: u64, erasure: Option<Erasure>| {
+        if header.erasures.len() < ERASURES_LISTED_MAX {
+            header.erasures.extend(erasure);
+        }
         events += 1;
         if events.is_multiple_of(1024) {
             bar.set_message(format!("{events} events verified"));
         }
     };
-    let result = match options.no_successions {
-        true => verify_export_without_successions(reader, &pinned, count),
-        false => verify_export(reader, &pinned, count),
-    };
+    let result = verify_export_with_erasures(reader, &pinned, !options.no_successions, count);
     bar.finish_and_clear();
     match result {
         Ok(report) => {
@@ -174,8 +180,17 @@ fn peek_header(mut reader: Box<dyn BufRead>) -> io::Result<(Header, impl BufRead
     Ok((header, Cursor::new(line).chain(reader)))
 }
 
+pub(crate) fn erased_count(report: &ExportReport) -> u64 {
+    report.unproven.get(ERASED_PAYLOAD).copied().unwrap_or(0)
+}
+
 fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
     let events = report.event_count;
+    let erased = erased_count(report);
+    let hashes = match erased {
+        0 => format!("{events} recomputed"),
+        _ => format!("{} recomputed, {erased} erased with a valid erasure", events - erased),
+    };
     let open = events - report.committed_event_count;
     let commitments = match report.commitment_count {
         0 => "none in the file".to_owned(),
@@ -195,7 +210,7 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
             "events",
             format!("{events}, numbered {} to {} without a gap", report.sequence_start, report.sequence_end),
         ),
-        ("payload hashes", format!("{events} recomputed")),
+        ("payload hashes", hashes),
         ("agent signatures", format!("{events} valid")),
         ("receipts", format!("{events} valid, both signatures")),
         ("commitments", commitments),
@@ -220,6 +235,12 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
     for key in &header.sequencer_keys {
         let (sequencer, version) = (key.sequencer_id, key.key_version);
         output::line(&format!("  {sequencer} version {version}: 0x{}", key.public_key))?;
+    }
+    for erasure in &header.erasures {
+        output::line(&format!("  {}", describe_erasure(erasure)))?;
+    }
+    if erased > ERASURES_LISTED_MAX as u64 {
+        output::line(&format!("  only the first {ERASURES_LISTED_MAX} erasures are listed"))?;
     }
     for corrected in &report.corrected {
         let problem = corrected.problem.as_deref().unwrap_or("no errors were found in it");
@@ -256,6 +277,8 @@ pub(super) fn report_json(report: &ExportReport, header: &Header) -> Value {
             "batch_id": one.batch_id, "corrected_by": one.corrected_by, "sequence_start": one.sequence_start,
             "sequence_end": one.sequence_end, "problem": one.problem,
         })).collect::<Vec<_>>(),
+        "erasure_count": erased_count(report),
+        "erasures": header.erasures,
         "sequencer_keys_pinned": report.sequencer_keys_pinned,
         "sequencer_keys": header.sequencer_keys,
         "agent_keys_pinned": report.agent_keys_pinned,

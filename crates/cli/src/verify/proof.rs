@@ -8,12 +8,13 @@
 use std::path::PathBuf;
 
 use bowline_types::{BatchId, EventId, StoreId, StreamId, TenantId};
-use bowline_ves::{Hash, InclusionProof, leaf_hash, state_root, tree_depth};
+use bowline_ves::{AgentPublicKey, Hash, InclusionProof, leaf_hash, state_root, tree_depth};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{EventFile, read_document};
+use super::pins::{SUCCESSIONS_HELP, trusted_keys};
+use super::{EventFile, describe_erasure, read_document};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -33,6 +34,11 @@ pub(crate) struct Options {
     /// The event's JSON: also check that the leaf is this event's
     #[arg(long, value_name = "FILE")]
     event: Option<PathBuf>,
+    /// A trusted sequencer key, to verify an erased event's erasure; may be repeated
+    #[arg(long, value_name = "HEX", requires = "event", value_parser = AgentPublicKey::parse_hex)]
+    sequencer_key: Vec<AgentPublicKey>,
+    #[arg(long, value_name = "FILE", requires = "sequencer_key", help = SUCCESSIONS_HELP)]
+    successions: Option<PathBuf>,
 }
 
 /// The result for a path without an event.
@@ -69,10 +75,12 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         .or(proof.merkle_root)
         .ok_or_else(|| Failure::usage("the proof has no merkle_root").next("pass the root with --root"))?;
     proof.check(&root)?;
-    let mut unproven = Vec::new();
+    let (mut unproven, mut erasure) = (Vec::new(), None);
     if let Some(path) = &options.event {
-        let event = EventFile::read(path)?;
+        let trusted = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
+        let event = EventFile::read(path, &trusted)?;
         proof.check_event(&event)?;
+        erasure = event.erasure;
         // The leaf does not bind the time of the receipt.
         unproven = event.unproven;
         unproven.push("sequenced_at".to_owned());
@@ -84,7 +92,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         let answer = json!({
             "valid": true, "path_valid": true, "merkle_root": root, "leaf_hash": proof.leaf_hash, "leaf_index": proof.leaf_index,
             "sequence_number": proof.sequence_number, "root_given": root_given, "event_checked": event_checked,
-            "unproven": unproven,
+            "unproven": unproven, "erasure": erasure,
         });
         output::line(&answer.to_string())?;
     } else {
@@ -103,6 +111,9 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
                 if event_checked { unproven.join(", ") } else { "any event's inclusion".to_owned() },
             ),
         ])?;
+        if let Some(erasure) = &erasure {
+            output::line(&describe_erasure(erasure))?;
+        }
         if !event_checked {
             output::line(UNPROVEN)?;
         }

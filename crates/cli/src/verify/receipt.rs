@@ -13,7 +13,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::pins::{SUCCESSIONS_HELP, trusted_keys};
-use super::{EventFile, read_document};
+use super::{EventFile, describe_erasure, read_document};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -42,17 +42,19 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
             .next("get one with `bowline events show EVENT_ID --output json`"),
         _ => Failure::no(error.to_string()),
     })?;
+    let trusted = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
     let event = match &options.event {
-        Some(path) => Some(EventFile::read(path)?),
+        Some(path) => Some(EventFile::read(path, &trusted)?),
         // A file that holds the event with its receipt is looked at whole.
-        None if Envelope::parse_stored(&text).is_ok() => Some(EventFile::parse(&text, &options.file)?),
+        None if Envelope::parse_stored(&text).is_ok() => {
+            Some(EventFile::parse(&text, &options.file, &trusted)?)
+        }
         None => None,
     };
     if let Some(event) = &event {
         check_event(&receipt, event)?;
     }
     let signing_hash = event.as_ref().map(|event| &event.signing_hash);
-    let trusted = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
     let mut checks = trusted.iter().map(|key| receipt.verify(signing_hash, key).map(|()| key));
     // One key must have made both signatures; on failure the first key's error is reported.
     let first = checks.next().unwrap_or(Err(ReceiptError::Signature));
@@ -76,8 +78,10 @@ fn check_event(receipt: &Receipt, event: &EventFile) -> Result<(), Failure> {
             receipt.event_id, receipt.sequence_number
         )));
     }
-    bowline_ves::check_stored_hashes(&event.envelope, Some(&receipt.attestation))
-        .map_err(|rejection| Failure::no(rejection.to_string()))?;
+    if event.erasure.is_none() {
+        bowline_ves::check_stored_hashes(&event.envelope, Some(&receipt.attestation))
+            .map_err(|rejection| Failure::no(rejection.to_string()))?;
+    }
     match event.sequenced_at.filter(|at| *at != receipt.sequenced_at) {
         None => Ok(()),
         Some(at) => Err(Failure::no(format!(
@@ -98,13 +102,14 @@ fn unproven(receipt: &Receipt, event: &EventFile) -> Vec<String> {
 
 fn report(context: &Context, receipt: &Receipt, key: &AgentPublicKey, event: Option<&EventFile>) -> Outcome {
     let event_checked = event.is_some();
+    let erasure = event.and_then(|event| event.erasure.as_ref());
     let unproven = event.map(|event| unproven(receipt, event)).unwrap_or_default();
     if context.is_json() {
         let answer = json!({
             "valid": true, "event_id": receipt.event_id, "sequence_number": receipt.sequence_number,
             "sequenced_at": receipt.sequenced_at, "sequencer_id": receipt.sequencer_id,
             "key_version": receipt.key_version, "public_key": key, "event_checked": event_checked,
-            "unproven": unproven,
+            "unproven": unproven, "erasure": erasure,
         });
         output::line(&answer.to_string())?;
         return Ok(Exit::Done);
@@ -122,6 +127,9 @@ fn report(context: &Context, receipt: &Receipt, key: &AgentPublicKey, event: Opt
         ),
         ("not proven", if event_checked { unproven.join(", ") } else { "the event's content".to_owned() }),
     ])?;
+    if let Some(erasure) = erasure {
+        output::line(&describe_erasure(erasure))?;
+    }
     output::line("the receipt is valid")?;
     Ok(Exit::Done)
 }

@@ -180,7 +180,7 @@ pub(crate) fn report_json(report: &AuditReport, scope: AuditScope) -> serde_json
         "clean": report.is_clean(), "engine": report.engine, "schema_version": report.schema_version,
         "streams": report.streams, "events": report.events, "signatures_verified": report.signatures,
         "quick": scope.quick, "commitments": report.commitments, "cursors": report.cursors,
-        "sources": report.sources, "archived_events": report.archived_events,
+        "sources": report.sources, "archived_events": report.archived_events, "erased_events": report.erased_events,
         "findings_total": report.findings.total(), "findings": report.findings.kept(),
         "warnings_total": report.warnings.total(), "warnings": report.warnings.kept(),
     })
@@ -195,6 +195,13 @@ pub(crate) fn print_report(report: &AuditReport, scope: AuditScope) -> Result<()
         ));
     }
     print_findings(&report.findings)?;
+    if report.erased_events > 0 {
+        output::line(&output::counted(
+            report.erased_events,
+            "payload has a valid erasure",
+            "payloads have valid erasures",
+        ))?;
+    }
     let signatures = match scope.quick {
         true => "skipped (--quick)".to_owned(),
         false => report.signatures.to_string(),

@@ -4,10 +4,12 @@
 //! value has one fault, and the parts that are right are not blamed for it. Nothing here knows the events beside
 //! it; the place in the stream is the caller's business.
 
+use std::collections::BTreeMap;
+
 use bowline_store::{EventTrace, ReceiptSignatures, StoredEvent};
 use bowline_types::Timestamp;
 use bowline_ves::{
-    Hash, Payload, VerifyKey, attestation_hash, canonicalize, check_scheme, check_stored_hashes,
+    Hash, Payload, VerifyKey, attestation_hash, canonicalize, check_scheme, check_stored_hashes, erasure,
     event_signing_hash, leaf_hash, payload_plain_hash, receipt_hash,
 };
 
@@ -25,9 +27,10 @@ pub(super) struct Judged {
     pub(super) signatures: u32,
     pub(super) findings: Vec<Finding>,
     pub(super) warning: Option<Finding>,
+    pub(super) is_erased: bool,
 }
 
-pub(super) fn judge(trace: EventTrace, keys: &PageKeys) -> Judged {
+pub(super) fn judge(trace: EventTrace, erasures: &BTreeMap<u64, String>, keys: &PageKeys) -> Judged {
     let mut judged = Judged {
         sequence_number: trace.sequence_number,
         leaf: trace.leaf,
@@ -35,6 +38,7 @@ pub(super) fn judge(trace: EventTrace, keys: &PageKeys) -> Judged {
         signatures: 0,
         findings: Vec::new(),
         warning: None,
+        is_erased: false,
     };
     let event = match trace.event {
         Ok(event) => event,
@@ -44,7 +48,10 @@ pub(super) fn judge(trace: EventTrace, keys: &PageKeys) -> Judged {
         }
     };
     judged.sequenced_at = Some(event.receipt.sequenced_at);
-    judged.payload(&event);
+    match erasures.get(&judged.sequence_number) {
+        Some(record) => judged.erasure(record, &event, keys),
+        None => judged.payload(&event),
+    }
     let hashes = judged.signing_hash(&event);
     let signed = judged.agent_signature(&event, &hashes, keys);
     judged.receipt(&event, &hashes, keys);
@@ -58,6 +65,16 @@ type SigningHashes = [Hash; 2];
 impl Judged {
     fn add(&mut self, kind: FindingKind, expected: impl Into<String>, found: impl Into<String>) {
         self.findings.push(Finding::new(kind, expected, found));
+    }
+
+    /// A quick audit verifies this signature too, because it stands in for the payload's hash.
+    fn erasure(&mut self, record: &str, event: &StoredEvent, keys: &PageKeys) {
+        match erasure::verify(record, &event.envelope, self.sequence_number, keys.sequencers()) {
+            Ok(_) => self.is_erased = true,
+            Err(error) => {
+                self.add(FindingKind::Part("erasure"), "a valid erasure and no payload", error.to_string())
+            }
+        }
     }
 
     fn payload(&mut self, event: &StoredEvent) {

@@ -119,6 +119,10 @@ impl PageKeys {
         }
     }
 
+    pub(super) fn sequencers(&self) -> impl Iterator<Item = &Key> {
+        self.sequencers.values().flatten()
+    }
+
     pub(super) fn sequencer(&self, sequencer_id: Uuid, key_version: u32) -> Result<&Key, String> {
         match self.sequencers.get(&(sequencer_id, key_version)) {
             Some(key) => key.as_ref().map_err(Clone::clone),

@@ -8,12 +8,13 @@
 
 mod archived;
 mod commitments;
+mod erased;
 mod event;
 mod finding;
 mod hybrid;
 mod keys;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bowline_store::{CommitmentTrace, EventTrace, Snapshot, SourceBreak, StoreError, StreamTrace, archive};
@@ -55,6 +56,8 @@ pub struct AuditReport {
     pub streams: u64,
     /// Events looked at.
     pub events: u64,
+    /// Those of them whose payload has a valid erasure.
+    pub erased_events: u64,
     /// Further events that are archived, of which only the Merkle leaves were checked.
     pub archived_events: u64,
     /// The files that contain them.
@@ -131,6 +134,7 @@ impl<'s> Audit<'s> {
             schema_version: snapshot.schema_version(),
             streams: 0,
             events: 0,
+            erased_events: 0,
             archived_events: 0,
             archive_files: Vec::new(),
             signatures: 0,
@@ -179,8 +183,9 @@ impl<'s> Audit<'s> {
             for finding in hybrid::findings(&mut *self.snapshot, &page, self.scope.quick).await? {
                 self.report.findings.add(finding);
             }
+            let erasures = erased::records(&mut *self.snapshot, stream, &page).await?;
             // While the cores judge this page, the next one is read.
-            let judging = tokio::task::spawn_blocking(move || judge_page(page, &keys));
+            let judging = tokio::task::spawn_blocking(move || judge_page(page, &erasures, &keys));
             let next = self.snapshot.events(stream, last + 1, PAGE_EVENTS, PAGE_BYTES).await;
             let judged = judging.await.map_err(|e| StoreError::Internal(e.to_string()))?;
             for event in judged {
@@ -236,6 +241,7 @@ impl<'s> Audit<'s> {
     /// Checks that need an event's neighbours: the number, the time, and the commitments over it.
     async fn place(&mut self, stream: StreamId, event: Judged, pass: &mut Pass) -> Result<(), StoreError> {
         self.report.events += 1;
+        self.report.erased_events += u64::from(event.is_erased);
         self.report.signatures += u64::from(event.signatures);
         let number = event.sequence_number;
         let findings = &mut self.report.findings;
@@ -364,6 +370,6 @@ struct Pass {
     coverage: Coverage,
 }
 
-fn judge_page(page: Vec<EventTrace>, keys: &Arc<PageKeys>) -> Vec<Judged> {
-    page.into_par_iter().map(|trace| event::judge(trace, keys)).collect()
+fn judge_page(page: Vec<EventTrace>, erasures: &BTreeMap<u64, String>, keys: &Arc<PageKeys>) -> Vec<Judged> {
+    page.into_par_iter().map(|trace| event::judge(trace, erasures, keys)).collect()
 }

@@ -10,6 +10,7 @@ mod canonical;
 mod check;
 mod corrections;
 mod envelope;
+mod erasure;
 mod export;
 mod history;
 mod keys;

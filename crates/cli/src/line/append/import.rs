@@ -9,8 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bowline_client::Call;
-use bowline_types::StreamId;
-use bowline_ves::{Envelope, ExportedKey, MlDsaSignature, Payload};
+use bowline_types::{StreamId, public_tenant};
+use bowline_ves::{Envelope, ExportedKey, MlDsaSignature, erasure};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -30,6 +30,7 @@ use crate::verify::export;
 #[command(after_help = "\
 The events keep their stream, ids and signatures, and get new numbers and receipts. Commitments are not imported:
 `bowline commitments create` makes new ones. Importing a file again is safe.
+Erased events and erasure events are skipped.
 
 Example: copy a stream to another server:
   bowline export --out line.ndjson && bowline --url https://other.example import line.ndjson")]
@@ -55,6 +56,13 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         "the export is valid: {events} of tenant {} store {}",
         report.stream.tenant_id, report.stream.store_id
     ));
+    let erased = export::erased_count(&report);
+    if erased > 0 {
+        let erased = output::counted(erased, "erased event", "erased events");
+        output::talk(&format!(
+            "warning: skipping {erased}; later events get other numbers and entity versions than in the file"
+        ));
+    }
     let client = context.client()?;
     let file = File::open(path)
         .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
@@ -132,7 +140,7 @@ impl ExportReader {
             Ok(parsed) => parsed,
             Err(error) => return Ok(Some(changed(line, &error.to_string()))),
         };
-        if let Some(key) = parsed.agent_key {
+        if let Some(key) = parsed.agent_key.filter(|key| key.agent_id != erasure::agent_id()) {
             let call = Call::register_exported_key(self.stream.tenant_id, &key);
             return Ok(Some(call.map_or_else(|error| Item::Broken(error.into()), Item::AgentKey)));
         }
@@ -141,7 +149,12 @@ impl ExportReader {
             Ok(envelope) => envelope,
             Err(error) => return Ok(Some(changed(line, &error.to_string()))),
         };
-        if envelope.payload == Payload::Removed {
+        // An erasure is valid only under its own sequencer's key and numbers.
+        let is_erased = envelope.payload.is_removed() && envelope.stream.tenant_id != public_tenant();
+        if is_erased || erasure::is_erasure(&envelope) {
+            return Ok(None);
+        }
+        if envelope.payload.is_removed() {
             return Ok(Some(Item::Rejected(RejectedLine {
                 line,
                 event_id: Some(envelope.event_id.to_string()),

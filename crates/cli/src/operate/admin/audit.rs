@@ -4,6 +4,7 @@
 //! `reencrypt-events` reads every payload, `backfill-ves-state-roots` recomputes every root from the leaves. They
 //! change nothing, with `--dry-run` or without; the exit code is 1 if there is a fault, which is named.
 
+use bowline_line::ErasureRecords;
 use bowline_store::{CommitmentFilter, ReadQuery, Scope, StreamHead};
 use bowline_types::{StoreId, StreamId, TenantId};
 use bowline_ves::{Commitment, Payload, Tree, check_stored_hashes};
@@ -138,8 +139,13 @@ async fn look_at_payloads(
             for event in page.events {
                 match &event.envelope.payload {
                     Payload::Plain(_) => found.plain += 1,
-                    Payload::Encrypted(_) => found.encrypted += 1,
-                    Payload::Removed => found.removed += 1,
+                    Payload::Encrypted(text) if !text.is_empty() => found.encrypted += 1,
+                    Payload::Encrypted(_) | Payload::Removed => found.removed += 1,
+                }
+                let erasure =
+                    ErasureRecords::verify(direct.store.as_ref(), &event).await.map_err(store_failed)?;
+                if matches!(erasure, Some(Ok(_))) {
+                    continue;
                 }
                 let attestation = event.receipt.signatures.as_ref().map(|signed| &signed.attestation);
                 if check_stored_hashes(&event.envelope, attestation).is_err() && found.wrong.len() < NAMED_MAX

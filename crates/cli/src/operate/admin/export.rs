@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use bowline_line::event_json;
+use bowline_line::ErasureRecords;
 use bowline_store::ReadQuery;
 use clap::{Args, ValueEnum};
 use tempfile::NamedTempFile;
@@ -98,6 +98,7 @@ async fn write(
         query.to = options.to;
         query.bytes_max = PAGE_BYTES;
         let page = direct.store.read(query).await.map_err(store_failed)?;
+        let erasures = ErasureRecords::of(direct.store.as_ref(), &page.events).await.map_err(store_failed)?;
         for event in &page.events {
             let before = match (array, count) {
                 (true, 0) => "[\n",
@@ -105,7 +106,7 @@ async fn write(
                 (false, 0) => "",
                 (false, _) => "\n",
             };
-            write!(sink, "{before}{}", event_json(event, true)).map_err(refuse)?;
+            write!(sink, "{before}{}", erasures.event_json(event, true)).map_err(refuse)?;
             count += 1;
         }
         next = page.next;
