@@ -6,6 +6,7 @@
 import { sha256 as digest } from "@noble/hashes/sha2.js";
 
 import { parseStored } from "./canonical.js";
+import { type Erasure, verifyErasure } from "./erasure.js";
 import { type Commitment, type Receipt, leafHash, merkleRoot, verifyCommitment, verifyReceipt } from "./proofs.js";
 import {
   type Bytes,
@@ -75,6 +76,8 @@ export interface ExportReport {
   readonly agentKeys: ReadonlyMap<string, Bytes>;
   /** Members that no signature and no root covers, such as `event.command_id`, with their counts: the file's author chose them. */
   readonly unproven: ReadonlyMap<string, number>;
+  /** The verified erasures of the file's events. */
+  readonly erasures: readonly Erasure[];
 }
 
 /** Keys that you know. */
@@ -111,6 +114,7 @@ interface Line {
   readonly receipt?: Receipt;
   readonly commitment?: Commitment;
   readonly end?: End;
+  readonly erasure?: SignedEvent;
 }
 
 /**
@@ -214,6 +218,9 @@ class Verifier {
     ["header.exported_at", 1],
     ["end.head_sequence", 1],
   ]);
+  readonly #erasures: Erasure[] = [];
+  /** The erasure that the next event must match. */
+  #pendingErasure: SignedEvent | undefined;
   #leaves: Bytes[] = [];
   next: number;
 
@@ -253,13 +260,22 @@ class Verifier {
     if (names === "agent_key" && line.agent_key) this.#agentKey(line.agent_key);
     else if (names === "event,receipt" && line.event && line.receipt) await this.#event(line.event, line.receipt, number);
     else if (names === "commitment" && line.commitment) this.#commitment(line.commitment, number);
-    else throw new VerificationError("expected one of agent_key, event with receipt, commitment, end");
+    else if (names === "erasure" && line.erasure) this.#erasure(line.erasure);
+    else throw new VerificationError("expected one of agent_key, event with receipt, commitment, end, erasure");
   }
 
   /** The release that accepted ambiguous payloads never issued an attestation with a path. */
   noteAmbiguous({ receipt }: Line, problem: string): void {
     if (!receipt || receipt.attestation.path?.length) throw new VerificationError(problem);
     this.#unproven.set("event.ambiguous_payload", (this.#unproven.get("event.ambiguous_payload") ?? 0) + 1);
+  }
+
+  #erasure(record: SignedEvent): void {
+    if (this.#header.bowline_export < 3) throw new VerificationError("an erasure requires format version 3");
+    if (this.#pendingErasure || this.next > this.#header.sequence_end) {
+      throw new VerificationError("an erasure must be followed by its event");
+    }
+    this.#pendingErasure = record;
   }
 
   #agentKey(record: NonNullable<Line["agent_key"]>): void {
@@ -287,13 +303,20 @@ class Verifier {
     const agentKey = this.#agents.get(name) ?? this.#known.agentKeys?.get(name);
     if (!agentKey) throw new VerificationError("the file has no key of its agent before it");
     this.#unusedAgents.delete(name);
-    await verifyEvent(event, agentKey);
+    if (this.#pendingErasure) {
+      this.#erasures.push(await verifyErasure({ ...event, erasure: this.#pendingErasure }, this.#sequencers.values(), agentKey));
+      this.#pendingErasure = undefined;
+      this.#unproven.set("event.erased_payload", this.#erasures.length);
+    } else {
+      await verifyEvent(event, agentKey);
+      this.#noteUnproven("event", event, ["payload_removed"]);
+    }
     await verifyReceipt(receipt, event, this.#sequencers);
     if (receipt.sequenceNumber !== found || receipt.sequencedAt !== event.sequenced_at) {
       throw new VerificationError("event and receipt differ in number or time");
     }
     const controls = event.ves_version === 2 ? [] : ["command_id", "base_version"];
-    this.#noteUnproven("event", event, [...controls, "payload_removed", "agent_signature_bundle"]);
+    this.#noteUnproven("event", event, [...controls, "agent_signature_bundle"]);
     this.#leaves.push(leafHash(event, due));
     this.next += 1;
   }
@@ -340,6 +363,7 @@ class Verifier {
       sequencerKeys: this.#sequencers,
       agentKeys: this.#agents,
       unproven: this.#unproven,
+      erasures: this.#erasures,
     };
   }
 

@@ -3,6 +3,7 @@
 export { type Json, canonical, parse, parseStored } from "./canonical.js";
 export { ChainClient, ChainError, OutcomeUnknown, type TransactionReceipt } from "./chain.js";
 export { ApiError, Appended, Client, Rejected, type Rejection, type SequencedEvent } from "./client.js";
+export { type Erasure, verifyErasure } from "./erasure.js";
 export { ExportError, type ExportReport, type KnownKeys, verifyExport } from "./export.js";
 export {
   type Commitment,
@@ -29,5 +30,6 @@ export {
   verifyEvent,
   verifyPayload,
 } from "./signing.js";
+export { type KeySuccession, followSuccessions } from "./succession.js";
 export { Action, type Binding, type Invocation, type SignedTransaction, type TransactionFields, type U64, Wallet } from "./transactions.js";
 export { verifyWebhook } from "./webhooks.js";

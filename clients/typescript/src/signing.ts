@@ -58,8 +58,10 @@ export interface SignedEvent extends Stream {
   readonly payload_kind: number;
   readonly payload?: Json;
   readonly payload_encrypted?: EncryptedPayload;
-  /** The line has removed the payload of a chain's old event. */
+  /** The payload was pruned or erased. */
   readonly payload_removed?: boolean;
+  /** The event that accounts for an erased payload; see `verifyErasure`. */
+  readonly erasure?: SignedEvent;
   readonly payload_plain_hash: string;
   readonly payload_cipher_hash?: string;
   readonly agent_signature: string;
@@ -316,11 +318,18 @@ function plainHash(payload: Json): Bytes {
   return sha256("VES_PAYLOAD_PLAIN_V1", utf8(canonical(payload)));
 }
 
-/** Checks that the hashes of an event are those of its payload. It needs no key, and says nothing of the author. */
-export function verifyPayload(event: SignedEvent): void {
+export function checkVersion(event: SignedEvent): void {
   checkEventFormat(event);
   if (![1, 2].includes(event.ves_version) || ![0, 1, 3].includes(event.agent_signature_scheme ?? 0)) {
     throw new VerificationError("the event is of another version, or signed with another scheme than Ed25519");
+  }
+}
+
+/** Checks that the hashes of an event are those of its payload. It needs no key, and says nothing of the author. */
+export function verifyPayload(event: SignedEvent): void {
+  checkVersion(event);
+  if (event.payload_kind === 1 && event.payload_removed) {
+    throw new VerificationError("an encrypted payload may be missing only with a signed erasure");
   }
   const cipher = hex(unhex(event.payload_cipher_hash ?? ZERO_HEX, 32));
   if (event.payload_kind === 1 && event.payload_encrypted) {
@@ -335,7 +344,7 @@ export function verifyPayload(event: SignedEvent): void {
   }
   if (event.payload_removed) {
     if (event.payload !== null || event.tenant_id.toLowerCase() !== PUBLIC_TENANT) {
-      throw new VerificationError("only a chain's event may be without its payload");
+      throw new VerificationError("only a chain's event may omit its payload without a signed erasure");
     }
     return;
   }

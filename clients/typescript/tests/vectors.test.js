@@ -201,3 +201,41 @@ test("trust moves from a pinned key to its successor", async () => {
   await assert.rejects(verify([{ ...valid, previous_signature: valid.next_signature }]), /invalid signature/);
   await assert.rejects(verify([valid, valid]), /already has a successor/);
 });
+
+test("an erased payload needs its own erasure, signed by the sequencer", async () => {
+  const [header, ...body] = vectors.exports.valid.trim().split("\n").map((line) => JSON.parse(line));
+  const { end } = body.pop();
+  for (const line of body.filter((one) => one.event)) {
+    const verify = (replacement, bowline_export = 3) => {
+      const values = [{ ...header, bowline_export }, ...body.flatMap((one) => (one === line ? replacement : [one]))];
+      const text = values.map((value) => `${JSON.stringify(value)}\n`).join("");
+      const content_hash = createHash("sha256").update(text).digest("hex");
+      return ves.verifyExport([Buffer.from(text + JSON.stringify({ end: { ...end, content_hash } }))]);
+    };
+    const event = { ...line.event, payload: null, payload_encrypted: undefined, payload_removed: true };
+    const { event_id, sequence_number } = event;
+    const signing_hash = Buffer.from(ves.signingHash(event)).toString("hex");
+    const erasure = async (changes, seed = new Uint8Array(32).fill(9)) => {
+      const payload = { event_id, sequence_number, signing_hash, reason: "17", requested_by: "admin", ...changes };
+      const draft = { eventType: "bowline.payload_erased", entityType: "bowline.erasure", entityId: event_id, payload };
+      return { erasure: await new ves.Agent("626f776c-696e-652e-6572-617375726573", seed).sign(event, draft) };
+    };
+    const [erased, valid, forged] = [{ ...line, event }, await erasure(), await erasure()];
+    forged.erasure.payload.reason = "18";
+    const { erasures } = await verify([valid, erased]);
+    assert.deepEqual(erasures.map((one) => [one.sequenceNumber, one.reason]), [[sequence_number, "17"]]);
+    for (const [lines, problem] of [
+      [[erased], /signed erasure/],
+      [[valid, line], /still has its payload/],
+      [[valid, valid, erased], /followed by its event/],
+      [[forged, erased], /payload_plain_hash/],
+      [[await erasure({}, agent.seed), erased], /trusted sequencer key/],
+      [[await erasure({ sequence_number: 99 }), erased], /another event/],
+      [[await erasure({ signing_hash: "00".repeat(32) }), erased], /another event/],
+      [[valid, { ...line, event: { ...event, agent_signature: "11".repeat(64) } }], /agent_signature/],
+    ]) {
+      await assert.rejects(verify(lines), problem);
+    }
+    await assert.rejects(verify([valid, erased], 1), /version 3/);
+  }
+});

@@ -3,9 +3,11 @@
 from .canonical import Json, canonical, parse, parse_stored
 from .chain import ChainClient, ChainError, OutcomeUnknown
 from .client import ApiError, Appended, Client, Rejected
+from .erasure import Erasure, verify_erasure
 from .export import ExportError, ExportReport, verify_export
 from .proofs import SequencerKeys, leaf_hash, merkle_root, verify_commitment, verify_proof, verify_receipt
 from .signing import Agent, Event, NewerFormatError, Stream, VerificationError, signing_hash, verify_event
+from .succession import follow_successions
 from .transactions import Action, SignedTransaction, Wallet
 from .webhooks import verify_webhook
 
@@ -17,6 +19,7 @@ __all__ = [
     "ChainClient",
     "ChainError",
     "Client",
+    "Erasure",
     "Event",
     "ExportError",
     "ExportReport",
@@ -30,12 +33,14 @@ __all__ = [
     "VerificationError",
     "Wallet",
     "canonical",
+    "follow_successions",
     "leaf_hash",
     "merkle_root",
     "parse",
     "parse_stored",
     "signing_hash",
     "verify_commitment",
+    "verify_erasure",
     "verify_event",
     "verify_export",
     "verify_proof",

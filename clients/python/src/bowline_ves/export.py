@@ -10,11 +10,12 @@ import codecs
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from .canonical import parse_stored
+from .erasure import Erasure, verify_erasure
 from .proofs import leaf_hash, merkle_root, verify_commitment, verify_receipt
 from .signing import (
     Stream,
@@ -77,6 +78,8 @@ class ExportReport:
     #: Members that no signature and no root covers, such as `event.command_id`, with their counts: the file's author
     #: chose them.
     unproven: Mapping[str, int]
+    #: The verified erasures of the file's events.
+    erasures: Sequence[Erasure] = ()
 
 
 def verify_export(
@@ -181,6 +184,10 @@ class _Verifier:
         self.next = self.start
         self.leaves: list[bytes] = []
         self.chain = _Chain()
+        self.version = header["bowline_export"]
+        self.erasures: list[Erasure] = []
+        #: The erasure line that the next event must match.
+        self.pending_erasure: Mapping[str, Any] | None = None
         self.unproven = Counter(["header.exported_at", "end.head_sequence"])
 
     def take(self, value: Any, line: int) -> None:
@@ -191,8 +198,17 @@ class _Verifier:
             self._event(value["event"], value["receipt"], line)
         elif members == {"commitment"}:
             self._commitment(value["commitment"], line)
+        elif members == {"erasure"}:
+            self._erasure(value)
         else:
-            raise VerificationError("expected one of agent_key, event with receipt, commitment, end")
+            raise VerificationError("expected one of agent_key, event with receipt, commitment, end, erasure")
+
+    def _erasure(self, value: Any) -> None:
+        if self.version < 3:
+            raise VerificationError("an erasure requires format version 3")
+        if self.pending_erasure is not None or self.next > self.end:
+            raise VerificationError("an erasure must be followed by its event")
+        self.pending_erasure = value
 
     def _agent_key(self, record: Any) -> None:
         name, key = (record["agent_id"], record["agent_key_id"]), unhex(record["public_key"], 32)
@@ -222,12 +238,19 @@ class _Verifier:
         if agent_key is None:
             raise ExportError("the file has no key of its agent before it", line, due)
         self.unused_agents.discard(name)
-        verify_event(event, agent_key)
+        if self.pending_erasure is not None:
+            self.erasures.append(verify_erasure({**event, **self.pending_erasure}, self.sequencers.values(), agent_key))
+            self.pending_erasure = None
+            self.unproven["event.erased_payload"] += 1
+        else:
+            verify_event(event, agent_key)
+            if "payload_removed" in event:
+                self.unproven["event.payload_removed"] += 1
         verify_receipt(receipt, event, self.sequencers)
         if (receipt["sequenceNumber"], receipt["sequencedAt"]) != (found, event["sequenced_at"]):
             raise ExportError("event and receipt differ in number or time", line, due)
         controls = () if event["ves_version"] == 2 else ("command_id", "base_version")
-        unproven = (*controls, "payload_removed", "agent_signature_bundle")
+        unproven = (*controls, "agent_signature_bundle")
         self.unproven.update(f"event.{member}" for member in unproven if member in event)
         self.leaves.append(leaf_hash(event, due))
         self.next += 1
@@ -266,6 +289,7 @@ class _Verifier:
             corrected=[id for id, one in self.chain.by_id.items() if one.corrected],
             sequencer_keys_pinned=self.is_pinned,
             unproven=dict(self.unproven),
+            erasures=self.erasures,
         )
 
 

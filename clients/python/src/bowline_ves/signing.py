@@ -192,9 +192,7 @@ def verify_event(event: Mapping[str, Any], public_key: bytes) -> bytes:
     An event of the API has to be read with `bowline_ves.parse`, so that no number and no name is lost on the way.
     Of a hybrid signature, only the Ed25519 half is checked.
     """
-    check_event_format(event)
-    if event["ves_version"] not in (1, 2) or (event.get("agent_signature_scheme") or 0) not in (0, 1, 3):
-        raise VerificationError("the event is of another version, or signed with another scheme than Ed25519")
+    _check_version(event)
     _verify_payload(event)
     signed = signing_hash(event)
     if not is_signed(public_key, signed, unhex(event["agent_signature"], 64)):
@@ -263,9 +261,17 @@ def _identity(event: Mapping[str, Any]) -> list[bytes]:
     ]
 
 
+def _check_version(event: Mapping[str, Any]) -> None:
+    check_event_format(event)
+    if event["ves_version"] not in (1, 2) or (event.get("agent_signature_scheme") or 0) not in (0, 1, 3):
+        raise VerificationError("the event is of another version, or signed with another scheme than Ed25519")
+
+
 def _verify_payload(event: Mapping[str, Any]) -> None:
     cipher_hash = unhex(event.get("payload_cipher_hash") or ZERO.hex(), 32)
     if event["payload_kind"] == 1:
+        if event.get("payload_removed"):
+            raise VerificationError("an encrypted payload may be missing only with a signed erasure")
         if _stateset_cipher_hash(event) != cipher_hash and _cipher_hash(event) != cipher_hash:
             raise VerificationError("payload_cipher_hash is not the hash of the encrypted payload")
         return
@@ -273,7 +279,7 @@ def _verify_payload(event: Mapping[str, Any]) -> None:
         raise VerificationError("the payload is neither plain nor encrypted")
     if event.get("payload_removed"):
         if event["payload"] is not None or str(UUID(event["tenant_id"])) != PUBLIC_TENANT:
-            raise VerificationError("only a chain's event may be without its payload")
+            raise VerificationError("only a chain's event may omit its payload without a signed erasure")
         return
     plain_hash = sha256("VES_PAYLOAD_PLAIN_V1", canonical(event["payload"]))
     if plain_hash != unhex(event["payload_plain_hash"], 32):
