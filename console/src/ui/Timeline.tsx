@@ -15,6 +15,7 @@ const HEADINGS = new Map([
   ["verified", "Signature verification"],
   ["committed", "Commitment"],
   ["proven", "Merkle proof"],
+  ["erased", "Payload erased"],
   ["anchored", "On-chain anchor"],
   ["on_the_line", "Published as events"],
   ["matched", "Triggers"],

@@ -2,7 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { ed25519 } from "@noble/curves/ed25519.js";
-import { canonical, signingHash } from "bowline-ves";
+import { Agent, canonical, signingHash } from "bowline-ves";
 import { hex, sha256, utf8 } from "bowline-ves/signing";
 import { expect, test } from "vitest";
 import { follows } from "./causation";
@@ -47,4 +47,19 @@ test("only a derived event names a cause, and only by its hash", () => {
   const causes = [signed, { ...signed, entity_id: "other" }, undefined];
   expect(causes.map((cause) => follows(derived, cause))).toEqual([true, false, false]);
   expect(causes.map((cause) => follows(ofClient, cause))).toEqual([false, false, true]);
+});
+
+test("an erased event verifies only with an erasure from the sequencer", async () => {
+  const { sequenceNumber: sequence_number } = receipt;
+  const payload = { event_id, sequence_number, signing_hash: hash, reason: "request 17", requested_by: "admin" };
+  const draft = { eventType: "bowline.payload_erased", entityType: "bowline.erasure", entityId: event_id, payload };
+  const sign = (key: Uint8Array) => new Agent("626f776c-696e-652e-6572-617375726573", key).sign(signed, draft);
+  const valid = await sign(seed);
+  for (const erasure of [valid, await sign(new Uint8Array(32)), undefined]) {
+    const change = { payload: null, payload_removed: true, erasure };
+    expect((await failure([change])) === undefined).toBe(erasure === valid);
+    const file = new File([JSON.stringify({ ...signed, ...change, receipt, sequence_number })], "event.json");
+    const trusted = { keys: [sequencer.public_key], roots: [], nodeKeys: new Map(), agentKey: agent.public_key };
+    expect((await checkFiles([file], trusted, () => {})).at(-1)?.status).toBe(erasure === valid ? "done" : "wrong");
+  }
 });

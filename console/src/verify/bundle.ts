@@ -5,6 +5,7 @@
 import {
   type Commitment,
   canonical,
+  type Erasure,
   type Json,
   leafHash,
   type Receipt,
@@ -13,6 +14,7 @@ import {
   signingHash,
   VerificationError,
   verifyCommitment,
+  verifyErasure,
   verifyEvent,
   verifyProof,
   verifyReceipt,
@@ -20,15 +22,16 @@ import {
 import { checkEventFormat, checkFormat, hex, isSigned, sha256, unhex, utf8 } from "bowline-ves/signing";
 import { PUBLIC_TENANT } from "../api/streams";
 import { follows, isDerived, summarize } from "./causation";
+import { describeErasure } from "./erasure";
 import { keysFor } from "./keys";
 import { bare, type Steps, type Trusted } from "./steps";
 
 export const BUNDLE_FORMAT = "bowline-proof-bundle/";
-const VERSION = 1;
+const VERSION = 2;
 const EVENT_MEMBERS =
   "ves_version event_id tenant_id store_id source_agent_id agent_key_id entity_type entity_id event_type created_at " +
   "payload_kind payload payload_encrypted payload_removed payload_plain_hash payload_cipher_hash agent_signature " +
-  "agent_signature_scheme sequence_number sequenced_at receipt";
+  "agent_signature_scheme sequence_number sequenced_at receipt erasure";
 const CANONICAL_UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 export interface Bundle {
@@ -68,7 +71,10 @@ interface IncludedEvent {
 export async function ofBundle(bundle: Bundle, trusted: Trusted, steps: Steps): Promise<void> {
   const { format, manifest, events } = bundle;
   checkFormat("proof bundle", Number(format.slice(BUNDLE_FORMAT.length)), VERSION);
-  ensure(format === BUNDLE_FORMAT + VERSION, `its format is not ${BUNDLE_FORMAT}${VERSION}`);
+  ensure(
+    [1, VERSION].some((version) => format === BUNDLE_FORMAT + version),
+    "its format is unknown",
+  );
   ensureOnly(bundle, "format manifest signature events");
   const isPinned = trusted.keys.length > 0;
   await steps.take("The sequencer signed the list of steps", () => checkManifest(bundle, trusted), { isPinned });
@@ -78,14 +84,15 @@ export async function ofBundle(bundle: Bundle, trusted: Trusted, steps: Steps): 
       const included = events[position];
       ensure(included, "it was removed");
       const { event } = included;
-      await checkEvent(event, listed, manifest);
+      const erasure = await checkEvent(event, listed, manifest);
       checkInclusion(included, manifest, trusted);
       const cause = listed.cause == null ? undefined : verified[listed.cause];
       const isPlaced = listed.cause == null ? position === 0 : cause !== undefined;
       ensure(isPlaced && follows(event, cause), "the cause that it names does not precede it");
       const summary = summarize(event, verified).replace(/\p{Control}/gu, " ");
       verified.push(event);
-      return `${summary}. Recorded at ${event.sequenced_at}${listed.cause == null ? "" : `, caused by step ${listed.cause + 1}`}.`;
+      const erased = erasure ? `${describeErasure(erasure)}. ` : "";
+      return `${summary}. ${erased}Recorded at ${event.sequenced_at}${listed.cause == null ? "" : `, caused by step ${listed.cause + 1}`}.`;
     });
   }
   if (events.length > verified.length)
@@ -115,7 +122,7 @@ async function checkManifest({ manifest, signature }: Bundle, trusted: Trusted):
   return `Organization ${manifest.tenant_id}, as of ${manifest.created_at}`;
 }
 
-async function checkEvent(event: IncludedEvent["event"], listed: ManifestStep, manifest: Manifest): Promise<void> {
+async function checkEvent(event: IncludedEvent["event"], listed: ManifestStep, manifest: Manifest): Promise<Erasure | undefined> {
   const { receipt } = event;
   checkEventFormat(event, receipt);
   ensure(event.event_id === listed.event_id, "it was removed or moved; another event is in its place");
@@ -128,7 +135,10 @@ async function checkEvent(event: IncludedEvent["event"], listed: ManifestStep, m
   ensure([PUBLIC_TENANT, manifest.tenant_id].includes(event.tenant_id), "it belongs to another organization");
   ensureOnly(event, event.ves_version === 2 ? `${EVENT_MEMBERS} command_id base_version` : EVENT_MEMBERS);
   ensure(event.payload_kind === 0 || event.payload == null, "it has a plain payload, which no signature covers");
-  await verifyEvent(event, unhex(listed.public_key, 32));
+  const agentKey = unhex(listed.public_key, 32);
+  const sequencerKeys = Object.values(manifest.sequencer_keys).map((key) => unhex(key, 32));
+  const erasure = event.erasure === undefined ? undefined : await verifyErasure(event, sequencerKeys, agentKey);
+  if (!erasure) await verifyEvent(event, agentKey);
   const isOfNode = Object.values(manifest.sequencer_keys).map(bare).includes(bare(listed.public_key));
   ensure(isOfNode || !isDerived(event), "it claims to be derived by the node, but another key signed it");
   const key = manifest.sequencer_keys[receipt.sequencerKeyVersion];
@@ -136,6 +146,7 @@ async function checkEvent(event: IncludedEvent["event"], listed: ManifestStep, m
   await verifyReceipt(receipt, event, await keysFor(receipt, [key]));
   const isAsSigned = event.sequence_number === receipt.sequenceNumber && event.sequenced_at === receipt.sequencedAt;
   ensure(isAsSigned, "its position or time differs from its receipt");
+  return erasure;
 }
 
 function checkInclusion(included: IncludedEvent, manifest: Manifest, { roots }: Trusted): void {

@@ -18,12 +18,12 @@ export function isDerived(event: SignedEvent): boolean {
   return event.store_id === JOURNAL_STORE || event.source_agent_id === DERIVED_SIGNER;
 }
 
-/** Whether `effect` names exactly this cause or, without one, can start a story. */
+/** Whether `effect` names exactly this cause or, without one, can start a story. An erased payload cannot contradict the manifest. */
 export function follows(effect: SignedEvent, cause: SignedEvent | undefined): boolean {
   if (effect.tenant_id === PUBLIC_TENANT) {
     if (!cause) return true;
     const hash = effect.event_type === "ContractEvent" && hashOf(at(effect.payload, "transaction"));
-    return !!hash && cause.store_id === JOURNAL_STORE && hashOf(at(cause.payload, "transaction")) === hash;
+    return !!hash && cause.store_id === JOURNAL_STORE && (!!cause.erasure || hashOf(at(cause.payload, "transaction")) === hash);
   }
   const version = approvalVersion(effect);
   if (version) {
@@ -32,7 +32,7 @@ export function follows(effect: SignedEvent, cause: SignedEvent | undefined): bo
     return approvalVersion(cause) === version - 1 && (head == null || hashOf(head) === bare(cause.payload_plain_hash));
   }
   const named = namedCause(effect);
-  if (!named || !cause) return !named && !cause;
+  if (!named || !cause) return !named && (!cause || !!effect.erasure);
   const actual = [cause.tenant_id, cause.store_id, cause.event_id, hex(signingHash(cause))];
   return actual.every((part, index) => part.replaceAll("-", "") === bare(String(named[index])).replaceAll("-", ""));
 }
@@ -40,6 +40,7 @@ export function follows(effect: SignedEvent, cause: SignedEvent | undefined): bo
 /** What happened. `earlier` are the verified events before it, which have the names of an approval's states. */
 export function summarize(event: SignedEvent, earlier: SignedEvent[]): string {
   const { event_type, entity_type, entity_id, source_agent_id, store_id } = event;
+  if (event.erasure) return `Signer ${source_agent_id} signed “${event_type}” for ${entity_type} ${entity_id}`;
   const field = (path: string) => text(at(event.payload, path));
   const via = at(causedBy(event), "via") ? `${field("caused_by.via.kind")} “${field("caused_by.via.name")}”` : "node";
   const call = (result: string) =>

@@ -12,6 +12,7 @@ import {
   type SignedEvent,
   VerificationError,
   verifyCommitment,
+  verifyErasure,
   verifyEvent,
   verifyExport,
   verifyPayload,
@@ -24,6 +25,7 @@ import { APPROVAL_PROOFS, type ApprovalProof, ofApproval } from "./approval";
 import { BUNDLE_FORMAT, type Bundle, ofBundle } from "./bundle";
 import { hasStateProof, ofStateProof } from "./chain";
 import { ofCheckpoint } from "./checkpoints";
+import { describeErasure } from "./erasure";
 import { keysFor } from "./keys";
 import { bare, type Show, type Step, Steps, type Trusted, Unable } from "./steps";
 
@@ -103,6 +105,8 @@ export function checkEvent(
   });
 }
 
+const ERASURES_SHOWN_MAX = 20;
+
 async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<void> {
   const sequencerKeys = trusted.keys.map((key) => unhex(key, 32));
   let report!: ExportReport;
@@ -113,7 +117,11 @@ async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<voi
       return `events ${report.sequenceStart} to ${report.sequenceEnd} of store ${report.stream.store_id}, tenant ${report.stream.tenant_id}`;
     },
   );
-  const { commitments, corrected } = report;
+  const { commitments, corrected, erasures } = report;
+  if (erasures.length > 0) {
+    const shown = erasures.slice(0, ERASURES_SHOWN_MAX).map(describeErasure);
+    await steps.take("The sequencer signed each erasure", () => [`${erasures.length} in total`, ...shown].join(". "));
+  }
   const valid = commitments.filter((one) => !corrected.includes(one.batch_id));
   const last = commitments.at(-1);
   if (last === undefined) steps.open("No commitment covers the events yet, so only the sequencer's signatures bind their order.");
@@ -134,7 +142,8 @@ async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<voi
   else steps.open(`The sequencer's key comes from the file itself. Compare it with a trusted copy: ${keys}`);
   await ofCheckpoint(valid, trusted.checkpoints, steps);
   if (report.agentKeys.size > 0) steps.open(`The file can't show who owns the agents' keys: ${keysShown(report.agentKeys)}`);
-  steps.open(`No signature covers these members, so the file's author chose them: ${[...report.unproven.keys()].join(", ")}`);
+  const unsigned = [...report.unproven.keys()].filter((name) => name !== "event.erased_payload");
+  steps.open(`No signature covers these members, so the file's author chose them: ${unsigned.join(", ")}`);
 }
 
 async function* pieces(file: File, steps: Steps): AsyncGenerator<Uint8Array> {
@@ -182,10 +191,15 @@ async function ofDocuments(documents: Record<string, unknown>[], trusted: Truste
 }
 
 async function ofEvent(event: ProvenEvent, trusted: Trusted, steps: Steps): Promise<void> {
-  await steps.take("The payload has the hash that the agent signed", () => verifyPayload(event));
+  const isPinned = trusted.keys.length > 0;
+  const keys = () => (isPinned ? trusted.keys.map((key) => unhex(key, 32)) : trusted.nodeKeys.values());
+  if (event.erasure)
+    await steps.take("The sequencer signed the payload's erasure", async () =>
+      describeErasure(await verifyErasure(event, keys())),
+    );
+  else await steps.take("The payload has the hash that the agent signed", () => verifyPayload(event));
   const { receipt } = event;
   if (!receipt) return steps.open("The event has no receipt, so its number is not proven.");
-  const isPinned = trusted.keys.length > 0;
   const signed = async () => {
     await verifyReceipt(receipt, event, isPinned ? await keysFor(receipt, trusted.keys) : trusted.nodeKeys);
     const number = event.sequence_number ?? receipt.sequenceNumber;
@@ -200,7 +214,10 @@ async function ofEvent(event: ProvenEvent, trusted: Trusted, steps: Steps): Prom
   }
   const { agentKey } = trusted;
   if (!agentKey) return steps.open("Verifying the agent's signature requires its public key, which exports include.");
-  await steps.take("The agent signed the event", () => verifyEvent(event, unhex(agentKey, 32)));
+  await steps.take("The agent signed the event", async () => {
+    const key = unhex(agentKey, 32);
+    await (event.erasure ? verifyErasure(event, keys(), key) : verifyEvent(event, key));
+  });
 }
 
 async function ofProof(proof: Proof, event: SignedEvent, root: string, trusted: Trusted, steps: Steps): Promise<void> {

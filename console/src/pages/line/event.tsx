@@ -4,7 +4,7 @@ import { parseStored } from "bowline-ves";
 import { address, get, getBytes, type Options } from "../../api/client";
 import { unless } from "../../api/error";
 import { parseExact } from "../../api/json";
-import { type LineEvent, READ_MAX, streamOf } from "../../api/streams";
+import { type LineEvent, PUBLIC_TENANT, READ_MAX, streamOf } from "../../api/streams";
 import type { Schema } from "../../api/types";
 import { page } from "../../frame/page";
 import type { Parameters } from "../../frame/place";
@@ -109,7 +109,7 @@ export function EventContent({ life, text, stored }: Loaded) {
       <h2>Payload</h2>
       {encrypted && <p>The payload is encrypted; only its recipients can read it.</p>}
       {stored.payload_removed ? (
-        <Empty>The payload was pruned. Its content is still on the source chain.</Empty>
+        <Empty>{missingPayload(stored, life)}</Empty>
       ) : (
         <Json value={encrypted ?? payload} name="payload" />
       )}
@@ -134,6 +134,13 @@ export function EventContent({ life, text, stored }: Loaded) {
       </Folded>
     </>
   );
+}
+
+function missingPayload(stored: LineEvent, { chapters }: Loaded["life"]): string {
+  if (stored.tenant_id === PUBLIC_TENANT) return "The payload was pruned. Its content is still on the source chain.";
+  const erasure = chapters.find(({ name, status }) => name === "erased" && status === "done");
+  if (!erasure) return "The payload is missing, and no valid erasure accounts for it.";
+  return `The payload was erased, and only its hash remains. Reason: ${erasure.details.reason}`;
 }
 
 async function check(text: string, isCommitted: boolean, show: Show) {
