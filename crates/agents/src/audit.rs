@@ -71,13 +71,15 @@ fn judge(stream: StreamId, number: u64, event: &StoredEvent) -> Option<Fault> {
         expected: expected.to_owned(),
         found,
     };
-    if envelope.source_agent_id != AgentId::new(AGENTS.uuid()) {
+    if envelope.source_agent_id != AgentId::new(AGENTS.uuid()) && !bowline_ves::erasure::is_erasure(envelope)
+    {
         return Some(fault(
             "an event from the node",
             format!("an event from agent {}", envelope.source_agent_id),
         ));
     }
-    if envelope.event_type != MESSAGE {
+    // The line's audit checks that a missing payload has an erasure event.
+    if envelope.event_type != MESSAGE || envelope.payload.is_removed() {
         return None;
     }
     match content_fits(envelope.payload.text()) {

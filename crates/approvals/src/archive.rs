@@ -7,6 +7,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bowline_types::TenantId;
+use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 
 /// The object store for documents. If no location is set, documents are stored in the database.
@@ -35,6 +37,17 @@ pub trait DocumentArchive: Debug + Send + Sync {
     /// # Errors
     /// The store's own words.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, String>;
+
+    /// Deletes an object if it exists.
+    ///
+    /// # Errors
+    /// The store's error message.
+    async fn delete(&self, key: &str) -> Result<(), String>;
+}
+
+/// The key of a document in the object store.
+pub(crate) fn key_of(tenant_id: TenantId, sha256: Hash) -> String {
+    format!("{tenant_id}/{sha256}")
 }
 
 /// Opens the object store of these settings without a call to it; the error names the faulty setting.

@@ -21,6 +21,7 @@ mod config;
 mod definition;
 mod desk;
 mod entity;
+mod erasure;
 mod fields;
 mod instance;
 mod listener;

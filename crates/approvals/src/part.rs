@@ -1,6 +1,6 @@
 //! Approvals as a part of the node: settings, tables, listener, check and audit.
 //!
-//! It wires and decides nothing. While approvals are disabled, only the audit of documents and the re-encryption of secrets remain.
+//! It wires and decides nothing. While approvals are disabled, only the audit and erasure of documents and the re-encryption of secrets remain.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,7 @@ use crate::checks::requests::{self, OUTCOME_CHECKS, STUCK_CHECKS};
 use crate::checks::{CHAIN_CHECKS, CHAIN_KEY, CHECKS, ChainFacts, GRACE_SECS, STAFF_CHECKS, lacking_steps};
 use crate::desk::{Deadlines, Desk, Messages, Projecting, Registrations, StartApproval};
 use crate::entity::{STORE_ID, stream_of};
+use crate::erasure::DocumentEraser;
 use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
 use crate::messages::PeopleOwners;
 use crate::{Approvals, Config, DocumentArchive, FOLLOWER, OpenArchive, metrics, secrets, tables};
@@ -234,6 +235,10 @@ impl Part for ApprovalsPart {
         dependencies: &Dependencies<'_>,
         automation: &Automation,
     ) -> Result<Built, PartError> {
+        automation.register_eraser(Arc::new(DocumentEraser {
+            engine: dependencies.line.store.engine(),
+            archive: self.archive().map_err(|error| error.to_string()),
+        }));
         if !(dependencies.runs_here && (self.config.enabled || self.config.address.is_some())) {
             let sealed_columns = self.sealed_columns(dependencies, self.surroundings.secrets_key.as_ref())?;
             return Ok(Built { sealed_columns, ..Built::default() });

@@ -13,7 +13,7 @@ use bowline_types::{AgentId, EventId, StreamId, TenantId};
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::{ActionError, ActionHandler, ActionKind, ActionRequest, Journal};
+use crate::{ActionError, ActionHandler, ActionKind, ActionRequest, CopyEraser, Journal};
 
 /// The registry; cheap to clone.
 #[derive(Clone)]
@@ -27,6 +27,7 @@ struct Entries {
     handlers: HashMap<ActionKind, Arc<dyn ActionHandler>>,
     deliveries: Option<Arc<dyn DeliveryIndex>>,
     subscriptions: Option<Arc<dyn Subscriptions>>,
+    erasers: Vec<Arc<dyn CopyEraser>>,
 }
 
 /// Empties the registry when it is dropped.
@@ -91,6 +92,16 @@ impl Automation {
     /// Registers the index of deliveries.
     pub fn register_deliveries(&self, index: Arc<dyn DeliveryIndex>) {
         self.entries().deliveries = Some(index);
+    }
+
+    /// Registers a subsystem that keeps copies of payloads.
+    pub fn register_eraser(&self, eraser: Arc<dyn CopyEraser>) {
+        self.entries().erasers.push(eraser);
+    }
+
+    /// The registered erasers.
+    pub fn erasers(&self) -> Vec<Arc<dyn CopyEraser>> {
+        self.entries().erasers.clone()
     }
 
     /// Performs an action in this process.

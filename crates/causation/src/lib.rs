@@ -6,6 +6,7 @@
 
 mod action;
 mod automation;
+mod eraser;
 mod journal;
 mod lineage;
 mod link;
@@ -13,6 +14,7 @@ pub mod names;
 
 pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_arguments};
 pub use automation::{Automation, DeliveryIndex, DeliveryStatus, RegistryGuard, Subscriptions};
+pub use eraser::CopyEraser;
 pub use journal::{Journal, NewEvent};
 pub use lineage::Provenance;
 pub use link::{CausedBy, EventRef, Initiator, Link, is_bookkeeping};

@@ -48,6 +48,9 @@ impl Journal {
                 ActionError::Rejected(format!("its cause, event {event_id}, is not in this node's database"))
             };
             let event = self.line().store.event(stream, event_id).await?.ok_or_else(missing)?;
+            if event.envelope.payload.is_removed() && stream.tenant_id != public_tenant() {
+                return Err(ActionError::Rejected(format!("its cause, event {event_id}, has been erased")));
+            }
             path = self.path_to(tenant_id, event).await?;
         }
         let earlier = path.iter().filter_map(|event| CausedBy::of(&event.envelope)?.via);

@@ -31,6 +31,10 @@ pub const CONTRACT_FAILED: &str = "contract.failed";
 pub const DELIVERY_SUCCEEDED: &str = "delivery.succeeded";
 /// A delivery whose last attempt failed.
 pub const DELIVERY_FAILED: &str = "delivery.failed";
+/// The step of an approval that adds a document.
+pub const APPROVAL_DOCUMENT: &str = "approval.document";
+/// The bytes of an approval's document were erased.
+pub const DOCUMENT_ERASED: &str = "bowline.document_erased";
 /// An index entry that points to another event.
 pub const POINTER: &str = "causation.pointer";
 /// An event that a contract emitted, on the chain's public stream.

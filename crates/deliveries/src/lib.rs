@@ -12,6 +12,7 @@ mod channels;
 mod chapters;
 pub mod checks;
 mod config;
+mod erasure;
 mod error;
 mod figures;
 mod give_up;

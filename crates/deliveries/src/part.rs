@@ -22,6 +22,7 @@ use futures_util::future::BoxFuture;
 
 use crate::audit::QueueBreak;
 use crate::checks::{CHECKS, DeliveryFacts, RedisFacts};
+use crate::erasure::JobEraser;
 use crate::tables::{JobState, MIGRATIONS, QueueFacts, traces};
 use crate::{
     Config, Deliveries, DeliveryChapters, JobOwners, RedisConfig, RedisQueue, RedisSettings, Transport, audit,
@@ -251,6 +252,7 @@ impl Part for DeliveryPart {
         .map_err(PartError::Setting)?;
         deliveries.0.automation.get_or_init(|| automation.clone());
         automation.register_deliveries(Arc::new(DeliveryChapters::new(&line.store)));
+        automation.register_eraser(Arc::new(JobEraser { line: line.clone(), redis: redis.clone() }));
         self.offer.give(DeliveryHandles { deliveries: deliveries.clone(), redis: redis.clone() });
         let traces = Traces { engine: line.store.engine(), clock: Arc::clone(&line.clock) };
         let neighbours = redis.into_iter().map(|redis| Arc::new(Redis(redis)) as Arc<dyn Neighbour>);

@@ -56,4 +56,11 @@ impl DocumentArchive for Bucket {
         let content = found.bytes().await.map_err(|error| error.to_string())?;
         Ok(Some(content.into()))
     }
+
+    async fn delete(&self, key: &str) -> Result<(), String> {
+        match self.bucket.delete(&self.object(key)).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
 }

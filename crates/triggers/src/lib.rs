@@ -15,6 +15,7 @@ pub mod checks;
 mod config;
 mod endpoint_input;
 mod endpoint_ref;
+mod erasure;
 mod error;
 mod figures;
 mod handle;

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 
 use crate::audit::TriggerBreak;
 use crate::checks::{CHECKS, TriggerFacts};
+use crate::erasure::ConditionEraser;
 use crate::figures::MatchingFigures;
 use crate::metrics::RULES;
 use crate::routes::{TriggerRoutes, pages, routes};
@@ -195,6 +196,7 @@ impl Part for TriggerPart {
         automation.register_subscriptions(Arc::new(triggers.clone()));
         let sealed_columns = vec![tables::sealed::actions(deliveries.secrets_key())];
         let state = TriggerRoutes { triggers, deliveries, line: line.clone(), redis };
+        automation.register_eraser(Arc::new(ConditionEraser(line.store.engine())));
         Ok(Built {
             routes: Some(Router::from(routes()).merge(pages()).with_state(state)),
             chapters: vec![Arc::new(TriggerChapters::new(Arc::clone(&line.store)))],

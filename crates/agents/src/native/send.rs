@@ -52,6 +52,9 @@ impl ActionHandler for SendToAgent {
         };
         let (conversation_id, accepted) = (EventRef::of(&event).conversation_id(), format!("accepted/{key}"));
         if self.journal.get(tenant_id, Journal::pointer_id(&accepted)).await?.is_none() {
+            if event.envelope.payload.is_removed() {
+                return Err(ActionError::Rejected("the message has been erased".to_owned()));
+            }
             let Issued { agent, content } = Journal::payload(&event)?;
             let draft = Draft {
                 message_id: Some(MessageId::new(key.uuid())),

@@ -7,6 +7,7 @@ use bowline_ves::Hash;
 use uuid::Uuid;
 
 use super::Desk;
+use crate::archive::key_of;
 use crate::caller::Caller;
 use crate::instance::Instance;
 use crate::proof::hash_of_document;
@@ -83,11 +84,6 @@ impl Desk {
             _ => Ok(kept),
         }
     }
-}
-
-/// The key of a document in the object store.
-fn key_of(tenant_id: TenantId, sha256: Hash) -> String {
-    format!("{tenant_id}/{sha256}")
 }
 
 /// The refusal while the object store fails; its own words are for the log.

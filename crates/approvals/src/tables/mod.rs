@@ -309,6 +309,15 @@ pub(crate) async fn add_document(
     writing!(engine, add_document(tenant_id, sha256, &content))
 }
 
+/// Deletes a document's bytes.
+pub(crate) async fn delete_document(
+    engine: &Engine,
+    tenant_id: TenantId,
+    sha256: Hash,
+) -> Result<(), StoreError> {
+    writing!(engine, delete_document(tenant_id, sha256))
+}
+
 /// A document's bytes.
 pub(crate) async fn document(
     engine: &Engine,

@@ -303,6 +303,15 @@ pub(super) async fn add_document(
     insert.execute(connection).await.map(drop)
 }
 
+pub(super) async fn delete_document(
+    connection: &mut PgConnection,
+    tenant_id: TenantId,
+    sha256: Hash,
+) -> Result<()> {
+    let delete = sqlx::query("DELETE FROM approval_documents WHERE tenant_id = $1 AND sha256 = $2");
+    delete.bind(tenant_id.uuid()).bind(sha256.as_bytes().to_vec()).execute(connection).await.map(drop)
+}
+
 pub(super) async fn document(pool: &Pool, tenant_id: TenantId, sha256: Hash) -> Result<Option<Vec<u8>>> {
     let select =
         sqlx::query_scalar("SELECT content FROM approval_documents WHERE tenant_id = $1 AND sha256 = $2");

@@ -344,6 +344,11 @@ pub(super) fn add_document(
     connection.execute(sql, (tenant_id.as_bytes(), sha256.as_bytes(), content)).map(drop)
 }
 
+pub(super) fn delete_document(connection: &Connection, tenant_id: TenantId, sha256: Hash) -> Result<()> {
+    let sql = "DELETE FROM approval_documents WHERE tenant_id = ?1 AND sha256 = ?2";
+    connection.execute(sql, (tenant_id.as_bytes(), sha256.as_bytes())).map(drop)
+}
+
 pub(super) fn document(
     connection: &Connection,
     tenant_id: TenantId,

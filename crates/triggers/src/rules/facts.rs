@@ -86,8 +86,10 @@ impl Facts {
                     false => json_value(text).ok(),
                 }
             }
-            Payload::Encrypted(_) => None,
-            Payload::Removed => return Ok(Self::blank(event, event.receipt.sequenced_at)),
+            Payload::Encrypted(_) if !envelope.payload.is_removed() => None,
+            Payload::Encrypted(_) | Payload::Removed => {
+                return Ok(Self::blank(event, event.receipt.sequenced_at));
+            }
         };
         let lazy =
             (tree_bytes > JSON_TREE_BYTES_MAX).then(|| Arc::new(LazyPayload::new(envelope.payload.text())));

@@ -5,16 +5,18 @@
 //! of steps waits for no cursor and no tags: it leaves those steps out.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bowline_deliveries::tables as jobs;
 use bowline_deliveries::tables::ordering::{self, OrderingKeys};
 use bowline_deliveries::tables::{JobRecord, NewJob, TagLock};
+use bowline_store::erasures::{self, EventKey};
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{CursorStep, Engine, StoreError, Tx, TxConnection};
-use bowline_types::Timestamp;
+use bowline_types::{EventId, Timestamp, public_tenant};
 use uuid::Uuid;
 
 use super::{MatchCommit, Watching, postgres, sqlite};
@@ -137,10 +139,13 @@ async fn write_group(
     {
         postgres::matches::limit_idle_time(connection).await.map_err(|error| refuse(&error))?;
     }
+    let copied = steps.iter().flat_map(copied_events).collect();
+    let erased = erasures::fence(tx, &copied).await?;
     let tenants = steps.iter().flat_map(|step| &step.jobs).map(|job| job.tenant_id).collect();
     let tags = jobs::try_lock_tags(tx, &tenants).await?;
     let mut members: Vec<&MatchCommit> = steps.iter().filter(|step| is_groupable(step)).collect();
     members.retain(|step| step.jobs.iter().all(|job| tags.covers(job.tenant_id)));
+    members.retain(|step| erased.is_empty() || copied_events(step).is_disjoint(&erased));
     let cursors: Vec<CursorStep> = members.iter().map(|step| cursor_step(step)).collect();
     let mut moved = tx.try_move_cursors(&cursors).await?.into_iter();
     members.retain(|_| moved.next() == Some(true));
@@ -156,6 +161,17 @@ async fn write_group(
     let handed = insert_jobs(tx, tags, &new, is_handed, now).await?;
     let committed = steps.iter().map(|step| members.iter().any(|member| member.stream == step.stream));
     Ok(WrittenGroup { committed: committed.collect(), handed })
+}
+
+/// The erasable events whose payloads reach the step's jobs and watches. A job for an earlier event only names it.
+fn copied_events(step: &MatchCommit) -> BTreeSet<EventKey> {
+    if step.stream.tenant_id == public_tenant() {
+        return BTreeSet::new();
+    }
+    let of_jobs = step.jobs.iter().filter(|job| job.sequence_number > step.from).map(|job| job.event_id);
+    let watched = step.watching.begun.iter().map(|watch| watch.event_id);
+    let following = step.watching.follows.iter().map(|follow| EventId::new(follow.occurrence));
+    of_jobs.chain(watched).chain(following).map(|event_id| (step.stream, event_id)).collect()
 }
 
 fn cursor_step(step: &MatchCommit) -> CursorStep {
@@ -175,6 +191,10 @@ async fn write(
     now: Timestamp,
 ) -> Result<Vec<JobRecord>, Failure> {
     let MatchCommit { stream, from, to, behind, .. } = *step;
+    if !erasures::fence(tx, &copied_events(step)).await?.is_empty() {
+        let problem = "an event was erased while it was being matched; its page is read again";
+        return Err(StoreError::Unavailable(problem.to_owned()).into());
+    }
     if let Some(lease) = &step.lease {
         tx.hold(lease).await?;
     }

@@ -1,0 +1,25 @@
+//! How an erasure reaches the data that subsystems keep outside the line.
+
+use async_trait::async_trait;
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::{StreamId, TenantId};
+use bowline_ves::Hash;
+
+/// Erases a subsystem's copies. Every method MUST be idempotent; after an error it is called again.
+#[async_trait]
+pub trait CopyEraser: Send + Sync {
+    /// Erases copies that can be found only through the payloads, which are about to be removed.
+    async fn before_removal(&self, _stream: StreamId, _events: &[StoredEvent]) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Erases the copies of payloads that have been removed. It MUST fail while one remains or can still appear.
+    async fn erase_copies(&self, _stream: StreamId, _events: &[StoredEvent]) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Deletes the bytes of an approval's document.
+    async fn erase_document(&self, _tenant_id: TenantId, _sha256: Hash) -> Result<(), StoreError> {
+        Ok(())
+    }
+}
