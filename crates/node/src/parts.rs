@@ -86,6 +86,7 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         )),
         #[cfg(feature = "triggers")]
         boxed(deliveries),
+        boxed(bowline_erasure::ErasurePart::new(config.erasure.clone(), archive.offer())),
         boxed(archive),
     ])
 }

@@ -42,6 +42,7 @@ const AGENTS: &str = "bowline-agents";
 const ANCHOR: &str = "bowline-anchor";
 const APPROVALS: &str = "bowline-approvals";
 const ARCHIVE: &str = "bowline-archive";
+const ERASURE: &str = "bowline-erasure";
 const CASPER: &str = "bowline-casper";
 const CENSUS: &str = "bowline-census";
 const CHAIN: &str = "bowline-chain";
@@ -171,6 +172,11 @@ const LAYERS: &[Row] = &[
         may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, CLUSTER, ROUTE_MACROS],
     },
     Row {
+        name: ERASURE,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, PART, ARCHIVE, ROUTE_MACROS],
+    },
+    Row {
         name: STORIES,
         layer: 3,
         may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, PART, ROUTE_MACROS],
@@ -208,6 +214,7 @@ const LAYERS: &[Row] = &[
             ANCHOR,
             APPROVALS,
             ARCHIVE,
+            ERASURE,
             CASPER,
             CENSUS,
             CHAIN,
@@ -248,6 +255,7 @@ const LAYERS: &[Row] = &[
             INDEXER,
             TRIGGERS,
             ARCHIVE,
+            ERASURE,
             CASPER,
             CENSUS,
             CONSUMERS,

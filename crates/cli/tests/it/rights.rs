@@ -212,6 +212,12 @@ impl Tenant {
                 json!({"token": "00000000-0000-0000-0000-000000000001"})
             }
             ("PUT", "/api/v1/inbound-sources/{name}") => json!({"format": "github", "secret": JWT_SECRET}),
+            ("POST", "/api/v1/erasures") => {
+                json!({"event_id": self.event_id, "reason": "a test", "dry_run": true})
+            }
+            ("POST", "/api/v1/holds") => {
+                json!({"entity_type": "order", "entity_id": "held", "reason": "a test"})
+            }
             ("POST", "/sso-session") => json!({"code": "unknown"}),
             ("POST", "/api/v1/triggers") => trigger(),
             ("POST", "/api/v1/endpoints") => endpoint(),

@@ -91,6 +91,8 @@ pub struct Config {
     pub log: LogConfig,
     /// The archive of old events.
     pub archive: bowline_archive::Config,
+    /// Erasure of payloads.
+    pub erasure: bowline_erasure::Config,
     /// Backups of the store.
     pub backup: BackupConfig,
     /// Maximum seconds to wait for in-flight requests at shutdown.
@@ -131,6 +133,7 @@ impl Default for Config {
             api: bowline_gateway::Config::default(),
             log: LogConfig::default(),
             archive: bowline_archive::Config::default(),
+            erasure: bowline_erasure::Config::default(),
             backup: BackupConfig::default(),
             drain_secs_max: 25,
         }

@@ -1,0 +1,20 @@
+//! Erasure: removes payloads and their copies, and keeps the hashes that proofs need.
+//!
+//! A request records its intent, atomically with the legal hold check, and a reconciler performs the steps.
+//! `bowline_store::erasures` has the tables, and subsystems erase their own copies through `bowline_causation::CopyEraser`.
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
+mod compaction;
+mod config;
+mod part;
+mod plan;
+mod reconciler;
+mod removal;
+pub mod responses;
+mod routes;
+
+pub use config::Config;
+pub use part::ErasurePart;

@@ -1,0 +1,117 @@
+//! Erasure as a part of the node.
+//!
+//! Its check reports requests that have been accepted but are not complete.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_archive::Archiver;
+use bowline_causation::Automation;
+use bowline_http::openapi::Fragment;
+use bowline_part::{Built, CheckName, Dependencies, Look, Offer, Part, PartError};
+use bowline_runtime::{Check, Checked, Fact, Finding};
+
+use crate::Config;
+use crate::reconciler::Reconciler;
+use crate::responses::ErasureHealth;
+use crate::routes::routes;
+
+const NAME: &str = "erasure";
+
+/// The age from which an erasure counts as stuck even without an error.
+const STUCK_SECS: u64 = 900;
+
+const CHECKS: &[Check<Fact<ErasureHealth>>] =
+    &[Check { name: "erasures", about: "accepted erasures are completed", judge }];
+
+/// Erasure with its settings.
+#[derive(Debug)]
+pub struct ErasurePart {
+    config: Config,
+    archiver: Offer<Arc<Archiver>>,
+}
+
+impl ErasurePart {
+    /// Erasure that rewrites this archive's files.
+    pub fn new(config: Config, archiver: Offer<Arc<Archiver>>) -> Self {
+        Self { config, archiver }
+    }
+}
+
+#[async_trait]
+impl Part for ErasurePart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        Some(
+            Fragment::embedded(NAME, include_str!("../openapi.json"))
+                .tagged(NAME, "Erase payloads, and protect them with legal holds."),
+        )
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        bowline_part::names(CHECKS)
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        if !look.wants_any(CHECKS) {
+            return Vec::new();
+        }
+        let response = look.answers.node(&["api", "v1", "erasures", "health"]).await;
+        let health =
+            response.and_then(|json| serde_json::from_value(json).map_err(|error| error.to_string()));
+        bowline_part::run(CHECKS, &health, look)
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        bowline_part::build_alone(self, dependencies).await
+    }
+
+    async fn build_with(&self, _: &Dependencies<'_>, automation: &Automation) -> Result<Built, PartError> {
+        let reconciler =
+            Arc::new(Reconciler::new(automation.clone(), self.archiver.take()?, self.config.clone()));
+        Ok(Built {
+            routes: Some(Router::from(routes()).with_state(Arc::clone(&reconciler))),
+            start: Box::new(move |tasks| {
+                let shutdown = tasks.followers.shutdown().clone();
+                tasks.followers.spawn(NAME, async move {
+                    tokio::select! {
+                        biased;
+                        () = shutdown.begun() => {}
+                        () = reconciler.run() => {}
+                    }
+                    Ok::<_, PartError>(())
+                });
+            }),
+            ..Built::default()
+        })
+    }
+}
+
+fn judge(facts: &Fact<ErasureHealth>) -> Finding {
+    let health = match facts {
+        Ok(health) => health,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let finding = if health.problem.is_none() && health.oldest_secs < STUCK_SECS {
+        Finding::ok("no erasure is stuck")
+    } else {
+        let problem = health.problem.as_deref().unwrap_or("its current step has not finished");
+        Finding::warn(
+            format!("an erasure is incomplete after {} s: {problem}", health.oldest_secs),
+            "resolve the cause; the node retries automatically",
+        )
+    };
+    finding.with("pending", health.pending)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+    }
+}

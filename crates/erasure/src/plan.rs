@@ -1,0 +1,269 @@
+//! Decides what a request erases: the selected events, and everything that native actions derived from them.
+//!
+//! An event that the node must be able to read again keeps its payload and is reported. The plan is stored before anything is
+//! removed, because the links between events are in their payloads.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bowline_causation::{Journal, names};
+use bowline_store::erasures::{Entity, Request, Subject};
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::{EventId, StoreId, StreamId, TenantId, public_tenant};
+use bowline_ves::erasure::is_erasure;
+use bowline_ves::{Envelope, Hash};
+use serde::{Deserialize, Serialize};
+
+use crate::responses::AffectedEvent;
+
+/// The size of a plan from which an entity's further events need another request.
+const SELECTED_MAX: usize = 500;
+/// The size of a plan from which effects are no longer followed.
+const EVENTS_MAX: usize = 5_000;
+/// The direct effects of one event that are followed.
+const EFFECTS_MAX: usize = 1_000;
+/// Events that are read or erased at a time.
+pub(crate) const BATCH_EVENTS: usize = 64;
+
+/// The stored part of a request.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Details {
+    pub(crate) reason: String,
+    pub(crate) requested_by: String,
+    pub(crate) entity: Option<Entity>,
+    pub(crate) events: Vec<AffectedEvent>,
+    pub(crate) rejected_events: Vec<EventId>,
+    pub(crate) next: Option<u64>,
+}
+
+impl Details {
+    pub(crate) fn of(request: &Request) -> Result<Self, StoreError> {
+        serde_json::from_str(&request.details)
+            .map_err(|error| StoreError::damaged(format!("erasure request {}: {error}", request.id)))
+    }
+
+    pub(crate) fn to_json(&self) -> Result<String, StoreError> {
+        serde_json::to_string(self).map_err(|error| StoreError::Internal(error.to_string()))
+    }
+}
+
+/// What an erasure does with an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Treatment {
+    Payload,
+    /// The payload is erased, but an agent has received it.
+    Message,
+    Document,
+    /// The payload stays for this reason.
+    Retained(&'static str),
+    /// The event stays, and has no data from other payloads.
+    Bookkeeping,
+}
+
+impl Treatment {
+    pub(crate) fn of(envelope: &Envelope) -> Self {
+        if envelope.stream.tenant_id == public_tenant() {
+            return Self::Retained("chain data is public and permanent");
+        }
+        if is_erasure(envelope) {
+            return Self::Bookkeeping;
+        }
+        match (envelope.stream.store_id, envelope.event_type.as_str()) {
+            (names::APPROVALS_STORE, names::APPROVAL_DOCUMENT) => Self::Document,
+            (names::APPROVALS_STORE, _) => Self::Retained("approvals and their proofs replay this event"),
+            (names::JOURNAL_STORE, names::MESSAGE_ISSUED) => Self::Message,
+            (
+                names::JOURNAL_STORE,
+                names::CONTRACT_SIGNED | names::CONTRACT_CALLED | names::CONTRACT_FAILED,
+            ) => Self::Retained("the transaction is part of a chain block"),
+            (names::AGENTS_STORE, _) if envelope.entity_type == names::CONVERSATION => Self::Message,
+            (names::JOURNAL_STORE | names::AGENTS_STORE, _) => Self::Bookkeeping,
+            _ => Self::Payload,
+        }
+    }
+}
+
+/// Collects a request's events.
+pub(crate) struct Planner<'j> {
+    journal: &'j Journal,
+    tenant_id: TenantId,
+    seen: BTreeSet<(StoreId, EventId)>,
+    pub(crate) events: Vec<AffectedEvent>,
+    /// What legal holds are checked against.
+    pub(crate) subjects: Vec<Subject>,
+    /// The tenant's streams that the plan names.
+    pub(crate) streams: BTreeSet<StreamId>,
+}
+
+impl<'j> Planner<'j> {
+    /// A planner for the events that are not among `known`.
+    pub(crate) fn new(journal: &'j Journal, tenant_id: TenantId, known: &[AffectedEvent]) -> Self {
+        let seen = known.iter().map(|event| (event.store_id, event.event_id)).collect();
+        Self { journal, tenant_id, seen, events: Vec::new(), subjects: Vec::new(), streams: BTreeSet::new() }
+    }
+
+    /// Selects one event. A document that is named directly is erased from every approval that has it.
+    pub(crate) async fn select_event(&mut self, event: StoredEvent) -> Result<(), StoreError> {
+        if Treatment::of(&event.envelope) != Treatment::Document {
+            return self.select(event).await;
+        }
+        let erases_document = Some(document_hash(&event)?);
+        for upload in self.uploads(&event).await? {
+            self.push(&upload, AffectedEvent { erases_document, ..unaffected(&upload) });
+        }
+        Ok(())
+    }
+
+    /// Selects an entity's events from a number on. Returns the number at which another request has to continue.
+    pub(crate) async fn select_entity(
+        &mut self,
+        stream: StreamId,
+        entity: &Entity,
+        from: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        self.subjects.push(Subject { stream, entity: entity.clone(), event: None });
+        let query =
+            Journal::entity_query(stream, &entity.entity_type, entity.entity_id.clone(), BATCH_EVENTS);
+        let mut next = Some(from);
+        while let Some(from) = next {
+            let page = self.journal.line().store.read(ReadQuery { from, ..query.clone() }).await?;
+            next = page.next;
+            for event in page.events {
+                if self.seen.len() >= SELECTED_MAX {
+                    return Ok(Some(event.receipt.sequence_number));
+                }
+                self.select(event).await?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds the direct and indirect effects of an event.
+    pub(crate) async fn follow(&mut self, first: StoredEvent) -> Result<(), StoreError> {
+        let mut causes = VecDeque::from([first]);
+        while let Some(cause) = causes.pop_front() {
+            let effects = self.effects(&cause).await?;
+            let mut is_truncated = effects.len() >= EFFECTS_MAX;
+            for effect in effects {
+                if self.seen.len() >= EVENTS_MAX {
+                    is_truncated = true;
+                } else if self.add(&effect).await? {
+                    causes.push_back(effect);
+                }
+            }
+            if is_truncated {
+                let remains = Some("it has too many derived events; erase the rest separately".to_owned());
+                self.push(&cause, AffectedEvent { remains, ..unaffected(&cause) });
+            }
+        }
+        Ok(())
+    }
+
+    async fn select(&mut self, event: StoredEvent) -> Result<(), StoreError> {
+        let loses_payload = matches!(Treatment::of(&event.envelope), Treatment::Payload | Treatment::Message);
+        if self.add(&event).await? && loses_payload {
+            Box::pin(self.follow(event)).await?;
+        }
+        Ok(())
+    }
+
+    async fn effects(&self, cause: &StoredEvent) -> Result<Vec<StoredEvent>, StoreError> {
+        let mut effects = self.journal.effects(self.tenant_id, cause, EFFECTS_MAX).await?;
+        // An effect that was erased earlier has lost its link, but its own effects may remain.
+        let listed =
+            self.journal.listed(self.tenant_id, cause.envelope.event_id.to_string(), EFFECTS_MAX).await?;
+        effects.extend(listed.into_iter().filter(|effect| effect.envelope.payload.is_removed()));
+        Ok(effects)
+    }
+
+    /// Returns whether the event is new to the plan.
+    async fn add(&mut self, event: &StoredEvent) -> Result<bool, StoreError> {
+        let envelope = &event.envelope;
+        if !self.seen.insert((envelope.stream.store_id, envelope.event_id)) {
+            return Ok(false);
+        }
+        let (erases_payload, erases_document, remains) = match Treatment::of(envelope) {
+            Treatment::Bookkeeping => return Ok(true),
+            Treatment::Payload => (true, None, None),
+            Treatment::Message => (true, None, Some("the agent's mailbox, state and logs may have copies")),
+            Treatment::Retained(reason) => (false, None, Some(reason)),
+            Treatment::Document => {
+                let uploads = self.uploads(event).await?;
+                if uploads.iter().all(|upload| upload.envelope.entity_id == envelope.entity_id) {
+                    (false, Some(document_hash(event)?), None)
+                } else {
+                    (
+                        false,
+                        None,
+                        Some(
+                            "other approvals have the same document; erase this event to delete it from all",
+                        ),
+                    )
+                }
+            }
+        };
+        let remains = remains.map(str::to_owned);
+        self.push(event, AffectedEvent { erases_payload, erases_document, remains, ..unaffected(event) });
+        Ok(true)
+    }
+
+    fn push(&mut self, event: &StoredEvent, affected: AffectedEvent) {
+        let (envelope, stream) = (&event.envelope, event.envelope.stream);
+        if affected.erases_payload || affected.erases_document.is_some() {
+            let entity =
+                Entity { entity_type: envelope.entity_type.clone(), entity_id: envelope.entity_id.clone() };
+            self.subjects.push(Subject {
+                stream,
+                entity,
+                event: Some((affected.event_id, affected.sequence_number)),
+            });
+        }
+        if stream.tenant_id == self.tenant_id {
+            self.streams.insert(stream);
+        }
+        self.events.push(affected);
+    }
+
+    /// The steps that added the same bytes as this one, which are stored once per tenant.
+    async fn uploads(&self, event: &StoredEvent) -> Result<Vec<StoredEvent>, StoreError> {
+        let (sha256, mut uploads, mut next) = (document_hash(event)?, vec![event.clone()], Some(1));
+        while let Some(from) = next {
+            let query = ReadQuery {
+                event_type: Some(names::APPROVAL_DOCUMENT.to_owned()),
+                payload_has: vec![sha256.to_string()],
+                ..ReadQuery::from(event.envelope.stream, from, BATCH_EVENTS)
+            };
+            let page = self.journal.line().store.read(query).await?;
+            next = page.next;
+            for other in page.events {
+                if other.envelope.event_id != event.envelope.event_id && document_hash(&other)? == sha256 {
+                    uploads.push(other);
+                }
+            }
+        }
+        Ok(uploads)
+    }
+}
+
+fn unaffected(event: &StoredEvent) -> AffectedEvent {
+    AffectedEvent {
+        store_id: event.envelope.stream.store_id,
+        event_id: event.envelope.event_id,
+        sequence_number: event.receipt.sequence_number,
+        event_type: event.envelope.event_type.clone(),
+        erases_payload: false,
+        erases_document: None,
+        remains: None,
+    }
+}
+
+fn document_hash(event: &StoredEvent) -> Result<Hash, StoreError> {
+    #[derive(Deserialize)]
+    struct Step {
+        action: Upload,
+    }
+    #[derive(Deserialize)]
+    struct Upload {
+        sha256: Hash,
+    }
+    Ok(Journal::payload::<Step>(event)?.action.sha256)
+}

@@ -1,0 +1,170 @@
+//! Drives every accepted request to completion.
+//!
+//! All steps are idempotent and safe to run concurrently, so every gateway works on every request without a lease. An idle
+//! node only reads. Failures are kept in memory, because a full disk is one of them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bowline_archive::Archiver;
+use bowline_causation::Automation;
+use bowline_store::erasures::{self, Request, SaveOutcome, Stage};
+use bowline_store::{Engine, StoreError};
+use bowline_types::EngineKind;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::Config;
+use crate::plan::{Details, Planner};
+use crate::removal::payloads;
+use crate::responses::CompactionStatus;
+
+/// The interval at which other processes' requests are found.
+const POLL: Duration = Duration::from_secs(30);
+/// The shortest interval between retries.
+const RETRY: Duration = Duration::from_secs(2);
+
+pub(crate) struct Reconciler {
+    pub(crate) automation: Automation,
+    pub(crate) config: Config,
+    pub(crate) wake: Notify,
+    archiver: Arc<Archiver>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// Why each request's last step failed.
+    pub(crate) problems: BTreeMap<Uuid, String>,
+    pub(crate) manual_compaction: CompactionStatus,
+    pub(crate) next_compaction: Option<Instant>,
+}
+
+impl Reconciler {
+    pub(crate) fn new(automation: Automation, archiver: Arc<Archiver>, config: Config) -> Self {
+        Self { automation, config, wake: Notify::new(), archiver, progress: Mutex::default() }
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(&self) {
+        let mut has_work = false;
+        loop {
+            let started = Instant::now();
+            match erasures::pending(&self.engine()).await {
+                Ok(pending) => {
+                    has_work = !pending.is_empty();
+                    Box::pin(self.reconcile(pending)).await;
+                }
+                // The store reports its own outages.
+                Err(error) => {
+                    tracing::debug!(component = "erasure", %error, "Erasure requests cannot be read")
+                }
+            }
+            let interval = if has_work { (started.elapsed() * 4).clamp(RETRY, POLL) } else { POLL };
+            tokio::time::timeout(interval, self.wake.notified()).await.ok();
+        }
+    }
+
+    pub(crate) fn line(&self) -> &bowline_line::Handle {
+        self.automation.journal().line()
+    }
+
+    pub(crate) fn engine(&self) -> Engine {
+        self.line().store.engine()
+    }
+
+    pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a request's problem, and logs it if it is new.
+    pub(crate) fn report(&self, id: Uuid, problem: &str) {
+        let previous = self.progress().problems.insert(id, problem.to_owned());
+        if previous.as_deref() != Some(problem) {
+            tracing::warn!(component = "erasure", %id, problem, "Erasure is not complete and will be retried");
+        }
+    }
+
+    async fn reconcile(&self, pending: Vec<(Uuid, Stage)>) {
+        if pending.is_empty() {
+            self.progress().problems.clear();
+        }
+        let mut uncompacted = Vec::new();
+        for (id, stage) in pending {
+            let reached =
+                if stage == Stage::Compaction { Ok(stage) } else { Box::pin(self.advance(id)).await };
+            match reached {
+                Ok(Stage::Compaction) => uncompacted.push(id),
+                Ok(_) => {}
+                Err(error) => self.report(id, &describe(error)),
+            }
+        }
+        Box::pin(self.compact_if_due(&uncompacted)).await;
+    }
+
+    /// Performs a request's steps up to compaction, and returns the stage that it has reached.
+    async fn advance(&self, id: Uuid) -> Result<Stage, StoreError> {
+        let engine = self.engine();
+        while let Some(request) = erasures::request(&engine, id).await? {
+            let details = Details::of(&request)?;
+            match request.stage {
+                Stage::Payloads => {
+                    Box::pin(self.remove(request.stream, &details)).await?;
+                    Box::pin(self.add_late_effects(request, details)).await?;
+                }
+                Stage::Archives => {
+                    for (stream, (_, numbers)) in payloads(request.stream.tenant_id, &details) {
+                        Box::pin(self.archiver.rewrite(stream, numbers)).await?;
+                    }
+                    let stage = match engine.kind() {
+                        EngineKind::Sqlite => Stage::Compaction,
+                        EngineKind::Postgres => Stage::Complete,
+                    };
+                    erasures::save(&engine, Request { stage, ..request }, Vec::new()).await?;
+                }
+                Stage::Compaction | Stage::Complete => return Ok(request.stage),
+            }
+            self.progress().problems.remove(&id);
+        }
+        Ok(Stage::Complete)
+    }
+
+    /// Adds the events that were derived after the plan was made. The request moves on once none of them needs erasing.
+    async fn add_late_effects(&self, mut request: Request, mut details: Details) -> Result<(), StoreError> {
+        let (engine, tenant_id, known) = (self.engine(), request.stream.tenant_id, details.events.len());
+        let mut planner = Planner::new(self.automation.journal(), tenant_id, &details.events);
+        for (stream, (ids, _)) in payloads(tenant_id, &details) {
+            for id in ids {
+                let event = self.event(stream, id).await?;
+                Box::pin(planner.follow(event)).await?;
+            }
+        }
+        details.events.extend(planner.events);
+        request.details = details.to_json()?;
+        if planner.subjects.is_empty() {
+            request.stage = Stage::Archives;
+        }
+        if let SaveOutcome::Held(hold) = erasures::save(&engine, request.clone(), planner.subjects).await? {
+            for late in &mut details.events[known..] {
+                (late.erases_payload, late.erases_document) = (false, None);
+                late.remains = Some(format!(
+                    "legal hold {} blocked the events that were derived during the erasure",
+                    hold.id
+                ));
+            }
+            (request.stage, request.details) = (Stage::Archives, details.to_json()?);
+            erasures::save(&engine, request, Vec::new()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A step that has to wait returns `Unavailable`, whose usual text would blame the database.
+pub(crate) fn describe(error: StoreError) -> String {
+    match error {
+        StoreError::Unavailable(problem) => problem,
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,169 @@
+//! Removes payloads, documents and copies.
+//!
+//! The signed event comes first, so nothing is ever missing without one. Its ID was reserved with the request, so retries and
+//! other processes cannot append a second one.
+
+use std::collections::BTreeMap;
+
+use bowline_causation::{NewEvent, names};
+use bowline_line::own_key_id;
+use bowline_store::erasures::{self, Removal};
+use bowline_store::{StoreError, StoredEvent, VerifiedBatch};
+use bowline_types::{EventId, StreamId, TenantId};
+use bowline_ves::erasure::{self, ErasureRequest};
+use bowline_ves::{Envelope, Hash, Rejection, sign_envelope};
+use serde_json::json;
+
+use crate::plan::{BATCH_EVENTS, Details};
+use crate::reconciler::Reconciler;
+use crate::responses::AffectedEvent;
+
+/// The IDs and numbers of the events whose payloads a request erases.
+pub(crate) fn payloads(
+    tenant_id: TenantId,
+    details: &Details,
+) -> BTreeMap<StreamId, (Vec<EventId>, Vec<u64>)> {
+    let mut streams = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+    for event in details.events.iter().filter(|event| event.erases_payload) {
+        let (ids, numbers) = streams.entry(StreamId::new(tenant_id, event.store_id)).or_default();
+        ids.push(event.event_id);
+        numbers.push(event.sequence_number);
+    }
+    streams
+}
+
+impl Reconciler {
+    /// Erases everything in a plan. A copy that cannot be erased yet does not delay the others.
+    pub(crate) async fn remove(&self, requested: StreamId, details: &Details) -> Result<(), StoreError> {
+        if !details.rejected_events.is_empty() {
+            erasures::delete_letters(&self.engine(), requested, details.rejected_events.clone()).await?;
+        }
+        let mut result = Ok(());
+        for (stream, (ids, _)) in payloads(requested.tenant_id, details) {
+            for batch in ids.chunks(BATCH_EVENTS) {
+                let mut events = Vec::with_capacity(batch.len());
+                for id in batch {
+                    events.push(self.event(stream, *id).await?);
+                }
+                Box::pin(self.remove_payloads(stream, &events, details)).await?;
+                for eraser in self.automation.erasers() {
+                    let erased = eraser.erase_copies(stream, &events).await;
+                    result = result.and(erased);
+                }
+            }
+        }
+        for event in &details.events {
+            if let Some(sha256) = event.erases_document {
+                Box::pin(self.remove_document(requested.tenant_id, event, sha256, details)).await?;
+            }
+        }
+        result
+    }
+
+    pub(crate) async fn event(&self, stream: StreamId, id: EventId) -> Result<StoredEvent, StoreError> {
+        let found = self.line().store.event(stream, id).await?;
+        found.ok_or_else(|| StoreError::Internal(format!("event {id} is not in stream {stream}")))
+    }
+
+    async fn remove_payloads(
+        &self,
+        stream: StreamId,
+        events: &[StoredEvent],
+        details: &Details,
+    ) -> Result<(), StoreError> {
+        let (engine, mut targets) = (self.engine(), Vec::new());
+        for event in events {
+            let number = event.receipt.sequence_number;
+            // After a restore, a payload can be missing from the archive although this database has no record of it.
+            if !event.envelope.payload.is_removed()
+                || !erasures::any(&engine, stream, number..=number).await?
+            {
+                targets.push((event, erasures::erasure_event_id(&engine, stream, number).await?));
+            }
+        }
+        if targets.is_empty() {
+            return Ok(());
+        }
+        let envelopes = self.sign(stream.tenant_id, &targets, details).await?;
+        Box::pin(self.append(envelopes)).await?;
+        let mut removals = Vec::with_capacity(targets.len());
+        for (event, id) in targets {
+            // Read back, because an earlier attempt may have been stored instead.
+            let record = self.event(stream, id).await?.envelope;
+            if !erasure::is_erasure(&record) {
+                return Err(not_appended("another event has its ID"));
+            }
+            removals.push(Removal {
+                sequence_number: event.receipt.sequence_number,
+                event_id: event.envelope.event_id,
+                record: record.to_json(),
+            });
+        }
+        for eraser in self.automation.erasers() {
+            eraser.before_removal(stream, events).await?;
+        }
+        erasures::remove(&engine, stream, removals).await
+    }
+
+    async fn sign(
+        &self,
+        tenant_id: TenantId,
+        targets: &[(&StoredEvent, EventId)],
+        details: &Details,
+    ) -> Result<Vec<Envelope>, StoreError> {
+        let (line, agent) = (self.line(), (tenant_id, erasure::agent_id()));
+        let (signer, at) = (line.current_signer(), line.clock.now());
+        let registered = own_key_id(line.store.as_ref(), agent, signer.key.public().to_bytes(), at).await;
+        let agent_key_id = registered.map_err(not_appended)?;
+        let mut envelopes = Vec::with_capacity(targets.len());
+        for &(target, event_id) in targets {
+            let (reason, requested_by) = (details.reason.clone(), details.requested_by.clone());
+            let request = ErasureRequest { event_id, agent_key_id, reason, requested_by, at };
+            let draft = erasure::draft(&target.envelope, target.receipt.sequence_number, &request);
+            envelopes.push(
+                sign_envelope(draft, &signer.key).map_err(|rejection| not_appended(rejection.message()))?,
+            );
+        }
+        Ok(envelopes)
+    }
+
+    async fn append(&self, envelopes: Vec<Envelope>) -> Result<(), StoreError> {
+        let verdicts = self.line().verifier.verify(envelopes).await.map_err(not_appended)?;
+        let verified: Result<Vec<_>, Rejection> = verdicts.judged.into_iter().collect();
+        let events = verified.map_err(|rejection| not_appended(rejection.message()))?;
+        let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
+        self.line().appender.append(batch).await.map(drop).map_err(not_appended)
+    }
+
+    /// The signed event goes to the journal, so that the approval's own history is unchanged.
+    async fn remove_document(
+        &self,
+        tenant_id: TenantId,
+        upload: &AffectedEvent,
+        sha256: Hash,
+        details: &Details,
+    ) -> Result<(), StoreError> {
+        let approvals = StreamId::new(tenant_id, upload.store_id);
+        let event_id = erasures::erasure_event_id(&self.engine(), approvals, upload.sequence_number).await?;
+        let event = NewEvent {
+            stream: StreamId::new(tenant_id, names::JOURNAL_STORE),
+            signer: names::JOURNAL_SIGNER,
+            event_id,
+            event_type: names::DOCUMENT_ERASED.to_owned(),
+            entity: ("document".to_owned(), sha256.to_string()),
+            base_version: None,
+            payload: json!({
+                "event_id": upload.event_id, "sha256": sha256, "reason": details.reason, "requested_by": details.requested_by,
+            }),
+        };
+        self.automation.journal().append(event).await.map_err(not_appended)?;
+        for eraser in self.automation.erasers() {
+            eraser.erase_document(tenant_id, sha256).await?;
+        }
+        Ok(())
+    }
+}
+
+fn not_appended(problem: impl std::fmt::Display) -> StoreError {
+    StoreError::Unavailable(format!("the erasure event cannot be appended: {problem}"))
+}

@@ -1,0 +1,227 @@
+//! Accepts erasure requests and shows their progress.
+//!
+//! The caller must administer every stream that the plan reaches. Errors may name the node's files and servers, so only the
+//! node's administrator sees their text.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{Action, ApiError, JsonBody, Params, PathParams, Principal, StreamQuery, limit};
+use bowline_store::Permission;
+use bowline_store::erasures::{self, Hold, Request, SaveOutcome, Stage};
+use bowline_types::{Code, EventId, StoreId, StreamId, TenantId, public_tenant};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+use super::{audit, check_reason, find_event, parse_entity};
+use crate::plan::{Details, Planner, Treatment};
+use crate::reconciler::Reconciler;
+use crate::responses::{ErasurePage, ErasureStatus};
+
+/// What to erase: either an event or an entity.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewErasure {
+    /// The event.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    event_id: Option<EventId>,
+    /// The entity's type.
+    entity_type: Option<String>,
+    /// The entity's ID.
+    entity_id: Option<String>,
+    /// The `next` value of the previous request for this entity.
+    from: Option<u64>,
+    /// One line of up to 1,024 bytes. It is permanent, so it should contain no personal data.
+    reason: String,
+    /// Report the effect without erasing anything.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListQuery {
+    /// The tenant.
+    #[param(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The store.
+    #[param(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The `next` value from the previous page.
+    cursor: Option<u64>,
+    /// Page size, 1 to 100. Defaults to 20.
+    limit: Option<usize>,
+}
+
+/// Erase payloads, their copies and the events derived from them. Poll the request until its stage is `complete`.
+#[utoipa::path(post, path = "/api/v1/erasures", operation_id = "create_erasure", tag = "erasure", params(StreamQuery), request_body = NewErasure, responses(
+    (status = 200, description = "The accepted request, which cannot be cancelled", body = ErasureStatus),
+    (status = 404, description = "`EVENT_NOT_FOUND` or `ENTITY_NOT_FOUND`"),
+    (status = 409, description = "`LEGAL_HOLD`: nothing was erased")))]
+pub(super) async fn create(
+    State(reconciler): State<Arc<Reconciler>>,
+    principal: Principal,
+    Params(query): Params<StreamQuery>,
+    JsonBody(new): JsonBody<NewErasure>,
+) -> Result<Json<ErasureStatus>, ApiError> {
+    let (engine, stream, dry_run) = (reconciler.engine(), query.stream(), new.dry_run);
+    principal.require_stream(Permission::Admin, stream)?;
+    let (details, planner) = Box::pin(plan(&reconciler, stream, new, principal.who())).await?;
+    for reached in &planner.streams {
+        principal.require_stream(Permission::Admin, *reached)?;
+    }
+    let request = Request {
+        id: Uuid::new_v4(),
+        stream,
+        requested_at: reconciler.line().clock.now(),
+        stage: Stage::Payloads,
+        revision: 0,
+        details: details.to_json()?,
+    };
+    let (id, response) = (request.id, status(&reconciler, &principal, &request)?);
+    if dry_run {
+        let holds = erasures::holds(&engine, stream.tenant_id).await?;
+        return match holds.iter().find(|hold| hold.covers(&planner.subjects)) {
+            Some(hold) => Err(held(hold)),
+            None => Ok(Json(ErasureStatus { id: None, ..response })),
+        };
+    }
+    if let SaveOutcome::Held(hold) = erasures::save(&engine, request, planner.subjects).await? {
+        return Err(held(&hold));
+    }
+    let action = Action { tenant_id: stream.tenant_id, name: "erasure.requested", subject: id.to_string() };
+    audit(&reconciler, &principal, action).await;
+    reconciler.wake.notify_one();
+    Ok(Json(response))
+}
+
+/// List a stream's erasure requests.
+#[utoipa::path(get, path = "/api/v1/erasures", operation_id = "list_erasures", tag = "erasure", params(ListQuery), responses(
+    (status = 200, description = "The requests, oldest first", body = ErasurePage)))]
+pub(super) async fn list(
+    State(reconciler): State<Arc<Reconciler>>,
+    principal: Principal,
+    Params(query): Params<ListQuery>,
+) -> Result<Json<ErasurePage>, ApiError> {
+    let stream = StreamId::new(query.tenant_id, query.store_id);
+    principal.require_stream(Permission::Admin, stream)?;
+    let (limit, offset) = (limit(query.limit)?, query.cursor.unwrap_or(0));
+    let requests = erasures::requests(&reconciler.engine(), stream, limit + 1, offset).await?;
+    let next = (requests.len() > limit).then_some(offset.saturating_add(limit as u64));
+    let data = requests.iter().take(limit).map(|request| status(&reconciler, &principal, request));
+    Ok(Json(ErasurePage { data: data.collect::<Result<_, _>>()?, next }))
+}
+
+/// Show an erasure request.
+#[utoipa::path(get, path = "/api/v1/erasures/{id}", operation_id = "get_erasure", tag = "erasure", params(
+    ("id" = Uuid, Path, description = "The request"), StreamQuery), responses(
+    (status = 200, description = "The request", body = ErasureStatus), (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
+pub(super) async fn show(
+    State(reconciler): State<Arc<Reconciler>>,
+    principal: Principal,
+    PathParams(id): PathParams<Uuid>,
+    Params(query): Params<StreamQuery>,
+) -> Result<Json<ErasureStatus>, ApiError> {
+    principal.require_stream(Permission::Admin, query.stream())?;
+    match erasures::request(&reconciler.engine(), id).await? {
+        Some(request) if request.stream == query.stream() => {
+            status(&reconciler, &principal, &request).map(Json)
+        }
+        _ => Err(ApiError::new(Code::ResourceNotFound, format!("the stream has no erasure request {id}"))),
+    }
+}
+
+async fn plan(
+    reconciler: &Reconciler,
+    stream: StreamId,
+    new: NewErasure,
+    requested_by: String,
+) -> Result<(Details, Planner<'_>), ApiError> {
+    check_reason(&new.reason)?;
+    if stream.tenant_id == public_tenant() {
+        return Err(ApiError::field("tenant_id", "the events of a public chain cannot be erased"));
+    }
+    let entity = parse_entity(new.entity_type, new.entity_id)?;
+    let mut planner = Planner::new(reconciler.automation.journal(), stream.tenant_id, &[]);
+    let (mut rejected_events, mut next) = (Vec::new(), None);
+    match (new.event_id, &entity, new.from) {
+        (Some(event_id), None, None) => {
+            let event = find_event(reconciler, stream, event_id).await?;
+            check_erasable(Treatment::of(&event.envelope))?;
+            Box::pin(planner.select_event(event)).await?;
+        }
+        (None, Some(entity), from) => {
+            next = Box::pin(planner.select_entity(stream, entity, from.unwrap_or(1).max(1))).await?;
+            if from.is_none_or(|from| from <= 1) {
+                rejected_events = erasures::rejected_events(&reconciler.engine(), stream, entity).await?;
+                if planner.events.is_empty() && rejected_events.is_empty() {
+                    return Err(ApiError::new(
+                        Code::EntityNotFound,
+                        "the stream has no erasable events of that entity",
+                    ));
+                }
+            }
+        }
+        _ => {
+            let message = "name either event_id, or entity_type and entity_id with an optional from";
+            return Err(ApiError::new(Code::InvalidFieldValue, message));
+        }
+    }
+    let events = std::mem::take(&mut planner.events);
+    Ok((Details { reason: new.reason, requested_by, entity, events, rejected_events, next }, planner))
+}
+
+fn check_erasable(treatment: Treatment) -> Result<(), ApiError> {
+    let reason = match treatment {
+        Treatment::Payload | Treatment::Message | Treatment::Document => return Ok(()),
+        Treatment::Retained(reason) => reason,
+        Treatment::Bookkeeping => "it is the node's record of an erasure or another operation",
+    };
+    Err(ApiError::field("event_id", format!("cannot be erased, because {reason}")))
+}
+
+fn held(hold: &Hold) -> ApiError {
+    let Hold { id, stream, reason, .. } = hold;
+    ApiError::new(
+        Code::LegalHold,
+        format!("legal hold {id} in store {} blocks this erasure: {reason}", stream.store_id),
+    )
+}
+
+fn status(
+    reconciler: &Reconciler,
+    principal: &Principal,
+    request: &Request,
+) -> Result<ErasureStatus, ApiError> {
+    let details = Details::of(request)?;
+    let problem = reconciler.progress().problems.get(&request.id).cloned();
+    let problem = match request.stage {
+        Stage::Complete => None,
+        _ if problem.is_none() || principal.require_everything().is_ok() => problem,
+        Stage::Payloads => {
+            Some("a delivery is in flight, or a payload or copy cannot be removed yet".to_owned())
+        }
+        Stage::Archives => {
+            Some("the archive cannot be rewritten; contact the node's administrator".to_owned())
+        }
+        Stage::Compaction => Some("ask the node's administrator to run `bowline compact`".to_owned()),
+    };
+    let (entity_type, entity_id) =
+        details.entity.map(|entity| (entity.entity_type, entity.entity_id)).unzip();
+    Ok(ErasureStatus {
+        id: Some(request.id),
+        stage: request.stage.as_str().to_owned(),
+        problem,
+        reason: details.reason,
+        requested_by: details.requested_by,
+        requested_at: request.requested_at,
+        entity_type,
+        entity_id,
+        events: details.events,
+        rejected_events: details.rejected_events.len() as u64,
+        next: details.next,
+    })
+}
