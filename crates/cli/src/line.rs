@@ -3,10 +3,12 @@
 pub(crate) mod append;
 mod commitments;
 mod encryption;
+mod erasure;
 mod events;
 mod explain;
 mod export;
 mod head;
+mod holds;
 mod story;
 pub(crate) mod tail;
 
@@ -26,7 +28,7 @@ pub(crate) enum Command {
     Tail(tail::Options),
     /// Show the heads of streams
     Head(head::Options),
-    /// Read events
+    /// Read events, and erase their payloads
     #[command(subcommand)]
     Events(events::Command),
     /// Create keys for encrypted payloads, and decrypt files of events
@@ -41,6 +43,11 @@ pub(crate) enum Command {
     Explain(explain::Options),
     /// Write one file that proves an event with its causes and effects
     Prove(story::ProveOptions),
+    /// Protect events from erasure with legal holds
+    #[command(subcommand)]
+    Holds(holds::Command),
+    /// Rewrite the SQLite database without its deleted data; pauses writes
+    Compact,
 }
 
 pub(crate) fn run(context: &Context, command: Command) -> Outcome {
@@ -53,6 +60,8 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Encryption(what) => encryption::run(context, what),
         Command::Export(options) => block_on(export::run(context, options)),
         Command::Commitments(what) => block_on(commitments::run(context, what)),
+        Command::Holds(what) => block_on(holds::run(context, what)),
+        Command::Compact => block_on(erasure::compact(context)),
         Command::Prove(options) => block_on(story::prove(context, options)),
         Command::Explain(options) => block_on(explain::run(context, options)),
     }

@@ -9,6 +9,7 @@ use bowline_client::{Call, answers};
 use clap::{Args, Subcommand};
 
 use super::encryption::{DecryptArgs, parse_event};
+use super::erasure;
 use super::explain::{EventRef, whole_id_of};
 use crate::terminal::args::StreamArgs;
 use crate::terminal::columns::{cut, short_time};
@@ -33,6 +34,10 @@ pub(crate) enum Command {
     List(ListOptions),
     /// Search events by payload fields; print lines, CSV, or hourly or daily counts
     Query(query::Options),
+    /// Permanently remove payloads and their copies; proofs stay valid
+    Erase(erasure::EraseOptions),
+    /// List a stream's erasure requests and their progress
+    Erasures(erasure::ListErasures),
 }
 
 /// `bowline events show`.
@@ -84,6 +89,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Get(options) => get(context, options).await,
         Command::List(options) => list(context, options).await,
         Command::Query(options) => query::run(context, options).await,
+        Command::Erase(options) => Box::pin(erasure::erase(context, options)).await,
+        Command::Erasures(options) => erasure::list(context, options).await,
     }
 }
 

@@ -182,6 +182,7 @@ mod agents_page;
 mod agents_tools;
 mod archive;
 mod cluster_faults;
+mod erasure;
 mod external;
 mod of_agents;
 mod of_backups;

@@ -1,0 +1,88 @@
+//! `bowline holds`: legal holds, which block erasure.
+
+use bowline_client::{Call, answers};
+use bowline_erasure::responses::{LegalHold, LegalHoldList};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::erasure::Selection;
+use crate::terminal::args::StreamArgs;
+use crate::terminal::confirm::YesArgs;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// `bowline holds`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Hold an event, an entity, an approval or, by default, the whole stream
+    Place(PlaceOptions),
+    /// List a stream's holds
+    List(StreamArgs),
+    /// Release a hold
+    Release {
+        /// The hold's id
+        id: Uuid,
+        #[command(flatten)]
+        stream: StreamArgs,
+        #[command(flatten)]
+        yes: YesArgs,
+    },
+}
+
+/// `bowline holds place`.
+#[derive(Debug, Args)]
+pub(crate) struct PlaceOptions {
+    #[command(flatten)]
+    selection: Selection,
+    /// Why the data must be kept
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
+    match command {
+        Command::Place(PlaceOptions { selection, reason }) => {
+            let Some((stream, body)) = Box::pin(selection.resolve(context, &reason)).await? else {
+                return Ok(Exit::Done);
+            };
+            let call = Call::post(&["api", "v1", "holds"], &body)?.stream(stream);
+            let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+            show(context, &text, vec![answers::parse(&text)?])
+        }
+        Command::List(stream) => {
+            let call = Call::get(&["api", "v1", "holds"]).stream(context.stream(stream)?);
+            let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+            show(context, &text, answers::parse::<LegalHoldList>(&text)?.data)
+        }
+        Command::Release { id, stream, yes } => {
+            let call = Call::delete(&["api", "v1", "holds", &id.to_string()]).stream(context.stream(stream)?);
+            yes.confirm(context, &format!("legal hold {id}")).await?;
+            if context.call(&call).await?.is_some() {
+                output::line(&match context.is_json() {
+                    true => json!({ "released": id }).to_string(),
+                    false => format!("released legal hold {id}"),
+                })?;
+            }
+            Ok(Exit::Done)
+        }
+    }
+}
+
+fn show(context: &Context, json: &str, holds: Vec<LegalHold>) -> Outcome {
+    if context.is_json() {
+        output::line(json)?;
+        return Ok(Exit::Done);
+    }
+    let rows = holds.into_iter().map(|hold| {
+        let scope = match (hold.event_id, hold.entity_type.zip(hold.entity_id)) {
+            (Some(event_id), _) => format!("event {event_id}"),
+            (None, Some((entity_type, entity_id))) => format!("{entity_type} {entity_id}"),
+            (None, None) => "whole stream".to_owned(),
+        };
+        [hold.id.to_string(), scope, hold.reason]
+    });
+    output::table(["HOLD ID", "SCOPE", "REASON"], rows)?;
+    Ok(Exit::Done)
+}

@@ -1,0 +1,234 @@
+//! Erasure through the command line: copies, legal holds, approval documents, crashes and compaction.
+//!
+//! The tests search for the erased text in every file of the data folder and the archive, and in every PostgreSQL table.
+
+use std::fs;
+use std::io::Read as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use bowline_ves::Draft;
+use serde_json::{Value, json};
+use sqlx::Connection as _;
+
+use crate::author::Author;
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Node};
+use crate::shop::Shop;
+use crate::site::{TestSite, until};
+
+on_both! {
+    erasure {
+        no_copy_of_an_erased_entity_remains,
+        holds_and_invalid_requests_erase_nothing,
+        an_approval_is_proven_without_its_documents,
+        an_erasure_survives_a_kill_at_each_step,
+    }
+}
+
+const NAME: &str = "Philippa Quarrington";
+
+fn flags(author: &Author) -> String {
+    format!("--tenant {} --store {}", author.stream.tenant_id, author.stream.store_id)
+}
+
+fn erase(author: &Author, what: &str) -> String {
+    format!("events erase {what} --reason ticket-7 --yes {}", flags(author))
+}
+
+fn route(author: &Author, name: &str) -> String {
+    author.path(name, "").replace("/ves/", "/")
+}
+
+async fn requests(node: &Node, author: &Author) -> Vec<Value> {
+    node.api().get(&route(author, "erasures")).await.json()["data"].as_array().unwrap().clone()
+}
+
+fn files_contain(path: &Path, text: &str) -> bool {
+    if let Ok(mut entries) = fs::read_dir(path) {
+        return entries.any(|entry| files_contain(&entry.unwrap().path(), text));
+    }
+    let (bytes, mut unpacked) = (fs::read(path).unwrap_or_default(), Vec::new());
+    let is_gzip = flate2::read::MultiGzDecoder::new(bytes.as_slice()).read_to_end(&mut unpacked).is_ok();
+    String::from_utf8_lossy(if is_gzip { &unpacked } else { &bytes }).contains(text)
+}
+
+async fn is_stored(site: &TestSite, text: &str) -> bool {
+    if ["data", "archive"].iter().any(|folder| files_contain(&site.path(folder), text)) {
+        return true;
+    }
+    let Some(url) = site.database_url() else { return false };
+    let sql = "SELECT bool_or(strpos(dump, $1) > 0 OR strpos(dump, encode(convert_to($1, 'UTF8'), 'hex')) > 0)
+         FROM (SELECT query_to_xml(format('SELECT t::text FROM %I t', tablename), false, false, '')::text AS dump
+               FROM pg_tables WHERE schemaname = current_schema()) AS dumps";
+    let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
+    sqlx::query_scalar(sql).bind(text).fetch_one(&mut connection).await.unwrap()
+}
+
+async fn no_copy_of_an_erased_entity_remains(site: Arc<TestSite>) {
+    let shop = Shop::open(&site, "").await;
+    let (api, author, person) = (shop.api(), &shop.author, Person::with_key(&site, &shop.node, ADMIN_KEY));
+    let derived = json!({ "event_type": "greeted", "entity_type": "note", "entity_id": "1", "payload": { "to": "{{ name }}" } });
+    let trigger = json!({
+        "name": "greet", "registry": "line", "conditions": [{ "condition_type": "event_type_equals", "value": "joined" }],
+        "actions": [
+            { "action_type": "rest", "config": { "url": shop.receiver.url("/joined") } },
+            { "action_type": "append_event", "config": derived },
+        ],
+    });
+    assert_eq!(api.post("/api/v1/triggers", trigger.to_string()).await.status, 201);
+    shop.receiver.answer(400);
+    // Long enough for overflow pages.
+    let payload = json!({ "name": NAME, "notes": NAME.repeat(500) }).to_string();
+    let draft = || Draft { event_type: "joined".to_owned(), ..author.draft(&payload) };
+    let (first, admin) = (draft(), shop.node.api());
+    let id = first.event_id.to_string();
+    let bystander = Draft {
+        entity_id: "o-2".to_owned(),
+        event_type: "left".to_owned(),
+        ..author.draft(r#"{"name":"Bystander"}"#)
+    };
+    let unverifiable = author.sign(Draft { event_id: first.event_id, agent_key_id: 99, ..draft() });
+    let events = [author.sign(first), author.sign(bystander)];
+    let receipts = author.ingest(&admin, &events).await.receipts().concat();
+    author.ingest(&admin, &[author.sign(Draft { agent_key_id: 99, ..draft() })]).await;
+    let has_letter = async || admin.get(&route(author, "dead-letters")).await.json()["data"][0].is_object();
+    until(async || has_letter().await).await;
+    shop.until_step(&id, "greeted").await;
+    shop.receiver.until_received(1).await;
+    author.commit(&admin, None, None).await.json();
+
+    let command = erase(author, "--entity-type order --entity-id o-1");
+    let planned = person.asks(&format!("{command} --dry-run")).await["data"][0].take();
+    assert_eq!(
+        (&planned["events"][1]["event_type"], &planned["rejected_events"]),
+        (&json!("greeted"), &json!(1))
+    );
+    assert!(is_stored(&site, NAME).await);
+    person.asks(&command).await;
+    assert!(!is_stored(&site, NAME).await && is_stored(&site, "Bystander").await);
+
+    person.asks(&erase(author, &id[..13])).await;
+    let replayed = author.ingest(&admin, &events).await;
+    assert_eq!((replayed.receipts().concat(), replayed.head_sequence), (receipts, 5));
+    // Dead letters are written in order, so the second one shows that the first was dropped.
+    author
+        .ingest(&admin, &[unverifiable, author.sign(Draft { agent_key_id: 99, ..author.draft("{}") })])
+        .await;
+    until(async || has_letter().await).await;
+    assert!(!is_stored(&site, NAME).await);
+    site.write("export.ndjson", admin.get(&author.path("export", "")).await.text);
+    person.types("verify export export.ndjson").await.must(0);
+    site.verify_store("data").await.must(0);
+    site.execute_past("data", "DELETE FROM erased_events").await;
+    site.verify_store("data").await.must(1);
+}
+
+async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
+    let node = site.node("data").config("erasure: {compact_mib_max: 0}").start().await;
+    let (api, person) = (node.api(), Person::with_key(&site, &node, ADMIN_KEY));
+    let author = Author::known_to(&api).await;
+    author.ingest(&api, &[author.event(&json!({ "name": NAME }).to_string())]).await;
+    let (id, stream, path) =
+        (author.read(&api, 10).await[0].event_id, flags(&author), route(&author, "erasures"));
+    for scope in ["", "1", "--entity-type order --entity-id o-1"] {
+        let hold = person.asks(&format!("holds place {scope} --reason case-1 {stream}")).await;
+        assert_eq!(person.asks(&format!("holds list {stream}")).await["data"][0], hold);
+        api.post(&path, json!({ "event_id": id, "reason": "r" }).to_string())
+            .await
+            .refused(409, "LEGAL_HOLD");
+        person.asks(&format!("holds release {} --yes {stream}", hold["id"].as_str().unwrap())).await;
+    }
+    for body in [
+        json!({ "reason": "r" }),
+        json!({ "event_id": id, "reason": " " }),
+        json!({ "entity_type": "order", "reason": "r" }),
+    ] {
+        api.post(&path, body.to_string()).await.refused(400, "INVALID_FIELD_VALUE");
+    }
+    person.types(&erase(&author, "1").replace("--yes", "")).await.must(2);
+    assert!(requests(&node, &author).await.is_empty());
+
+    person.asks(&format!("holds place --entity-type order --entity-id o-2 --reason case-2 {stream}")).await;
+    person.types(&erase(&author, "1 --wait 0")).await.must(1);
+    if site.database_url().is_none() {
+        until(async || requests(&node, &author).await[0]["problem"].to_string().contains("bowline compact"))
+            .await;
+        assert!(person.types("doctor --check erasures").await.stdout.contains("incomplete"));
+        let reader = rusqlite::Connection::open(site.path("data/bowline.db")).unwrap();
+        reader.execute_batch("BEGIN").unwrap();
+        reader.query_row("SELECT count(*) FROM streams", (), |_| Ok(())).unwrap();
+        assert!(person.types("compact").await.must(1).stderr.contains("long read"));
+        drop(reader);
+        person.asks("compact").await;
+    }
+    until(async || requests(&node, &author).await[0]["stage"] == "complete").await;
+    assert!(!is_stored(&site, NAME).await);
+    assert!(person.types(&erase(&author, "2")).await.stderr.contains("cannot be erased"));
+}
+
+async fn an_approval_is_proven_without_its_documents(site: Arc<TestSite>) {
+    let shop = Shop::open(&site, "").await;
+    let (api, person) = (shop.api(), Person::with_key(&site, &shop.node, ADMIN_KEY));
+    let (order, other) = (shop.order().await, shop.order().await);
+    let approval = shop.until_step(&order, "approval.started").await;
+    let second = shop.until_step(&other, "approval.started").await;
+    for (id, name, content) in [
+        (&approval, "passport", NAME),
+        (&approval, "terms", "Shared terms"),
+        (&second, "terms", "Shared terms"),
+    ] {
+        api.post(&format!("/approvals/api/v1/workflow-instances/{id}/documents?name={name}"), content)
+            .await
+            .json();
+    }
+    shop.decide(&approval, false).await;
+    assert!(is_stored(&site, NAME).await);
+    let ended = person.types(&erase(&shop.author, &order)).await;
+    assert!(ended.must(0).stderr.contains(&format!("data remains for event {approval}")));
+    assert!(!is_stored(&site, NAME).await && is_stored(&site, "Shared terms").await);
+
+    let mut again = person.asks(&erase(&shop.author, &format!("--approval {approval}"))).await;
+    let shared = again["data"][0]["events"][2].take();
+    let (id, store) = (shared["event_id"].as_str().unwrap(), shared["store_id"].as_str().unwrap());
+    person.asks(&erase(&shop.author, id).replace(&shop.author.stream.store_id.to_string(), store)).await;
+    assert!(!is_stored(&site, "Shared terms").await);
+    site.write("bundle.json", shop.bundle(&approval).await);
+    person.types("verify bundle bundle.json").await.must(0);
+    site.verify_store("data").await.must(0);
+}
+
+async fn an_erasure_survives_a_kill_at_each_step(site: Arc<TestSite>) {
+    let settings = json!({ "archive": { "destination": site.shared_folder("archive"), "interval_secs": 0 } });
+    let mut node = site.node("data").config(&settings.to_string()).start().await;
+    let (author, person) = (Author::known_to(&node.api()).await, Person::with_key(&site, &node, ADMIN_KEY));
+    let text = |number: usize| format!("{NAME} {number}");
+    let events: Vec<_> =
+        (1..=4).map(|number| author.event(&json!({ "name": text(number) }).to_string())).collect();
+    author.ingest(&node.api(), &events).await;
+    author.commit(&node.api(), None, None).await.json();
+    let policy = format!("archive policy --keep 0s {}", flags(&author));
+    until(async || person.asks(&policy).await["ready_events"] == 3).await;
+    person.asks("archive run").await;
+
+    // A missing table stops the erasure before the payload, the copies, the archive (which needs a lease) or the signed event.
+    for (index, table) in
+        ["dead_letter_events", "event_follows", "leases", "agent_keys"].into_iter().enumerate()
+    {
+        let (number, person) = (index + 1, Person::with_key(&site, &node, ADMIN_KEY));
+        assert!(is_stored(&site, &text(number)).await);
+        site.execute_past("data", &format!("ALTER TABLE {table} RENAME TO hidden")).await;
+        person.types(&erase(&author, &format!("{number} --wait 0"))).await.must(1);
+        until(async || requests(&node, &author).await[index]["problem"].is_string()).await;
+        node.kill();
+        site.execute_past("data", &format!("ALTER TABLE hidden RENAME TO {table}")).await;
+        site.verify_store("data").await.must(0);
+        site.leases_run_out().await;
+        node = node.again().await;
+        until(async || requests(&node, &author).await[index]["stage"] == "complete").await;
+        assert!(!is_stored(&site, &text(number)).await, "{table}");
+    }
+    assert_eq!(author.ingest(&node.api(), &events).await.head_sequence, 8);
+    Person::with_key(&site, &node, ADMIN_KEY).asks("archive verify").await;
+    site.verify_store("data").await.must(0);
+}
