@@ -42,7 +42,9 @@ pub trait DocumentArchive: Debug + Send + Sync {
     ///
     /// # Errors
     /// The store's error message.
-    async fn delete(&self, key: &str) -> Result<(), String>;
+    async fn delete(&self, key: &str) -> Result<(), String> {
+        Err(format!("this document store cannot delete {key}"))
+    }
 }
 
 /// The key of a document in the object store.

@@ -21,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-pub use self::page::page;
+pub use self::page::{page, page_with_pins};
 use crate::entity::{APPROVAL, stream_of};
 use crate::instance::{EventPosition, Instance};
 use crate::record::{Method, Record, Roles};
@@ -105,6 +105,21 @@ pub struct ProvenEvent {
 /// Keys and roots that the verifier knows from another source than the file.
 #[derive(Debug, Clone, Default)]
 pub struct Trusted {
+    /// The sequencer's key; the file's own are used without it.
+    pub sequencer_key: Option<AgentPublicKey>,
+    /// Merkle roots of commitments; the file's own are used if there are none.
+    pub roots: Vec<Hash>,
+}
+
+impl From<&Trusted> for Pins {
+    fn from(trusted: &Trusted) -> Self {
+        Self { sequencer_keys: Vec::from_iter(trusted.sequencer_key), roots: trusted.roots.clone() }
+    }
+}
+
+/// [`Trusted`] for a history that spans key rotations.
+#[derive(Debug, Clone, Default)]
+pub struct Pins {
     /// The sequencer's keys; the file's own are used if there are none.
     pub sequencer_keys: Vec<AgentPublicKey>,
     /// Merkle roots of commitments; the file's own are used if there are none.
@@ -196,6 +211,11 @@ struct Unsigned<'a> {
 /// # Errors
 /// The first flaw.
 pub fn verify(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
+    verify_with_pins(text, &trusted.into())
+}
+
+/// [`verify`] with several sequencer keys.
+pub fn verify_with_pins(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
     verify_supported(text, trusted).map_err(|flaw| {
         newer_format(text).or_else(|| NewerFormat::find(text)).map_or(flaw, Flaw::NewerFormat)
     })
@@ -211,7 +231,7 @@ fn newer_format(text: &str) -> Option<NewerFormat> {
     NewerFormat::of("approval proof", version(&format)?, version(FORMAT_2)?)
 }
 
-fn verify_supported(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
+fn verify_supported(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
     let proof: Proof = serde_json::from_str(text).map_err(|error| Flaw::Unreadable(error.to_string()))?;
     if ![FORMAT, FORMAT_2].contains(&proof.format.as_str()) || proof.events.len() > EVENTS_MAX {
         return Err(Flaw::Unreadable(format!(
@@ -292,7 +312,7 @@ impl ProvenEvent {
         &self,
         proof: &Proof,
         commitments: &BTreeMap<BatchId, Commitment>,
-        trusted: &Trusted,
+        trusted: &Pins,
         before: Option<Instance>,
     ) -> Result<(Instance, ProvenAction), String> {
         let text = self.event.get();

@@ -104,7 +104,7 @@ async fn index_all(
     let (signer, key) = (bodies::signer()?, Arc::new(SecretKey::random()?));
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let config = Config { chains: vec![chain(&options.rpc_url, registry)?], ..Config::default() };
-    let dependencies = Dependencies { store: Arc::clone(&store), clock, signer: signer.into(), key };
+    let dependencies = Dependencies { store: Arc::clone(&store), clock, signer, key };
     let (service, handle) = Service::build(&config, dependencies).map_err(Error::msg)?;
     let tasks = Tasks::new(Shutdown::new());
     let began = Instant::now();

@@ -235,7 +235,7 @@ impl Part for DeliveryPart {
     ) -> Result<Built, PartError> {
         let line = &dependencies.line;
         let redis = self.redis().await?;
-        let deliveries = Deliveries::build_over(
+        let deliveries = Deliveries::build_rotating(
             self.transport.clone(),
             &self.settings.delivery,
             crate::Dependencies {
@@ -243,11 +243,10 @@ impl Part for DeliveryPart {
                 clock: Arc::clone(&line.clock),
                 queue: redis.clone(),
                 owners: self.owners.iter().map(|owners| (owners.open)(&line.store)).collect(),
-                secrets_key: line
-                    .secrets_keys
-                    .derive(self.secrets_key(dependencies)?, std::convert::identity),
+                secrets_key: self.secrets_key(dependencies)?,
                 instance: dependencies.instance.clone(),
             },
+            &line.secrets_keys,
         )
         .map_err(PartError::Setting)?;
         deliveries.0.automation.get_or_init(|| automation.clone());

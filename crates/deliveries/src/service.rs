@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bowline_causation::Automation;
-use bowline_runtime::{Clock, RotatingKey, Tasks};
+use bowline_runtime::{Clock, RotatingKey, SecretsKeys, Tasks};
 use bowline_store::{Engine, LineStore};
 
 use crate::actions::Actions;
@@ -27,7 +27,7 @@ pub struct Dependencies {
     /// The owners of jobs: one entry for each kind.
     pub owners: Vec<Arc<dyn JobOwners>>,
     /// The key that encrypts the secrets of actions; the same in all processes of a store.
-    pub secrets_key: RotatingKey,
+    pub secrets_key: [u8; 32],
     /// This process's name, as operators see it beside its attempts.
     pub instance: String,
 }
@@ -75,6 +75,16 @@ impl Deliveries {
         config: &Config,
         dependencies: Dependencies,
     ) -> Result<Self, String> {
+        Self::build_rotating(transport, config, dependencies, &SecretsKeys::default())
+    }
+
+    /// The same with a secrets key that follows the node's rotations.
+    pub(crate) fn build_rotating(
+        transport: Option<Arc<dyn Transport>>,
+        config: &Config,
+        dependencies: Dependencies,
+        generations: &SecretsKeys,
+    ) -> Result<Self, String> {
         let problems = config.problems();
         if !problems.is_empty() {
             return Err(problems.join("; "));
@@ -88,6 +98,7 @@ impl Deliveries {
                 return Err(format!("two parts of this node own jobs of the kind {kind}"));
             }
         }
+        let secrets_key = generations.derive(secrets_key, std::convert::identity);
         let actions = Arc::new(Actions::new(config, secrets_key, &store, &clock, transport)?);
         let (config, engine) = (config.clone(), store.engine());
         let jobs = tables::open(&engine);

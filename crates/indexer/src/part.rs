@@ -113,10 +113,11 @@ impl Part for IndexerPart {
         let needs = crate::Dependencies {
             store: Arc::clone(&line.store),
             clock: Arc::clone(&line.clock),
-            signer: line.signer.clone(),
+            signer: line.current_signer(),
             key: Arc::new(key),
         };
-        let (service, indexer) = Service::build(&self.config, needs).map_err(PartError::Setting)?;
+        let (mut service, indexer) = Service::build(&self.config, needs).map_err(PartError::Setting)?;
+        service.use_signer(&line.shared_signer);
         let status = match self.config.status_address.filter(|_| runs_here) {
             Some(address) => Some(StatusListener::bind(address, indexer.clone()).await?),
             None => None,

@@ -11,7 +11,7 @@ use bowline_line::SharedSigner;
 use bowline_projection::{Leader, Term};
 use bowline_runtime::{Clock, Shutdown, Tasks};
 use bowline_store::{Lease, LineStore, StoreError};
-use bowline_ves::SecretKey;
+use bowline_ves::{SecretKey, SequencerSigner};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
@@ -39,7 +39,7 @@ pub struct Dependencies {
     /// The time.
     pub clock: Arc<dyn Clock>,
     /// The sequencer's key, as the line's appender has it.
-    pub signer: SharedSigner,
+    pub signer: Arc<SequencerSigner>,
     /// The key that signs the chains' events; processes may have different ones.
     pub key: Arc<SecretKey>,
 }
@@ -70,6 +70,11 @@ impl Service {
         let handle = Handle(watched.collect());
         let lease_time = Duration::from_secs(config.lease_secs);
         Ok((Self { chains, holder: Uuid::new_v4(), lease_time }, handle))
+    }
+
+    /// Follows rotations of the sequencer key.
+    pub(crate) fn use_signer(&mut self, signer: &SharedSigner) {
+        self.chains.iter_mut().for_each(|chain| chain.sequencer = signer.clone());
     }
 
     /// Starts the task, if there is a chain.
@@ -162,7 +167,7 @@ fn build_chain(
         followed,
         store: Arc::clone(store),
         clock: Arc::clone(clock),
-        sequencer: signer.clone(),
+        sequencer: Arc::clone(signer).into(),
         key: Arc::clone(key),
         progress: Arc::new(progress),
         range: Arc::new(RangeSize::new(chain.range_max)),

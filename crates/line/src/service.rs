@@ -59,8 +59,11 @@ pub struct Handle {
     pub commitments: Commitments,
     /// The store, for access that does not concern order: keys, cursors, health.
     pub store: Arc<dyn LineStore>,
-    /// The sequencer's identity and key.
-    pub signer: SharedSigner,
+    /// The sequencer's identity and key at startup.
+    #[deprecated(note = "this does not follow key rotations; use `current_signer`")]
+    pub signer: Arc<SequencerSigner>,
+    /// The signer in use.
+    pub shared_signer: SharedSigner,
     /// The generations of the secrets key, for subsystems that store secrets.
     pub secrets_keys: SecretsKeys,
     /// The clock.
@@ -70,7 +73,7 @@ pub struct Handle {
 impl Handle {
     /// The signer for one operation. A key rotation may replace it at any time.
     pub fn current_signer(&self) -> Arc<SequencerSigner> {
-        self.signer.current()
+        self.shared_signer.current()
     }
 
     /// Adds the signatures of the events' receipts, and signs those that are not signed yet, off the threads that
@@ -125,6 +128,7 @@ impl Service {
             letters::build(&config.dead_letters, Arc::clone(&store), Arc::clone(&clock));
         let verifier = Verifier::new(keys, Arc::clone(&clock), config);
         let intake = Intake::new(verifier.clone(), payloads, appender.clone(), letter_box);
+        #[allow(deprecated, reason = "the released field is still filled")]
         let handle = Handle {
             verifier,
             appender,
@@ -133,7 +137,8 @@ impl Service {
             reader: LineReader::new(Arc::clone(&store), poll),
             commitments,
             store,
-            signer,
+            signer: signer.current(),
+            shared_signer: signer,
             secrets_keys: SecretsKeys::default(),
             clock,
         };

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from .signing import VerificationError, is_signed, sha256, unhex
 
 _SUCCESSIONS_MAX = 256
-_MEMBERS = frozenset("previous_key next_key previous_signature next_signature".split())
+_MEMBERS = frozenset(("previous_key", "next_key", "previous_signature", "next_signature"))
 
 
 def follow_successions(pinned: Iterable[bytes], successions: Sequence[Mapping[str, str]]) -> set[bytes]:

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use bowline_ves::Hash;
 
-use super::{Proven, ProvenAction, Trusted, UNPROVEN};
+use super::{Pins, Proven, ProvenAction, Trusted, UNPROVEN};
 use crate::definition::Outcome;
 
 const STYLE: &str = "\
@@ -78,6 +78,11 @@ fn timeline(steps: &[ProvenAction]) -> String {
 
 /// The page of an approval that a proof has proven. `file` is the SHA-256 of the proof's file, by which the page names it.
 pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
+    page_with_pins(proven, file, &trusted.into())
+}
+
+/// [`page`] with several sequencer keys.
+pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
     let Proven { instance, steps, anchors } = proven;
     let title = escaped(&instance.title);
     let class = match instance.outcome() {

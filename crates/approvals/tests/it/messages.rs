@@ -34,7 +34,7 @@ fn with_deliveries(rig: &Rig) {
         clock: Arc::clone(&rig.clock) as Arc<dyn Clock>,
         queue: None,
         owners: vec![(ApprovalsPart::OWNERS.open)(&rig.store)],
-        secrets_key: [7; 32].into(),
+        secrets_key: [7; 32],
         instance: "one".to_owned(),
     };
     rig.desk.send_by(Deliveries::build(&Config::default(), dependencies).unwrap().actions());

@@ -201,7 +201,7 @@ pub(crate) async fn a_proof_holds_until_something_is_changed_or_cut_out(database
     assert_eq!(rig.desk.prove(&ann, id, false).await.unwrap_err().code(), "NOT_COMMITTED");
     let mut proof = rig.desk.prove(&ann, id, true).await.unwrap();
     let text = serde_json::to_string(&proof).unwrap();
-    let trusted = Trusted { sequencer_keys: vec![signer().key.public()], roots: Vec::new() };
+    let trusted = Trusted { sequencer_key: Some(signer().key.public()), roots: Vec::new() };
     let proven = verify(&text, &trusted).unwrap();
     assert_eq!((proven.instance.status(), proven.steps.len()), ("APPROVED", 5));
     assert_eq!(proven.instance, rig.desk.instance(&ann, id).await.unwrap());
@@ -240,9 +240,9 @@ pub(crate) async fn a_proof_holds_until_something_is_changed_or_cut_out(database
     let anchored = serde_json::to_string(&rig.desk.prove(&ann, id, false).await.unwrap()).unwrap();
     let anchors = verify(&anchored, &trusted).unwrap().anchors;
     assert!(anchors.iter().all(|anchor| anchor.chain_id == 8453) && !anchors.is_empty(), "{anchors:?}");
-    let stranger = Trusted { sequencer_keys: vec![agent_key().public()], roots: Vec::new() };
+    let stranger = Trusted { sequencer_key: Some(agent_key().public()), roots: Vec::new() };
     assert!(matches!(verify(&text, &stranger), Err(Flaw::Event { place: 1, .. })));
-    let of_others = Trusted { sequencer_keys: Vec::new(), roots: vec![Hash::ZERO] };
+    let of_others = Trusted { sequencer_key: None, roots: vec![Hash::ZERO] };
     assert!(matches!(verify(&text, &of_others), Err(Flaw::Commitment(_))));
     assert!(matches!(verify("{}", &trusted), Err(Flaw::Unreadable(_))));
 

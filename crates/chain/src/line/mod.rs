@@ -184,7 +184,7 @@ impl BlockLine {
         Ok(Self {
             store: Arc::clone(&line.store),
             clock: Arc::clone(&line.clock),
-            signer: line.signer.clone(),
+            signer: line.shared_signer.clone(),
             key,
             chain,
             stream: source_stream(&source),

@@ -6,7 +6,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use bowline_approvals::proof::{Anchored, Flaw, Trusted, UNPROVEN, hash_of_document, page, verify};
+use bowline_approvals::proof::{
+    Anchored, Flaw, Pins, UNPROVEN, hash_of_document, page_with_pins, verify_with_pins,
+};
 use bowline_ves::{AgentPublicKey, Hash};
 use clap::Args;
 use serde_json::json;
@@ -56,8 +58,8 @@ fn anchored(anchors: &[Anchored]) -> String {
 pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     let text = read_document(&options.file)?;
     let sequencer_keys = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
-    let trusted = Trusted { sequencer_keys, roots: options.root };
-    let proven = verify(&text, &trusted).map_err(|flaw| match flaw {
+    let trusted = Pins { sequencer_keys, roots: options.root };
+    let proven = verify_with_pins(&text, &trusted).map_err(|flaw| match flaw {
         Flaw::Unreadable(_) => Failure::usage(format!("{}: {flaw}", options.file.display()))
             .next("get one with `bowline approvals proof ID --out FILE`"),
         Flaw::NewerFormat(newer) => newer.into(),
@@ -76,7 +78,7 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         }
     }
     if let Some(path) = &options.html {
-        fs::write(path, page(&proven, &hash_of_document(text.as_bytes()), &trusted))
+        fs::write(path, page_with_pins(&proven, &hash_of_document(text.as_bytes()), &trusted))
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
     }
     let (key_given, roots_given) = (!trusted.sequencer_keys.is_empty(), !trusted.roots.is_empty());

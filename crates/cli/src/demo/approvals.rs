@@ -155,7 +155,7 @@ async fn show(
         node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
     let key_hex = sequencer.keys.first().map(|key| key.public_key.clone()).unwrap_or_default();
     let key = AgentPublicKey::parse_hex(&key_hex).map_err(|error| Failure::no(error.to_string()))?;
-    let trusted = Trusted { sequencer_keys: vec![key], roots: Vec::new() };
+    let trusted = Trusted { sequencer_key: Some(key), roots: Vec::new() };
     let proven = verify(data.get(), &trusted)
         .map_err(|flaw| Failure::no(format!("the proof is invalid, which is a bug: {flaw}")))?;
     let caught = match verify(&data.get().replace("A printer", "A car"), &trusted) {

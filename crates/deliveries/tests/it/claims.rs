@@ -268,7 +268,7 @@ async fn jobs_are_left_to_workers_that_have_the_key(engine: Engine) {
         clock: Arc::clone(&rig.clock) as Arc<dyn Clock>,
         queue: None,
         owners: vec![Arc::clone(&rig.owners) as Arc<dyn JobOwners>],
-        secrets_key: [8; 32].into(),
+        secrets_key: [8; 32],
         instance: "without".to_owned(),
     };
     let without = Running::start(&Deliveries::build(&config(), dependencies).unwrap());

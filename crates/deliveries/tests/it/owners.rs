@@ -88,7 +88,7 @@ async fn a_kind_has_one_part_of_the_node() {
         clock: Arc::new(bowline_runtime::SystemClock),
         queue: None,
         owners,
-        secrets_key: [7; 32].into(),
+        secrets_key: [7; 32],
         instance: "one".to_owned(),
     };
     let refused = bowline_deliveries::Deliveries::build(&crate::rig::config(), dependencies).unwrap_err();

@@ -46,7 +46,7 @@ pub(crate) fn deliveries_at(
 ) -> Deliveries {
     let owners: Vec<Arc<dyn JobOwners>> = vec![owners];
     let instance = instance.to_owned();
-    let dependencies = Dependencies { store, clock, queue, owners, secrets_key: [7; 32].into(), instance };
+    let dependencies = Dependencies { store, clock, queue, owners, secrets_key: [7; 32], instance };
     Deliveries::build(&config, dependencies).unwrap()
 }
 

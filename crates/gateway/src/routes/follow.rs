@@ -58,7 +58,7 @@ pub(super) async fn follow(
     let source = Tail {
         stream,
         tail: api.told.reader(stream, from),
-        signer: query.receipts.unwrap_or(false).then(|| api.line.signer.clone()),
+        signer: query.receipts.unwrap_or(false).then(|| api.line.shared_signer.clone()),
     };
     api.streams.open(reader, source)
 }

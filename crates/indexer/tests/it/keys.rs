@@ -63,7 +63,7 @@ async fn a_stop_that_is_asked_for_gives_the_chain_back_at_once() {
     let dependencies = Dependencies {
         store: Arc::clone(&rig.store),
         clock: Arc::new(SystemClock),
-        signer: Arc::new(signer).into(),
+        signer: Arc::new(signer),
         key: Arc::new(key()),
     };
     let (service, handle) = Service::build(&config, dependencies).unwrap();

@@ -177,7 +177,7 @@ pub(crate) fn start(config: &Config, store: &Arc<dyn LineStore>, seed: u8) -> Ru
     let dependencies = Dependencies {
         store: Arc::clone(store),
         clock: Arc::new(SystemClock),
-        signer: Arc::new(signer).into(),
+        signer: Arc::new(signer),
         key: Arc::new(SecretKey::from_seed([seed; 32])),
     };
     let (service, handle) = Service::build(config, dependencies).unwrap();

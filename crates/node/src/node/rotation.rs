@@ -115,7 +115,7 @@ impl Rotator {
                 if let Some(announced) = lineage.generations.keys.get(lineage.generations.current + 1) {
                     self.register(*announced).await?;
                 }
-                self.line.signer.replace(self.register(lineage.current()).await?);
+                self.line.shared_signer.replace(self.register(lineage.current()).await?);
             }
         }
         Ok(Some(lineage))
