@@ -63,7 +63,7 @@ impl Site<'_> {
         match &self.database_url {
             // The index of archived events is left as it grew.
             Some(url) => drop(self.psql(url, "VACUUM FULL ves_events")?),
-            None => drop(self.cli(&node, "compact --yes")?),
+            None => drop(self.cli(&node, "compact")?),
         }
         node.stop()?;
         Ok(Row {
