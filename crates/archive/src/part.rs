@@ -1,4 +1,6 @@
 //! Archival as a part of the node.
+//!
+//! Its routes are always served. Automatic runs need a destination and an interval.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! A line with one stream and an archive in memory.
+//!
+//! The archive can be made unreachable, or lose or truncate what is written to it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

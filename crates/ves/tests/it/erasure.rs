@@ -1,4 +1,6 @@
 //! An erased payload is accepted only with its own erasure event, signed by a trusted sequencer key.
+//!
+//! Without that event, a missing payload fails verification.
 
 use bowline_types::{EventId, StoreId, StreamId};
 use bowline_ves::erasure::{self, ErasureError, ErasureRequest};

@@ -1,4 +1,6 @@
 //! Events in PostgreSQL.
+//!
+//! Reads of archived events are passed on to the archive, after the connection has been returned.
 
 pub(crate) mod append;
 mod known;

@@ -1,0 +1,84 @@
+//! The layer rules, on workspaces that are built from the table.
+
+use super::*;
+
+fn krate(name: &str, dependencies: &[(&str, DependencyKind)]) -> Crate {
+    Crate {
+        name: name.to_owned(),
+        manifest: format!("crates/{}/Cargo.toml", name.trim_start_matches("bowline-")),
+        manifest_text: "[dependencies]\naxum.workspace = true\nbowline-gateway = { path = \"../gateway\" }\n"
+            .to_owned(),
+        dependencies: dependencies.iter().map(|(name, kind)| ((*name).to_owned(), *kind)).collect(),
+    }
+}
+
+fn clean_workspace() -> Vec<Crate> {
+    LAYERS
+        .iter()
+        .map(|row| {
+            let uses: Vec<_> = row.may_use.iter().map(|name| (*name, DependencyKind::Normal)).collect();
+            krate(row.name, &uses)
+        })
+        .collect()
+}
+
+#[test]
+fn the_table_itself_is_clean() {
+    assert_eq!(check_layers(&clean_workspace()), []);
+}
+
+#[test]
+fn no_row_allows_what_is_not_below_or_beside_it() {
+    for row in LAYERS {
+        for name in row.may_use {
+            let below = LAYERS.iter().find(|other| other.name == *name).unwrap();
+            assert!(below.layer <= row.layer, "{} may not use {name}", row.name);
+            assert!(!below.may_use.contains(&row.name), "{} and {name} form a ring", row.name);
+        }
+    }
+}
+
+#[test]
+fn an_edge_that_points_up_is_found_for_every_way_to_build() {
+    for kind in [DependencyKind::Normal, DependencyKind::Build, DependencyKind::Development] {
+        let mut crates = clean_workspace();
+        let store = LAYERS.iter().position(|row| row.name == STORE).unwrap();
+        crates[store].dependencies.push((GATEWAY.to_owned(), kind));
+        let findings = check_layers(&crates);
+        assert_eq!(findings.len(), 1, "{kind:?}");
+        assert_eq!((findings[0].path.as_str(), findings[0].line), ("crates/store/Cargo.toml", 3));
+        assert!(findings[0].what.ends_with("on bowline-gateway"), "{}", findings[0]);
+    }
+}
+
+#[test]
+fn tests_may_use_the_same_layer_but_code_may_not() {
+    let mut crates = clean_workspace();
+    crates[1].dependencies.push((RUNTIME.to_owned(), DependencyKind::Development));
+    assert_eq!(check_layers(&crates), []);
+    crates[1].dependencies.push((RUNTIME.to_owned(), DependencyKind::Normal));
+    assert_eq!(check_layers(&crates).len(), 1);
+}
+
+#[test]
+fn a_crate_without_a_row_and_a_row_without_a_crate_are_found() {
+    let mut crates = clean_workspace();
+    crates.push(krate("bowline-extra", &[]));
+    crates.retain(|krate| krate.name != NODE);
+    let findings = check_layers(&crates);
+    let texts: Vec<&str> = findings.iter().map(|finding| finding.what.as_str()).collect();
+    assert!(texts.iter().any(|text| text.contains("bowline-extra is missing")), "{texts:?}");
+    assert!(texts.iter().any(|text| text.contains("row for bowline-node")), "{texts:?}");
+}
+
+#[test]
+fn foreign_crates_are_not_the_tables_business_but_pure_crates_name_no_server() {
+    let mut crates = clean_workspace();
+    let line = crates.iter_mut().find(|krate| krate.name == LINE).unwrap();
+    line.dependencies.push(("axum".to_owned(), DependencyKind::Normal));
+    assert_eq!(check_layers(&crates), []);
+    let findings = check_pure(&crates);
+    assert_eq!(findings.len(), 1);
+    assert_eq!(findings[0].line, 2);
+    assert_eq!(findings[0].what, "bowline-line must not depend on axum");
+}
