@@ -184,6 +184,9 @@ tests! { Sqlite:
 }
 
 tests! { Postgres:
+    rotation {
+        other_nodes_follow_key_rotations,
+    }
     distant_database {
         a_node_recovers_when_its_database_returns_far_away,
     }

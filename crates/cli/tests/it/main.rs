@@ -191,12 +191,6 @@ mod of_chain;
 mod of_cluster;
 mod of_compatibility;
 
-tests! { Postgres:
-    rotation {
-        other_nodes_follow_key_rotations,
-    }
-}
-
 on_both! {
     rotation {
         a_pinned_sequencer_key_leads_to_its_successors,
