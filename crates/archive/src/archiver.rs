@@ -62,7 +62,7 @@ impl Archiver {
     /// progress, so no file has those payloads afterwards. It is idempotent.
     pub async fn rewrite(&self, stream: StreamId, mut numbers: Vec<u64>) -> Result<(), StoreError> {
         numbers.sort_unstable();
-        let work = async move {
+        let work = move |lease: Lease| async move {
             let mut done = 0;
             for number in numbers {
                 if number <= done {
@@ -70,11 +70,11 @@ impl Archiver {
                 }
                 let Some(segment) = archive::segment_at(&self.engine(), stream, number).await? else { break };
                 done = segment.end;
-                self.upload(&segment).await?;
+                self.upload(&segment, lease.clone()).await?;
             }
             Ok(())
         };
-        self.locks.with(stream, Box::new(|_| Box::pin(work))).await
+        self.locks.with(stream, Box::new(|lease| Box::pin(work(lease)))).await
     }
 
     pub(crate) fn engine(&self) -> Engine {
@@ -96,7 +96,7 @@ impl Archiver {
         }
         let files = archive::files(&engine)?;
         // An unmounted volume, or a folder that other nodes do not share, would otherwise split the archive.
-        if let Some(previous) = archive::segment_at(&engine, stream, plan.archived).await? {
+        if let Some(previous) = self.existing_segment(stream, plan.archived).await? {
             files.probe(&previous.name).await.map_err(|problem| previous.unavailable(problem))?;
         }
         let query = match &unfinished {
@@ -117,14 +117,28 @@ impl Archiver {
             segment.name = unfinished.name;
         }
         archive::begin(&engine, lease.clone(), segment.clone()).await?;
-        let verified = self.upload(&segment).await?;
+        let verified = self.upload(&segment, lease.clone()).await?;
         let bytes = verified.bytes();
         archive::finish(&engine, lease, verified, keeps_copy).await?;
         counter!(crate::metrics::EVENTS).increment(segment.event_count());
         Ok(Some((segment.event_count(), bytes)))
     }
 
-    async fn upload(&self, segment: &Segment) -> Result<VerifiedSegment, StoreError> {
+    /// The stream's last finished segment, or another stream's if it has none.
+    async fn existing_segment(
+        &self,
+        mut stream: StreamId,
+        mut through: u64,
+    ) -> Result<Option<Segment>, StoreError> {
+        if through == 0
+            && let Some(other) = self.entries().await?.iter().find(|entry| entry.through > 0)
+        {
+            (stream, through) = (other.stream, other.through);
+        }
+        archive::segment_at(&self.engine(), stream, through).await
+    }
+
+    async fn upload(&self, segment: &Segment, lease: Lease) -> Result<VerifiedSegment, StoreError> {
         let (engine, stream) = (self.engine(), segment.stream);
         let head = self.line.store.head(stream).await?.map_or(0, |head| head.head);
         let mut export = Export::begin(self.line.clone(), stream, segment.start..=segment.end, head).await?;
@@ -142,6 +156,8 @@ impl Archiver {
             Ok::<_, StoreError>(file)
         };
         let file = compute(compress).await.map_err(|error| StoreError::Internal(error.to_string()))??;
+        // A process that stalled must not overwrite a file from which another one has since erased a payload.
+        engine.transact(move |tx| Box::pin(async move { tx.hold(&lease).await })).await?;
         archive::files(&engine)?
             .put(&segment.name, file)
             .await

@@ -80,8 +80,7 @@ pub(crate) async fn start_problems(
                     header.height
                 ));
             }
-        } else if let Some(Ok(first)) =
-            snapshot.events(stream, 1, 1, PAGE_BYTES).await?.pop().map(|first| first.event)
+        } else if let Some(first) = first_event(snapshot, stream).await?
             && let Ok(Some(Told::Beginning(Beginning::Snapshot { header, .. }))) =
                 Walk::default().take(&first)
         {
@@ -92,6 +91,16 @@ pub(crate) async fn start_problems(
         }
     }
     Ok(problems)
+}
+
+async fn first_event(
+    snapshot: &mut dyn Snapshot,
+    stream: StreamId,
+) -> Result<Option<StoredEvent>, StoreError> {
+    match snapshot.events(stream, 1, 1, PAGE_BYTES).await?.pop() {
+        Some(first) if first.sequence_number > 1 => archive::first_event_in(snapshot, stream).await,
+        first => Ok(first.and_then(|first| first.event.ok())),
+    }
 }
 
 /// One pass over a chain's events.

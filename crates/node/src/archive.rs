@@ -3,17 +3,21 @@
 //! A file's name says whether it is encrypted, so changing the recipients never affects reading older files.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_archive::Config;
 use bowline_runtime::compute;
 use bowline_store::archive::ArchiveFiles;
 
-use crate::backup::{Destination, DestinationOptions};
+use crate::backup::{BackupError, Destination, DestinationOptions};
 use crate::encryption::{Identities, Recipients};
 
 const PLAIN: &str = "ndjson.gz";
 const ENCRYPTED: &str = "ndjson.gz.age";
+
+/// A mount that hangs would otherwise hold a stream's lock forever.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
 struct Storage {
@@ -59,11 +63,11 @@ impl ArchiveFiles for Storage {
             let recipients = self.recipients.clone();
             content = compute(move || recipients.encrypt(&content)).await.map_err(text)?.map_err(text)?;
         }
-        self.destination.put_path(name, content).await.map_err(text)
+        in_time(self.destination.put_path(name, content)).await
     }
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, String> {
-        let content = self.destination.get_path(name).await.map_err(text)?.ok_or("the file is missing")?;
+        let content = in_time(self.destination.get_path(name)).await?.ok_or("the file is missing")?;
         if !name.ends_with(ENCRYPTED) {
             return Ok(content);
         }
@@ -74,13 +78,18 @@ impl ArchiveFiles for Storage {
 
     async fn probe(&self, name: &str) -> Result<(), String> {
         // The content is requested but not read.
-        self.destination
-            .read_path(name)
-            .await
-            .map_err(text)?
+        in_time(self.destination.read_path(name))
+            .await?
             .map(drop)
             .ok_or_else(|| "the file is missing".to_owned())
     }
+}
+
+async fn in_time<T>(transfer: impl Future<Output = Result<T, BackupError>>) -> Result<T, String> {
+    tokio::time::timeout(TRANSFER_TIMEOUT, transfer)
+        .await
+        .map_err(|_| "the transfer timed out")?
+        .map_err(text)
 }
 
 fn text(error: impl std::fmt::Display) -> String {

@@ -19,9 +19,9 @@ use super::{
 /// Any number that no other user of the database takes for its advisory lock.
 const LIMIT_LOCK: i64 = 0x636f_6e73_756d_6572;
 
-/// The time of the first event behind a cursor.
+/// The time of the first local event behind a cursor.
 const WAITING_SINCE: &str = "(SELECT e.sequenced_at FROM ves_events e WHERE e.tenant_id = c.stream_tenant_id
-         AND e.store_id = c.store_id AND e.sequence_number = c.acknowledged + 1)";
+         AND e.store_id = c.store_id AND e.sequence_number > c.acknowledged ORDER BY e.sequence_number LIMIT 1)";
 
 const TABLES: &str = "consumers c LEFT JOIN sequence_counters n
          ON n.tenant_id = c.stream_tenant_id AND n.store_id = c.store_id";

@@ -13,9 +13,10 @@ use super::{
     Passage, Selection,
 };
 
-/// The time of the first event behind a cursor. An event's position is its stream's number times 2^40 and its own number.
+/// The time of the first local event behind a cursor. An event's position is its stream's number times 2^40 and its own number.
 const WAITING_SINCE: &str = "(SELECT e.sequenced_at FROM ves_events e
-         WHERE e.position = s.stream_no * 1099511627776 + c.acknowledged + 1)";
+         WHERE e.position > s.stream_no * 1099511627776 + c.acknowledged AND e.position < (s.stream_no + 1) * 1099511627776
+         ORDER BY e.position LIMIT 1)";
 
 const TABLES: &str = "consumers c
      LEFT JOIN streams s ON s.tenant_id = c.stream_tenant_id AND s.store_id = c.store_id

@@ -127,7 +127,7 @@ impl Destination {
             Self::Folder(folder) => {
                 let folder = folder.join(id.as_str());
                 make_folder(&folder).await?;
-                Sink::file(&folder, name, secret).await
+                Sink::file(folder.join(name), folder.join(format!(".{name}.part")), secret).await
             }
             Self::Bucket { bucket, prefix } => {
                 Ok(Sink::Upload(Box::new(Upload::new(bucket.clone(), key(prefix, id, name)))))
@@ -191,9 +191,20 @@ impl Destination {
                     folder.push(part);
                     make_folder(&folder).await?;
                 }
-                let mut sink = Sink::file(&folder, name, false).await?;
+                // Removing an earlier attempt deletes its data, and makes its rename fail if it is still running.
+                let attempts = folder.join(format!(".{name}.part"));
+                if let Err(cause) = tokio::fs::remove_dir_all(&attempts).await
+                    && cause.kind() != ErrorKind::NotFound
+                {
+                    return Err(BackupError::Io { path: attempts, cause });
+                }
+                make_folder(&attempts).await?;
+                let mut sink =
+                    Sink::file(folder.join(name), attempts.join(uuid::Uuid::new_v4().to_string()), false)
+                        .await?;
                 sink.write(&bytes).await?;
-                sink.finish().await
+                sink.finish().await?;
+                tokio::fs::remove_dir(&attempts).await.map_err(BackupError::io(&attempts))
             }
             Self::Bucket { bucket, prefix } => {
                 let (key, bytes) = (name.split('/').fold(prefix.clone(), Key::join), Bytes::from(bytes));
@@ -272,9 +283,7 @@ impl Destination {
 }
 
 impl Sink {
-    async fn file(folder: &Path, name: &str, secret: bool) -> Result<Self, BackupError> {
-        let path = folder.join(name);
-        let temporary = folder.join(format!(".{name}.part"));
+    async fn file(path: PathBuf, temporary: PathBuf, secret: bool) -> Result<Self, BackupError> {
         let mut options = tokio::fs::OpenOptions::new();
         options.create(true).truncate(true).write(true).mode(if secret { 0o600 } else { 0o640 });
         let file = options.open(&temporary).await.map_err(BackupError::io(&temporary))?;

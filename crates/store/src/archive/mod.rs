@@ -225,3 +225,22 @@ pub async fn segment_in(
     };
     Ok(found.filter(|(segment, _)| segment.start == start && segment.end >= start))
 }
+
+/// A stream's first event, if it is archived and the snapshot has a copy of its segment.
+pub async fn first_event_in(
+    snapshot: &mut dyn Snapshot,
+    stream: StreamId,
+) -> Result<Option<StoredEvent>, StoreError> {
+    let Some((segment, _)) = segment_in(snapshot, stream, 1).await? else { return Ok(None) };
+    let end = segment.end;
+    let copy = match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => {
+            file.run(move |file| Ok(sqlite::local_copy(file, stream, end)?)).await?
+        }
+        SnapshotConnection::Postgres(connection) => {
+            postgres::local_copy(connection, stream, end).await.map_err(|e| refuse(&e))?
+        }
+    };
+    let Some(file) = copy else { return Ok(None) };
+    Ok(segment.decode(&file)?.events.into_iter().next())
+}

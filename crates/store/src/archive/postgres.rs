@@ -225,9 +225,13 @@ pub(super) async fn segment_with_leaves(
     Ok(Some((segment, leaves_from(connection, stream, start).await?)))
 }
 
-pub(super) async fn local_copy(pool: &Pool, stream: StreamId, end: u64) -> Result<Option<Vec<u8>>> {
+pub(super) async fn local_copy(
+    executor: impl PgExecutor<'_>,
+    stream: StreamId,
+    end: u64,
+) -> Result<Option<Vec<u8>>> {
     let sql = format!("SELECT local_copy FROM archive_segments WHERE {OF_STREAM} AND sequence_end = $3");
-    query(sql, stream).bind(signed(end)).fetch_one(pool).await?.try_get(0)
+    query(sql, stream).bind(signed(end)).fetch_one(executor).await?.try_get(0)
 }
 
 pub(super) async fn missing_entries(

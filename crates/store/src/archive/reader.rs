@@ -147,6 +147,11 @@ pub(crate) async fn page(engine: &Engine, query: ReadQuery, mut through: u64) ->
                 from = through + 1;
                 continue;
             };
+            if number > to
+                && segment_at(engine, query.stream, number).await?.is_some_and(|found| found.start > to)
+            {
+                break;
+            }
             let (segment, contents) = load(engine, query.stream, number).await?;
             builder.extend(&contents.events, from);
             from = segment.end + 1;

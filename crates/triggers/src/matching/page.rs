@@ -392,6 +392,10 @@ async fn feedback(
             }
         }
     };
+    // A slow archive must delay the page instead of leaving the average wrong. Each of its reads has a timeout.
+    if bowline_store::archive::stream(&context.store.engine(), stream).await?.through > 0 {
+        return search.await;
+    }
     if let Ok(found) = tokio::time::timeout(SEARCH_TIME_MAX, search).await {
         return found;
     }
