@@ -11,7 +11,7 @@ use bowline_http::{
 };
 use bowline_store::archive::{self, ArchivedStream, Policy};
 use bowline_store::{Permission, StoreError};
-use bowline_types::{Code, StoreId, StreamId, TenantId};
+use bowline_types::{Code, StoreId, TenantId};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 

@@ -138,9 +138,9 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
             "<h2>On external chains</h2>\n<table><tr><th>Chain</th><th>Transaction</th><th>Root to compare</th></tr>{chains}</table>\n"
         ),
     };
-    let keys: Vec<_> = trusted.sequencer_keys.iter().map(code).collect();
-    let sequencer = match keys.is_empty() {
-        false => format!("This page was generated using the sequencer's key {}.", keys.join(" or ")),
+    let pins: Vec<_> = trusted.sequencer_keys.iter().map(code).collect();
+    let sequencer = match pins.is_empty() {
+        false => format!("This page was generated using the sequencer's key {}.", pins.join(" or ")),
         true => "This page was generated using the sequencer's key from the proof file. Compare it with a key that you trust."
             .to_owned(),
     };

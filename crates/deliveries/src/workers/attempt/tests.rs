@@ -108,7 +108,7 @@ async fn a_job_that_was_lost_takes_no_breakers_probe() {
         clock: Arc::clone(&clock),
         queue: None,
         owners: vec![Arc::new(OneOwner(owner))],
-        secrets_key: [7; 32].into(),
+        secrets_key: [7; 32],
         instance: "one".to_owned(),
     };
     let context = Deliveries::build(&Config::default(), dependencies).unwrap().0;
