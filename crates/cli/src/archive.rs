@@ -180,7 +180,7 @@ async fn verify(context: &Context, filter: Filter) -> Outcome {
     match problems.len() {
         0 => Ok(Exit::Done),
         count => Err(Failure::no(format!("{count} of {files} archive files did not verify"))
-            .next("check the archive settings, or restore these files from a copy of the archive")),
+            .next("check the archive settings and restore missing or damaged files; if a file has an erased payload, repeat the erasure")),
     }
 }
 

@@ -238,6 +238,10 @@ fn finish(context: &Context, stream: StreamId, tally: &Tally, outcome: Result<()
             "encryption is randomized, so lines that an earlier run appended are rejected as duplicate_event_id; \
              correct only the remaining rejected lines"
         }
+        Origin::Lines if tally.rejections.iter().any(|line| line.reason == "duplicate_event_id") => {
+            "a line that an earlier run appended is a replay only with the same created_at; give it no new event_id, and \
+             correct only the remaining rejected lines"
+        }
         Origin::Lines | Origin::EncryptedLines => "correct the rejected lines and append them again",
         Origin::Export { .. } => "fix the cause and import the file again",
     };

@@ -25,7 +25,7 @@ use crate::terminal::output;
 const DECRYPTED: &str = "payload_decrypted";
 
 /// A JSON object whose values keep their text, which hashes cover.
-type Members = BTreeMap<String, Box<RawValue>>;
+pub(super) type Members = BTreeMap<String, Box<RawValue>>;
 
 /// `bowline encryption`.
 #[derive(Debug, Subcommand)]

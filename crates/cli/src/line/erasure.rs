@@ -139,9 +139,15 @@ pub(super) async fn erase(context: &Context, options: EraseOptions) -> Outcome {
         .next("the node continues it; check with `bowline events erasures`"));
     }
     output::talk(&format!(
-        "erased {}; older backups still contain the data",
+        "erased {}; older backups, copies of the archive and stores that a restore set aside still contain the data",
         summary(&requests).unwrap_or(what)
     ));
+    // The data folder is readable only on the node's own machine.
+    for entry in std::fs::read_dir(context.data()).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with("bowline.db.before-") {
+            output::talk(&format!("warning: {} was not erased; delete it", entry.path().display()));
+        }
+    }
     Ok(Exit::Done)
 }
 

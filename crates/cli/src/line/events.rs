@@ -105,13 +105,17 @@ async fn get(context: &Context, options: GetOptions) -> Outcome {
         return Ok(Exit::Done);
     }
     let event = parse_event(&text)?;
+    let payload = match answers::parse::<super::encryption::Members>(&text)?.contains_key("erasure") {
+        true => "(erased)".to_owned(),
+        false => payload_shown(&event),
+    };
     output::fields([
         ("event", event.event_id.to_string()),
         ("sequence number", event.sequence_number.to_string()),
         ("sequenced at", event.sequenced_at.clone()),
         ("event type", event.event_type.clone()),
         ("entity", event.entity()),
-        ("payload", payload_shown(&event)),
+        ("payload", payload),
     ])?;
     output::talk("hashes, signature and receipt are in --output json");
     Ok(Exit::Done)

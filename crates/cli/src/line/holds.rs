@@ -49,7 +49,23 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
             };
             let call = Call::post(&["api", "v1", "holds"], &body)?.stream(stream);
             let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-            show(context, &text, vec![answers::parse(&text)?])
+            let hold: LegalHold = answers::parse(&text)?;
+            let covered = Call::get(&["api", "v1", "ves", "events"])
+                .stream(stream)
+                .query("limit", Some(1))
+                .query("entity_type", hold.entity_type.as_ref())
+                .query("entity_id", hold.entity_id.as_ref());
+            // The hold is in place, so a failure of this read must not fail the command.
+            match context.client()?.json::<serde_json::Value>(&covered).await {
+                Ok(page) if page["events"][0].is_object() => {}
+                Ok(_) => output::talk(
+                    "warning: the hold covers no event yet; check the stream and the entity's spelling",
+                ),
+                Err(error) => {
+                    output::talk(&format!("warning: cannot check which events the hold covers: {error}"))
+                }
+            }
+            show(context, &text, vec![hold])
         }
         Command::List(stream) => {
             let call = Call::get(&["api", "v1", "holds"]).stream(context.stream(stream)?);

@@ -79,8 +79,22 @@ fn hint(error: &ApiError, program: &Program) -> Hint {
             Some(_) if *program == BOWLINE => hint_by_code(code),
             // Those hints are about options of single commands, which other programs lack.
             Some(_) => Hint::None,
-            None => hint_by_status(*status, program),
+            None => retention_remedy(code)
+                .map_or_else(|| hint_by_status(*status, program), |words| Hint::Instead(words.to_owned())),
         },
+    }
+}
+
+fn retention_remedy(code: &str) -> Option<&'static str> {
+    match code {
+        "ARCHIVE_UNAVAILABLE" => {
+            Some("`bowline doctor --check archive` or `bowline archive verify` shows the cause")
+        }
+        "LEGAL_HOLD" => Some("see `bowline holds list`; erase again once the hold is released"),
+        "ENTITY_NOT_FOUND" => {
+            Some("check the entity's type and ID, which are case-sensitive, and --tenant and --store")
+        }
+        _ => None,
     }
 }
 

@@ -86,6 +86,9 @@ pub(crate) fn check(text: &str, trusted: Option<&AgentPublicKey>) -> Result<Veri
             Failure::usage(error.to_string()).next("get one with `bowline prove ID --out FILE`")
         }
         BundleError::NewerFormat(newer) => newer.into(),
+        _ if error.to_string().contains("sequencer key") => {
+            Failure::no(error.to_string()).next("if the key was rotated, add --successions")
+        }
         _ => Failure::no(error.to_string()),
     })?;
     for (position, step) in bundle.steps.iter().enumerate() {

@@ -335,6 +335,9 @@ fn remedy(error: &ExportError) -> &'static str {
         ExportError::BadKey { .. } => {
             "compare the key with the one that the sequencer or the agent publishes, over another channel"
         }
+        ExportError::BadEvent { problem, .. } if problem.contains("not one of the pinned keys") => {
+            "if the sequencer's key was rotated, obtain that key over a trusted channel and add it with --sequencer-key"
+        }
         ExportError::Io { .. } | ExportError::BadEvent { .. } | ExportError::BadCommitment { .. } => {
             "verify a fresh copy from the source, because saving with another character set also alters content; if that fails too, the source is not to be trusted"
         }

@@ -132,7 +132,10 @@ async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
     let (id, stream, path) =
         (author.read(&api, 10).await[0].event_id, flags(&author), route(&author, "erasures"));
     for scope in ["", "1", "--entity-type order --entity-id o-1"] {
-        let hold = person.asks(&format!("holds place {scope} --reason case-1 {stream}")).await;
+        let placed =
+            person.types(&format!("holds place {scope} --reason case-1 {stream} --output json")).await;
+        assert_eq!(placed.stderr, "");
+        let hold = placed.json(0);
         assert_eq!(person.asks(&format!("holds list {stream}")).await["data"][0], hold);
         api.post(&path, json!({ "event_id": id, "reason": "r" }).to_string())
             .await
@@ -149,7 +152,10 @@ async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
     person.types(&erase(&author, "1").replace("--yes", "")).await.must(2);
     assert!(requests(&node, &author).await.is_empty());
 
-    person.asks(&format!("holds place --entity-type order --entity-id o-2 --reason case-2 {stream}")).await;
+    let unused = person
+        .types(&format!("holds place --entity-type order --entity-id o-2 --reason case-2 {stream}"))
+        .await;
+    assert!(unused.must(0).stderr.contains("covers no event"));
     person.types(&erase(&author, "1 --wait 0")).await.must(1);
     if site.database_url().is_none() {
         until(async || requests(&node, &author).await[0]["problem"].to_string().contains("bowline compact"))
@@ -164,6 +170,7 @@ async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
     }
     until(async || requests(&node, &author).await[0]["stage"] == "complete").await;
     assert!(!is_stored(&site, NAME).await);
+    assert!(person.types(&format!("events show 1 {stream}")).await.stdout.contains("(erased)"));
     assert!(person.types(&erase(&author, "2")).await.stderr.contains("cannot be erased"));
 }
 

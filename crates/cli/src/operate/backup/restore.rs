@@ -129,6 +129,10 @@ fn report(context: &Context, restored: Restored) -> Outcome {
         0 => "all verified".to_owned(),
         total => format!("with {} accepted", output::counted(total, "finding", "findings")),
     };
+    let archived = match restored.audit.archived_events {
+        0 => String::new(),
+        count => format!("; {count} more in the archive"),
+    };
     let absent = restored.manifest.parts.iter().filter(|mark| mark.absent.is_some());
     let parts: Vec<(&str, String)> = absent
         .map(|mark| (mark.part.as_str(), format!("{}; existing files are kept", mark.told())))
@@ -137,7 +141,7 @@ fn report(context: &Context, restored: Restored) -> Outcome {
     let fields = [
         ("restored", restored.manifest.id.to_string()),
         ("streams", restored.manifest.streams.len().to_string()),
-        ("events", format!("{}, {verdict}", restored.audit.events)),
+        ("events", format!("{}, {verdict}{archived}", restored.audit.events)),
         ("old store", restored.aside.unwrap_or_else(|| "there was none".to_owned())),
         (
             "keys",
@@ -149,16 +153,21 @@ fn report(context: &Context, restored: Restored) -> Outcome {
         ("revocations", key_ends_text(&restored.key_ends)),
     ];
     output::fields(fields.into_iter().chain(parts))?;
+    const REPEAT: &str = "Repeat any later erasures, legal holds and rotations of the node's keys.";
     let made_at = restored.manifest.created_at;
     if restored.parts.iter().any(|placed| placed.part == "cluster") {
         output::talk("\nnote: on SQLite, newer API keys return from any member that is not restored too");
     }
     output::talk(&match restored.key_ends {
         KeyEnds::CarriedOver(_) => {
-            format!("\nKeys that were registered after {made_at} are not in the backup: register them again.")
+            format!(
+                "\nKeys that were registered after {made_at} are not in the backup: register them again. {REPEAT}"
+            )
         }
         KeyEnds::NoStore | KeyEnds::Unreadable(_) => {
-            format!("\nIf you revoked any keys after {made_at}, they are valid again: {REVOKE_AGAIN}.")
+            format!(
+                "\nIf you revoked any keys after {made_at}, they are valid again: {REVOKE_AGAIN}. {REPEAT}"
+            )
         }
     });
     Ok(Exit::Done)
