@@ -1470,6 +1470,7 @@ export interface components {
       created_at: string;
       entity_id: string;
       entity_type: string;
+      erasure?: Record<string, unknown> | null;
       event_id: string;
       event_type: string;
       payload?: unknown;

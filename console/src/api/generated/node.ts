@@ -502,6 +502,56 @@ export interface paths {
     post?: never;
     delete: operations["revoke_api_key"];
   };
+  "/api/v1/archive/health": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_archive_health"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/archive/policy": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put: operations["set_archive_policy"];
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/archive/run": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["run_archival"];
+    delete?: never;
+  };
+  "/api/v1/archive/streams": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_archived_streams"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/archive/verification/{sequence_number}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["verify_archive_file"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/audit-log": {
     parameters: {
       query?: never;
@@ -942,6 +992,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/compaction": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_compaction"];
+    put?: never;
+    post: operations["start_compaction"];
+    delete?: never;
+  };
   "/api/v1/consumers": {
     parameters: {
       query?: never;
@@ -1212,6 +1272,36 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/erasures": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_erasures"];
+    put?: never;
+    post: operations["create_erasure"];
+    delete?: never;
+  };
+  "/api/v1/erasures/health": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_erasure_health"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/erasures/{id}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_erasure"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/events": {
     parameters: {
       query?: never;
@@ -1241,6 +1331,26 @@ export interface paths {
     put?: never;
     post?: never;
     delete?: never;
+  };
+  "/api/v1/holds": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_legal_holds"];
+    put?: never;
+    post: operations["place_legal_hold"];
+    delete?: never;
+  };
+  "/api/v1/holds/{id}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post?: never;
+    delete: operations["release_legal_hold"];
   };
   "/api/v1/inbound-sources": {
     parameters: {
@@ -1392,6 +1502,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/secrets-key/rotate": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["rotate_secrets_key"];
+    delete?: never;
+  };
   "/api/v1/sequencer/keys": {
     parameters: {
       query?: never;
@@ -1400,6 +1520,16 @@ export interface paths {
     get: operations["sequencer_keys"];
     put?: never;
     post?: never;
+    delete?: never;
+  };
+  "/api/v1/sequencer/keys/rotate": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["rotate_sequencer_key"];
     delete?: never;
   };
   "/api/v1/stories/{id}": {
@@ -2011,6 +2141,15 @@ export interface components {
     };
     ActionTestRequest: {
       event?: Record<string, unknown> | null;
+    };
+    AffectedEvent: {
+      erases_document?: string | null;
+      erases_payload: boolean;
+      event_id: string;
+      event_type: string;
+      remains?: string | null;
+      sequence_number: number;
+      store_id: string;
     };
     Agent: {
       agent_id: string;
@@ -2693,6 +2832,43 @@ export interface components {
       storeIds?: string[];
       tenantId?: string | null;
     };
+    ArchiveHealth: {
+      archived_events: number;
+      delay?: string | null;
+      problem?: string | null;
+      streams: number;
+    };
+    ArchivePage: {
+      data: components["schemas"]["ArchiveStatus"][];
+      next?: string | null;
+    };
+    ArchivePolicyRequest: {
+      dry_run?: boolean;
+      keep_bytes?: number | null;
+      keep_secs?: number | null;
+    };
+    ArchiveStatus: {
+      archive_bytes: number;
+      archived_through: number;
+      files: number;
+      head: number;
+      held_by?: string | null;
+      held_events: number;
+      keep_bytes?: number | null;
+      keep_secs?: number | null;
+      ready_bytes: number;
+      ready_events: number;
+      store_id: string;
+      tenant_id: string;
+    };
+    ArchiveStep: {
+      bytes: number;
+      events: number;
+    };
+    ArchiveVerification: {
+      problem?: string | null;
+      sequence_end: number;
+    };
     Attempt: {
       attempt: number;
       destination: string;
@@ -3312,6 +3488,12 @@ export interface components {
       count: number;
       next?: string | null;
     };
+    CompactionStatus: {
+      bytes_after?: number | null;
+      bytes_before?: number | null;
+      is_running: boolean;
+      problem?: string | null;
+    };
     Comparison: {
       actual: unknown;
       expected: unknown;
@@ -3733,6 +3915,28 @@ export interface components {
       tenant_id: string;
       ves_version: number;
     };
+    ErasureHealth: {
+      oldest_secs: number;
+      pending: number;
+      problem?: string | null;
+    };
+    ErasurePage: {
+      data: components["schemas"]["ErasureStatus"][];
+      next?: number | null;
+    };
+    ErasureStatus: {
+      entity_id?: string | null;
+      entity_type?: string | null;
+      events: components["schemas"]["AffectedEvent"][];
+      id?: string | null;
+      next?: number | null;
+      problem?: string | null;
+      reason: string;
+      rejected_events: number;
+      requested_at: string;
+      requested_by: string;
+      stage: string;
+    };
     EventChapter: {
       at?: string | null;
       details: {
@@ -3878,12 +4082,30 @@ export interface components {
       signedAt: string;
       tenantId: string;
     };
+    KeySuccession: {
+      next_key: string;
+      next_signature: string;
+      previous_key: string;
+      previous_signature: string;
+    };
     LastBlock: {
       completed_at: string;
       duration_secs: number;
       height: number;
       time: string;
       transactions: number;
+    };
+    LegalHold: {
+      entity_id?: string | null;
+      entity_type?: string | null;
+      event_id?: string | null;
+      id: string;
+      placed_at: string;
+      placed_by: string;
+      reason: string;
+    };
+    LegalHoldList: {
+      data: components["schemas"]["LegalHold"][];
     };
     List_AgentCascade: {
       data: components["schemas"]["AgentCascade"][];
@@ -3950,6 +4172,20 @@ export interface components {
       store_id: string;
       tenant_id: string;
     };
+    NewErasure: {
+      dry_run?: boolean;
+      entity_id?: string | null;
+      entity_type?: string | null;
+      event_id?: string | null;
+      from?: number | null;
+      reason: string;
+    };
+    NewLegalHold: {
+      entity_id?: string | null;
+      entity_type?: string | null;
+      event_id?: string | null;
+      reason: string;
+    };
     NextRequest: {
       lease_secs?: number | null;
       max_bytes?: number | null;
@@ -3999,6 +4235,17 @@ export interface components {
     NodeHistory: {
       sample_secs: number;
       samples: components["schemas"]["HistorySample"][];
+    };
+    NodeKeyRotation: {
+      current_key: string;
+      finished: boolean;
+      previous_key: string;
+      reencrypted: number;
+      resumed: boolean;
+      unreadable: number;
+    };
+    NodeKeyRotationRequest: {
+      finish?: boolean;
     };
     NodeState: "idle" | "connecting" | "connected" | "reconnecting" | "incompatible";
     NodeStatus: {
@@ -4466,6 +4713,7 @@ export interface components {
       created_at: string;
       entity_id: string;
       entity_type: string;
+      erasure?: Record<string, unknown> | null;
       event_id: string;
       event_type: string;
       payload?: unknown;
@@ -4491,6 +4739,7 @@ export interface components {
     };
     SequencerKeys: {
       current_key_version: number;
+      key_successions?: components["schemas"]["KeySuccession"][];
       keys: components["schemas"]["SequencerKey"][];
       sequencer_id: string;
     };
@@ -5867,6 +6116,100 @@ export interface operations {
       };
     };
   };
+  get_archive_health: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ArchiveHealth"];
+        };
+      };
+    };
+  };
+  set_archive_policy: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ArchivePolicyRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ArchiveStatus"];
+        };
+      };
+    };
+  };
+  run_archival: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ArchiveStep"];
+        };
+      };
+    };
+  };
+  list_archived_streams: {
+    parameters: {
+      query?: {
+        tenant_id?: string;
+        store_id?: string;
+        cursor?: string;
+        limit?: number;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ArchivePage"];
+        };
+      };
+    };
+  };
+  verify_archive_file: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path: {
+        sequence_number: number;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ArchiveVerification"];
+        };
+      };
+    };
+  };
   list_audit_log: {
     parameters: {
       query?: {
@@ -6667,6 +7010,38 @@ export interface operations {
       };
     };
   };
+  get_compaction: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["CompactionStatus"];
+        };
+      };
+    };
+  };
+  start_compaction: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["CompactionStatus"];
+        };
+      };
+    };
+  };
   list_consumers: {
     parameters: {
       query?: {
@@ -7315,6 +7690,79 @@ export interface operations {
       };
     };
   };
+  list_erasures: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+        cursor?: number;
+        limit?: number;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ErasurePage"];
+        };
+      };
+    };
+  };
+  create_erasure: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["NewErasure"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ErasureStatus"];
+        };
+      };
+    };
+  };
+  get_erasure_health: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ErasureHealth"];
+        };
+      };
+    };
+  };
+  get_erasure: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ErasureStatus"];
+        };
+      };
+    };
+  };
   chain_events: {
     parameters: {
       query?: {
@@ -7366,6 +7814,61 @@ export interface operations {
         content: {
           "application/json": components["schemas"]["HealthV1"];
         };
+      };
+    };
+  };
+  list_legal_holds: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["LegalHoldList"];
+        };
+      };
+    };
+  };
+  place_legal_hold: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["NewLegalHold"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["LegalHold"];
+        };
+      };
+    };
+  };
+  release_legal_hold: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id: string;
+      };
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      204: {
+        content?: never;
       };
     };
   };
@@ -7733,6 +8236,24 @@ export interface operations {
       };
     };
   };
+  rotate_secrets_key: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["NodeKeyRotationRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["NodeKeyRotation"];
+        };
+      };
+    };
+  };
   sequencer_keys: {
     parameters: {
       query?: never;
@@ -7743,6 +8264,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["SequencerKeys"];
+        };
+      };
+    };
+  };
+  rotate_sequencer_key: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["NodeKeyRotationRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["NodeKeyRotation"];
         };
       };
     };
