@@ -89,6 +89,8 @@ impl Destination {
                 return Err(refuse(format!("backup.idle_timeout_secs must be 1 to {IDLE_TIMEOUT_SECS_MAX}")));
             }
         };
+        // The HTTP client panics without a provider. This fails only if one is already installed.
+        drop(rustls::crypto::ring::default_provider().install_default());
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(name).with_retry(RetryConfig {
             max_retries: RETRIES_MAX,
             retry_timeout: idle,
