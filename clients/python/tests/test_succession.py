@@ -5,9 +5,10 @@ import json
 import unittest
 from pathlib import Path
 
-import bowline_ves as ves
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+import bowline_ves as ves
 
 VECTORS = json.loads((Path(__file__).parents[2] / "vectors.json").read_text("utf-8"))
 SIGNER = Ed25519PrivateKey.from_private_bytes(bytes([9] * 32))

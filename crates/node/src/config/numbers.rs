@@ -9,7 +9,10 @@ use super::Config;
 use super::environment::ENVIRONMENT;
 
 /// Settings, or beginnings of their paths, for which 0 means something.
-const MAY_BE_ZERO: [&str; 36] = [
+const MAY_BE_ZERO: [&str; 38] = [
+    // Only on request.
+    "archive.interval_secs",
+    "erasure.compact_mib_max",
     // No agent leaves the memory.
     "agents.idle_secs",
     // No expected size, no reserve of disk space, no queue in a minority.
