@@ -34,7 +34,7 @@ pub fn open_archive(config: &Config) -> Result<Option<Arc<dyn ArchiveFiles>>, St
     let Config { destination: Some(location), endpoint, region, .. } = config.clone() else {
         return Ok(None);
     };
-    let options = DestinationOptions { location, endpoint, region, idle_timeout_secs: Some(10) };
+    let options = DestinationOptions { location, endpoint, region, idle_timeout_secs: None };
     let destination = Destination::open(&options).map_err(|error| format!("archive.destination: {error}"))?;
     let recipients =
         Recipients::parse(&config.recipients).map_err(|error| format!("archive.recipients: {error}"))?;
