@@ -33,7 +33,7 @@ pub struct ErasureStatus {
     /// The number of the entity's rejected events whose dead letters are deleted.
     pub rejected_events: u64,
     /// If the entity has further events, the `from` value of the next request.
-    pub next: Option<u64>,
+    pub next_from: Option<u64>,
 }
 
 /// An event that an erasure concerns.

@@ -211,7 +211,7 @@ async fn submit(
     loop {
         let request: ErasureStatus =
             client.json(&Call::post(&["api", "v1", "erasures"], &body)?.stream(stream)).await?;
-        body["from"] = json!(request.next);
+        body["from"] = json!(request.next_from);
         requests.push(request);
         if body["from"].is_null() {
             return Ok(requests);

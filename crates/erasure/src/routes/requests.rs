@@ -31,7 +31,7 @@ pub(super) struct NewErasure {
     entity_type: Option<String>,
     /// The entity's ID.
     entity_id: Option<String>,
-    /// The `next` value of the previous request for this entity.
+    /// The `next_from` value of the previous request for this entity.
     from: Option<u64>,
     /// One line of up to 1,024 bytes. It is permanent, so it should contain no personal data.
     reason: String,
@@ -222,6 +222,6 @@ fn status(
         entity_id,
         events: details.events,
         rejected_events: details.rejected_events.len() as u64,
-        next: details.next,
+        next_from: details.next,
     })
 }
