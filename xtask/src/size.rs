@@ -13,7 +13,7 @@ use crate::workspace::{RELEASE_TARGET, Workspace};
 
 /// Packages that the line alone does without.
 #[cfg(test)]
-const NOT_OF_THE_LINE: [&str; 12] = [
+const NOT_OF_THE_LINE: [&str; 11] = [
     "bowline-anchor",
     "bowline-casper",
     "bowline-deliveries",
@@ -22,7 +22,6 @@ const NOT_OF_THE_LINE: [&str; 12] = [
     "bowline-triggers",
     "alloy-primitives",
     "casper-types",
-    "chacha20poly1305",
     "minijinja",
     "redis",
     "rmcp",
