@@ -143,6 +143,7 @@ pub(crate) async fn stored_secrets_move_to_the_new_key(site: Arc<TestSite>) {
     author.grow(&node.api(), 1).await;
     assert!(!receiver.until_received(1).await[0].header("webhook-signature").is_empty());
     let office = Office::at(&node, author.stream.tenant_id).await;
+    office.add("bob", "Bob", &["APPROVER"]).await;
     let workflow = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await.body();
     let request = json!({"templateId": workflow["data"]["id"], "title": "A printer"}).to_string();
     let started = office.person("ann").await.post("/api/v1/workflow-instances", request).await;
