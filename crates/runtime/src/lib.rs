@@ -26,6 +26,7 @@ mod recent;
 mod recorder;
 #[cfg(feature = "sealing")]
 mod rotating_key;
+#[cfg(feature = "sealing")]
 mod sealer;
 #[cfg(feature = "sealing")]
 mod secrets_key;
@@ -52,6 +53,7 @@ pub use readings::{Distribution, Reading, Readings};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]
 pub use rotating_key::{KeyGenerations, RotatingKey, SecretsKeys};
+#[cfg(feature = "sealing")]
 pub use sealer::{SealError, Sealer};
 #[cfg(feature = "sealing")]
 pub use secrets_key::parse_secrets_key;
