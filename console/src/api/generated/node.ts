@@ -3929,7 +3929,7 @@ export interface components {
       entity_type?: string | null;
       events: components["schemas"]["AffectedEvent"][];
       id?: string | null;
-      next?: number | null;
+      next_from?: number | null;
       problem?: string | null;
       reason: string;
       rejected_events: number;
