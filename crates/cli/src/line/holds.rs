@@ -1,4 +1,6 @@
 //! `bowline holds`: legal holds, which block erasure.
+//!
+//! A hold may name an entity that has no events yet, so placing one that covers nothing only warns.
 
 use bowline_client::{Call, answers};
 use bowline_erasure::responses::{LegalHold, LegalHoldList};
