@@ -57,9 +57,8 @@ impl Reconciler {
                     has_work = !pending.is_empty();
                     Box::pin(self.reconcile(pending)).await;
                 }
-                // The store reports its own outages.
                 Err(error) => {
-                    tracing::debug!(component = "erasure", %error, "Erasure requests cannot be read")
+                    tracing::warn!(component = "erasure", %error, "Cannot read erasure requests; retrying")
                 }
             }
             let interval = if has_work { (started.elapsed() * 4).clamp(RETRY, POLL) } else { POLL };
