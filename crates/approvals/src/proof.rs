@@ -107,7 +107,7 @@ pub struct ProvenEvent {
 pub struct Trusted {
     /// The sequencer's key; the file's own are used without it.
     pub sequencer_key: Option<AgentPublicKey>,
-    /// Merkle roots of commitments; the file's own are used if there are none.
+    /// Trusted Merkle roots. If empty, the roots in the proof file are used.
     pub roots: Vec<Hash>,
 }
 
@@ -120,9 +120,9 @@ impl From<&Trusted> for Pins {
 /// [`Trusted`] for a history that spans key rotations.
 #[derive(Debug, Clone, Default)]
 pub struct Pins {
-    /// The sequencer's keys; the file's own are used if there are none.
+    /// Trusted sequencer keys. If empty, the keys in the proof file are used.
     pub sequencer_keys: Vec<AgentPublicKey>,
-    /// Merkle roots of commitments; the file's own are used if there are none.
+    /// Trusted Merkle roots. If empty, the roots in the proof file are used.
     pub roots: Vec<Hash>,
 }
 

@@ -50,7 +50,7 @@ impl fmt::Debug for Export {
     }
 }
 
-/// Why an export broke off.
+/// Why an export failed.
 #[derive(Debug, thiserror::Error)]
 enum Broken {
     #[error(transparent)]
