@@ -4,7 +4,7 @@
 //! Every change raises [`CHANGES`]. Private keys reach this module only in encrypted form.
 
 use crate::postgres::error::refuse;
-use crate::{ChangeKind, Engine, StoreError, TxConnection, reading};
+use crate::{ChangeKind, Engine, Snapshot, SnapshotConnection, StoreError, TxConnection, reading};
 
 /// The epoch that tells processes to read the rotations again.
 pub const CHANGES: ChangeKind = ChangeKind::new("key_rotations");
@@ -60,14 +60,18 @@ impl KeyKind {
 
 /// All rotations of one kind.
 pub async fn list(engine: &Engine, kind: KeyKind) -> Result<Vec<Rotation>, StoreError> {
-    let rows = reading!(engine, list(kind.as_str()))?;
-    let rotation = |(previous_id, next_id, stage, succession, sealed_next, sealed_previous): Row| {
-        let stage = match stage {
-            0 => Stage::Announced,
-            1 => Stage::Active,
-            _ => Stage::Finished,
-        };
-        Rotation { previous_id, next_id, stage, succession, sealed_next, sealed_previous }
+    Ok(reading!(engine, list(kind.as_str()))?.into_iter().map(rotation).collect())
+}
+
+/// [`list`] in a snapshot of the current schema version.
+pub async fn list_in(snapshot: &mut dyn Snapshot, kind: KeyKind) -> Result<Vec<Rotation>, StoreError> {
+    let rows = match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => {
+            file.run(move |file| Ok(sqlite::list(file, kind.as_str())?)).await?
+        }
+        SnapshotConnection::Postgres(connection) => {
+            postgres::list(connection, kind.as_str()).await.map_err(|error| refuse(&error))?
+        }
     };
     Ok(rows.into_iter().map(rotation).collect())
 }
@@ -88,6 +92,16 @@ pub async fn put(engine: &Engine, kind: KeyKind, rotation: Rotation) -> Result<(
             })
         })
         .await
+}
+
+fn rotation((previous_id, next_id, stage, succession, sealed_next, sealed_previous): Row) -> Rotation {
+    // A check constraint excludes other values.
+    let stage = match stage {
+        0 => Stage::Announced,
+        1 => Stage::Active,
+        _ => Stage::Finished,
+    };
+    Rotation { previous_id, next_id, stage, succession, sealed_next, sealed_previous }
 }
 
 mod sqlite {
@@ -114,16 +128,15 @@ mod sqlite {
 }
 
 mod postgres {
-    use sqlx::{PgConnection, Result};
+    use sqlx::{PgConnection, PgExecutor, Result};
 
     use super::{Rotation, Row};
-    use crate::postgres::pool::Pool;
 
-    pub(super) async fn list(pool: &Pool, kind: &str) -> Result<Vec<Row>> {
+    pub(super) async fn list(executor: impl PgExecutor<'_>, kind: &str) -> Result<Vec<Row>> {
         let sql =
             "SELECT previous_id, next_id, stage, succession, sealed_next, sealed_previous FROM key_rotations
              WHERE kind = $1 ORDER BY previous_id";
-        sqlx::query_as(sql).bind(kind).fetch_all(pool).await
+        sqlx::query_as(sql).bind(kind).fetch_all(executor).await
     }
 
     pub(super) async fn put(connection: &mut PgConnection, kind: &str, rotation: Rotation) -> Result<()> {

@@ -13,6 +13,7 @@ mod event;
 mod finding;
 mod hybrid;
 mod keys;
+mod successions;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -115,6 +116,7 @@ pub async fn audit(
     audit.across().await?;
     audit.cursors(&streams).await?;
     audit.sources().await?;
+    audit.successions().await?;
     audit.report.findings.sort();
     Ok(audit.report)
 }

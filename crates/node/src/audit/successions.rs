@@ -1,0 +1,32 @@
+//! Audits the successions of the sequencer key. Every export contains them, so one damaged succession invalidates all exports.
+
+use bowline_store::StoreError;
+use bowline_store::key_rotations::{self, KeyKind, Rotation};
+use bowline_ves::KeySuccession;
+
+use super::{Audit, Finding, FindingKind};
+
+impl Audit<'_> {
+    pub(super) async fn successions(&mut self) -> Result<(), StoreError> {
+        for rotation in key_rotations::list_in(self.snapshot, KeyKind::Sequencer).await? {
+            if let Err(found) = check(&rotation) {
+                let expected = format!("a signed succession to {}", rotation.next_id);
+                self.report.findings.add(Finding {
+                    subject: format!("sequencer key {}", rotation.previous_id),
+                    ..Finding::new(FindingKind::Part("key_succession"), expected, found)
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check(rotation: &Rotation) -> Result<(), &'static str> {
+    let json = rotation.succession.as_deref().ok_or("none")?;
+    let succession: KeySuccession = serde_json::from_str(json).map_err(|_| "a malformed record")?;
+    let [previous_id, next_id] = [succession.previous_key, succession.next_key].map(|key| format!("0x{key}"));
+    if previous_id != rotation.previous_id || next_id != rotation.next_id {
+        return Err("a succession between other keys");
+    }
+    succession.is_valid().then_some(()).ok_or("an invalid signature")
+}
