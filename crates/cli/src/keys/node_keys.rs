@@ -26,7 +26,8 @@ pub(crate) struct Options {
 
 pub(super) async fn rotate(context: &Context, path: &[&str], options: Options) -> Outcome {
     if options.finish {
-        options.yes.confirm(context, "the previous key's access to its successor").await?;
+        let question = "retire the previous key, so that a node without the new key can no longer start?";
+        options.yes.ask(context, question, "the previous key was not retired").await?;
     }
     let call = Call::post(path, &json!({ "finish": options.finish }))?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };

@@ -76,7 +76,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         }
         Command::Release { id, stream, yes } => {
             let call = Call::delete(&["api", "v1", "holds", &id.to_string()]).stream(context.stream(stream)?);
-            yes.confirm(context, &format!("legal hold {id}")).await?;
+            yes.ask(context, &format!("release legal hold {id}?"), "the hold was not released").await?;
             if context.call(&call).await?.is_some() {
                 output::line(&match context.is_json() {
                     true => json!({ "released": id }).to_string(),

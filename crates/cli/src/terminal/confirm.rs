@@ -14,7 +14,7 @@ use crate::terminal::output;
 /// The flag of commands that delete.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct YesArgs {
-    /// Do not ask before deleting
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
 }
@@ -30,10 +30,15 @@ impl YesArgs {
 
     /// Asks before `what` is deleted, unless the flag is given or the call is only printed.
     pub(crate) async fn confirm(self, context: &Context, what: &str) -> Result<(), Failure> {
+        self.ask(context, &format!("permanently delete {what}?"), "nothing was deleted").await
+    }
+
+    /// Like [`Self::confirm`], for a step that is not a deletion. `declined` is the error message if it is not confirmed.
+    pub(crate) async fn ask(self, context: &Context, question: &str, declined: &str) -> Result<(), Failure> {
         if self.yes || context.only_prints() {
             return Ok(());
         }
-        agreed(&format!("permanently delete {what}?"), "nothing was deleted").await
+        agreed(question, declined).await
     }
 }
 
