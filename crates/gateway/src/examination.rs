@@ -14,6 +14,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Request, StatusCode};
+use axum::routing::get;
 use bowline_http::framed;
 use bowline_line::checks::{BackupFacts, ClockOffset, NodeFacts};
 use bowline_part::{Answers, Examiner, Look};
@@ -25,6 +26,7 @@ use tokio::time::timeout;
 use tower::Service as _;
 
 use crate::recent::Recent;
+use crate::routes::node_keys;
 use crate::state::Api;
 
 /// How old the facts may be.
@@ -149,7 +151,8 @@ struct Inside {
 
 impl Inside {
     fn new(api: &Api, node: &NodeFacts, caller: &Parts) -> Self {
-        let routes = api.examination.routes.iter().cloned().fold(Router::new(), Router::merge);
+        let own = Router::new().route("/api/v1/node-keys", get(node_keys::states)).with_state(api.clone());
+        let routes = api.examination.routes.iter().cloned().fold(own, Router::merge);
         let mut headers = caller.headers.clone();
         for name in DROPPED_HEADERS {
             headers.remove(name);

@@ -14,7 +14,7 @@ pub use crate::routes::corrections::CommitmentCheck;
 pub use crate::routes::dead_letters::{DeadLetterAnswer, DeadLetterPage, RetriedLetter, RetriedLetters};
 pub use crate::routes::explain::Explanation;
 pub use crate::routes::health::ProcessStatus;
-pub use crate::routes::node_keys::NodeKeyRotation;
+pub use crate::routes::node_keys::{NodeKeyRotation, NodeKeyState, NodeKeys};
 pub use crate::routes::schemas::{SchemaList, ValidateAnswer, ValidateError};
 
 /// One version of an event type's schema.

@@ -1,7 +1,7 @@
 //! The whole node through its public interface: the binary, its HTTP API and its exit codes.
 //!
 //! A test is an async function of a [`site::TestSite`], which is an empty folder, on PostgreSQL with an empty
-//! database. `on_sqlite!` and `on_both!` make tests of such functions.
+//! database. `tests!` and `on_both!` make tests of such functions.
 
 // Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
@@ -194,6 +194,8 @@ mod of_compatibility;
 on_both! {
     rotation {
         a_pinned_sequencer_key_leads_to_its_successors,
+        a_damaged_succession_is_a_finding,
+        doctor_reports_unfinished_and_undone_rotations,
         stored_secrets_move_to_the_new_key,
     }
     stateset {

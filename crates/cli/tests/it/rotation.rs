@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 
 use crate::approvals::{Office, SETTINGS, purchase};
 use crate::author::Author;
+use crate::backups::stop;
 use crate::client::Api;
+use crate::commands::Person;
 use crate::node::{ADMIN_KEY, Ended, Node, Spec, bowline_in};
 use crate::receiver::Receiver;
 use crate::site::{TestSite, until};
@@ -100,6 +102,59 @@ pub(crate) async fn a_pinned_sequencer_key_leads_to_its_successors(site: Arc<Tes
     site.verify_store("data").await.must(0);
     std::fs::remove_file(site.path("data/rotated.key")).unwrap();
     assert_retired(&spec).await;
+}
+
+pub(crate) async fn a_damaged_succession_is_a_finding(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    node.api().post(ROTATE_SEQUENCER, "{}").await.json();
+    let intact = node.api().get(KEYS).await.json()["key_successions"][0].take();
+    stop(node).await;
+    site.verify_store("data").await.must(0);
+    let replaced = |member: &str, source: &str| {
+        let mut succession = intact.clone();
+        succession[member] = intact[source].clone();
+        format!("'{succession}'")
+    };
+    for (value, found) in [
+        ("NULL".to_owned(), "none"),
+        ("'{}'".to_owned(), "a malformed record"),
+        (replaced("next_key", "previous_key"), "a succession between other keys"),
+        (replaced("next_signature", "previous_signature"), "an invalid signature"),
+    ] {
+        site.execute_past("data", &format!("UPDATE key_rotations SET succession = {value}")).await;
+        let finding = site.verify_store("data").await.json(1)["findings"][0].take();
+        assert_eq!((&finding["kind"], &finding["found"]), (&json!("key_succession"), &json!(found)));
+    }
+}
+
+pub(crate) async fn doctor_reports_unfinished_and_undone_rotations(site: Arc<TestSite>) {
+    let doctor = async |node: &Node, exit: i32| {
+        run(&site, node, "doctor --check key_rotation").await.json(exit)["checks"][0].to_string()
+    };
+    let rotate_both = async |node: &Node| {
+        for key in ["sequencer", "secrets"] {
+            run(&site, node, &format!("keys rotate-{key}")).await.must(0);
+            let finish = format!("keys rotate-{key} --finish");
+            assert!(run(&site, node, &finish).await.must(2).stderr.contains("not retired"));
+            assert!(doctor(node, 1).await.contains(&finish));
+            run(&site, node, &format!("{finish} --yes")).await.must(0);
+        }
+        doctor(node, 0).await;
+    };
+    let node = site.node("data").start().await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    let database = site.database_url().map_or_else(String::new, |url| format!("--database-url {url}"));
+    doctor(&node, 0).await;
+    person.asks(&format!("backup create --destination backups {database}")).await;
+    rotate_both(&node).await;
+    stop(node).await;
+
+    person.asks(&format!("backup restore --replace --destination backups {database}")).await;
+    let node = site.node("data").start().await;
+    for report in [doctor(&node, 1).await, node.api().get("/health/findings").await.text] {
+        assert_eq!(report.matches("undone by a restore").count(), 2, "{report}");
+    }
+    rotate_both(&node).await;
 }
 
 pub(crate) async fn stored_secrets_move_to_the_new_key(site: Arc<TestSite>) {

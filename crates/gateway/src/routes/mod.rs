@@ -103,6 +103,7 @@ fn line() -> Routes<Api> {
         .with(routes!(agents::sequencer_keys))
         .with(routes!(node_keys::rotate_sequencer))
         .with(routes!(node_keys::rotate_secrets))
+        .with(routes!(node_keys::states))
         .with(routes!(schemas::register, schemas::list))
         .with(routes!(schemas::get, schemas::delete))
         .with(routes!(schemas::set_status))

@@ -1,4 +1,6 @@
-//! Rotation of the node's own keys, for its global administrator. No private key is in a request or a response.
+//! Rotation of the node's own keys, for its global administrator.
+//!
+//! No private key is in a request or a response.
 
 use async_trait::async_trait;
 use axum::Json;
@@ -16,6 +18,30 @@ use crate::state::Api;
 pub trait KeyRotator: std::fmt::Debug + Send + Sync {
     /// Starts, resumes or finishes a rotation. It MUST be safe to cancel at any point, and to call concurrently.
     async fn rotate(&self, kind: KeyKind, finish: bool) -> Result<NodeKeyRotation, ApiError>;
+
+    /// The state of a key; `None` if this build has no such key.
+    async fn state(&self, kind: KeyKind) -> Result<Option<NodeKeyState>, ApiError>;
+}
+
+/// Whether a key's rotation needs attention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeKeyState {
+    /// The key was never rotated, or its latest rotation is finished.
+    Current,
+    /// The new key is in use, and the previous one is not retired yet.
+    Unfinished,
+    /// The key in use has a successor, because a rotation was interrupted or undone by a restore.
+    Superseded,
+}
+
+/// The states of the node's keys.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct NodeKeys {
+    /// The key that signs receipts.
+    pub sequencer: NodeKeyState,
+    /// The key that encrypts secrets; null in a build without one.
+    pub secrets: Option<NodeKeyState>,
 }
 
 /// The step of a rotation to perform.
@@ -73,19 +99,35 @@ pub(super) async fn rotate_secrets(
     rotate(&api, &principal, KeyKind::Secrets, request.finish).await
 }
 
+/// Retrieve the rotation state of this node's keys.
+#[utoipa::path(get, path = "/api/v1/node-keys", operation_id = "get_node_keys", tag = "keys", responses(
+    (status = 200, description = "The state of each key", body = NodeKeys)))]
+pub(crate) async fn states(State(api): State<Api>, principal: Principal) -> Result<Json<NodeKeys>, ApiError> {
+    let rotator = authorized_rotator(&api, &principal)?;
+    let sequencer = rotator.state(KeyKind::Sequencer).await?;
+    Ok(Json(NodeKeys {
+        sequencer: sequencer
+            .ok_or_else(|| ApiError::new(Code::InternalError, "the node has no sequencer key"))?,
+        secrets: rotator.state(KeyKind::Secrets).await?,
+    }))
+}
+
 async fn rotate(
     api: &Api,
     principal: &Principal,
     kind: KeyKind,
     finish: bool,
 ) -> Result<Json<NodeKeyRotation>, ApiError> {
-    principal.require_everything()?;
-    let rotator = api
-        .key_rotator
-        .as_ref()
-        .ok_or_else(|| ApiError::new(Code::SubsystemDisabled, "this process cannot rotate keys"))?;
+    let rotator = authorized_rotator(api, principal)?;
     // Recorded first, because an interrupted request may already have changed the key.
     let action = if finish { "node_key.retirement_requested" } else { "node_key.rotation_requested" };
     api.record(principal, principal.tenant_id, action, kind.as_str()).await;
     rotator.rotate(kind, finish).await.map(Json)
+}
+
+fn authorized_rotator<'a>(api: &'a Api, principal: &Principal) -> Result<&'a dyn KeyRotator, ApiError> {
+    principal.require_everything()?;
+    api.key_rotator
+        .as_deref()
+        .ok_or_else(|| ApiError::new(Code::SubsystemDisabled, "this process cannot rotate keys"))
 }

@@ -3,6 +3,7 @@
 //! `bowline doctor` and `GET /health/findings` both run this list, so they report the same checks.
 
 mod backups;
+mod keys;
 mod processes;
 mod progress;
 mod records;
@@ -16,6 +17,7 @@ pub use self::backups::backup_facts;
 pub fn names() -> Vec<CheckName> {
     let mut checks = bowline_part::names(processes::CHECKS);
     checks.extend(crate::parts().iter().flat_map(|part| part.checks()));
+    checks.extend(bowline_part::names(keys::CHECKS));
     checks.extend(bowline_part::names(progress::CHECKS));
     checks.extend(bowline_part::names(records::CHECKS));
     checks
@@ -27,6 +29,7 @@ pub async fn examine(look: &Look<'_>, is_deep: bool) -> Vec<Checked> {
     for part in crate::parts() {
         checked.extend(part.examine(look).await);
     }
+    checked.extend(keys::examine(look).await);
     checked.extend(progress::examine(look).await);
     checked.extend(records::examine(look, is_deep).await);
     checked

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_gateway::KeyRotator;
-use bowline_gateway::responses::NodeKeyRotation;
+use bowline_gateway::responses::{NodeKeyRotation, NodeKeyState};
 use bowline_http::ApiError;
 use bowline_runtime::Shutdown;
 use bowline_store::Engine;
@@ -214,6 +214,16 @@ impl KeyRotator for Rotator {
             reencrypted,
             unreadable,
         })
+    }
+
+    async fn state(&self, kind: KeyKind) -> Result<Option<NodeKeyState>, ApiError> {
+        let mut keyring = self.keyring.lock().await;
+        let lineage = Box::pin(keyring.lineage(&self.engine, kind)).await.map_err(api_error)?;
+        Ok(lineage.map(|lineage| match lineage.latest.as_ref().map(|rotation| rotation.stage) {
+            _ if keyring.has_successor(kind, lineage.current()) => NodeKeyState::Superseded,
+            Some(Stage::Announced | Stage::Active) => NodeKeyState::Unfinished,
+            Some(Stage::Finished) | None => NodeKeyState::Current,
+        }))
     }
 }
 

@@ -1,0 +1,42 @@
+//! The `key_rotation` check: no rotation is unfinished, and no restore has put a replaced key back in use.
+//!
+//! Only the node's data folder records a rotation that the database has lost, so the check asks the node.
+
+use bowline_gateway::responses::{NodeKeyState, NodeKeys};
+use bowline_part::Look;
+use bowline_runtime::{Check, Checked, Fact, Finding};
+
+pub(super) const CHECKS: &[Check<Fact<NodeKeys>>] =
+    &[Check { name: "key_rotation", about: "rotations of the node's keys are finished", judge: evaluate }];
+
+pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
+    if !look.wants_any(CHECKS) {
+        return Vec::new();
+    }
+    let response = look.answers.node(&["api", "v1", "node-keys"]).await;
+    let keys = response.and_then(|json| serde_json::from_value(json).map_err(|error| error.to_string()));
+    bowline_part::run(CHECKS, &keys, look)
+}
+
+fn evaluate(facts: &Fact<NodeKeys>) -> Finding {
+    let states = match facts {
+        Ok(keys) => [("sequencer", Some(keys.sequencer)), ("secrets", keys.secrets)],
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let problems = states.into_iter().filter_map(|(key, state)| match state? {
+        NodeKeyState::Current => None,
+        NodeKeyState::Unfinished => Some((
+            format!("the previous {key} key is not retired"),
+            format!("back up rotated.key, then run `bowline keys rotate-{key} --finish`"),
+        )),
+        NodeKeyState::Superseded => Some((
+            format!("the previous {key} key is in use, because its rotation was interrupted or undone by a restore"),
+            format!("run `bowline keys rotate-{key}`"),
+        )),
+    });
+    let (causes, fixes): (Vec<String>, Vec<String>) = problems.unzip();
+    if causes.is_empty() {
+        return Finding::ok("no key rotation is pending");
+    }
+    Finding::warn(causes.join("; "), fixes.join("; "))
+}
