@@ -55,7 +55,13 @@ impl Incoming {
     /// # Errors
     /// [`ApiError::Unreachable`] if the connection breaks before the end.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, ApiError> {
-        self.response.chunk().await.map_err(|error| ApiError::unreachable(&self.url, &error))
+        self.response.chunk().await.map_err(|error| match ApiError::unreachable(&self.url, &error) {
+            ApiError::Unreachable { url, problem } => ApiError::Unreachable {
+                url,
+                problem: format!("the response was cut off ({problem}); the node's log may have the cause"),
+            },
+            other => other,
+        })
     }
 
     /// The messages of a `text/event-stream`, until the server ends it.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use bowline_client::answers::{self, Event, RawPage};
 use bowline_client::{DecryptionKey, EncryptionError};
-use bowline_ves::Envelope;
+use bowline_ves::{Envelope, Hash};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -60,7 +60,10 @@ impl DecryptArgs {
         let mut keys = Vec::new();
         for path in &self.decrypt_with {
             let text = bowline_files::read_text(path).map_err(|error| unreadable(path, &error))?;
-            keys.push(DecryptionKey::parse(&text).map_err(|error| unreadable(path, &error))?);
+            let key = DecryptionKey::parse(&text);
+            keys.push(
+                key.map_err(|error| unreadable(path, &format!("{}; {error}", key_file_problem(&text))))?,
+            );
             warn_if_readable_by_others(path);
         }
         Ok(Decryptor { keys, keep_going: self.keep_going })
@@ -182,6 +185,22 @@ fn decrypt(file: &Path, decryptor: &Decryptor) -> Outcome {
         }
     }
     Ok(Exit::Done)
+}
+
+/// Why a text is not a key file. The result never quotes the text, which may be secret.
+fn key_file_problem(text: &str) -> Cow<'static, str> {
+    match serde_json::from_str::<Members>(text) {
+        _ if text.trim().is_empty() => "it is empty".into(),
+        _ if Hash::parse_hex(text.trim()).is_ok() => {
+            "it contains only a hex value, such as a public key".into()
+        }
+        _ if text.contains("AGE-SECRET-KEY-") => {
+            "it is an age identity, which is for backups and archives".into()
+        }
+        Err(error) => format!("invalid JSON at line {}, column {}", error.line(), error.column()).into(),
+        Ok(file) if !file.contains_key("x25519_private_key") => "it has no `x25519_private_key`".into(),
+        Ok(_) => "its `x25519_private_key` is not 64 hex digits".into(),
+    }
 }
 
 fn unreadable(path: &Path, error: &dyn std::fmt::Display) -> Failure {

@@ -16,6 +16,8 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 
+const ROTATION_HINT: &str = "if the key was rotated, add --successions";
+
 /// `bowline verify bundle`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -34,7 +36,8 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let VerifiedBundle { manifest, sequencer_key, steps } =
         check(&text, trusted.first().filter(|_| trusted.len() == 1))?;
     if trusted.len() > 1 && !trusted.contains(&sequencer_key) {
-        return Err(Failure::no("the manifest is invalid: it was not signed with a trusted sequencer key"));
+        return Err(Failure::no("the manifest is invalid: it was not signed with a trusted sequencer key")
+            .next(ROTATION_HINT));
     }
     let (steps, is_key_given) = (steps.iter().zip(&manifest.steps), !trusted.is_empty());
     if context.is_json() {
@@ -87,7 +90,7 @@ pub(crate) fn check(text: &str, trusted: Option<&AgentPublicKey>) -> Result<Veri
         }
         BundleError::NewerFormat(newer) => newer.into(),
         _ if error.to_string().contains("sequencer key") => {
-            Failure::no(error.to_string()).next("if the key was rotated, add --successions")
+            Failure::no(error.to_string()).next(ROTATION_HINT)
         }
         _ => Failure::no(error.to_string()),
     })?;

@@ -1,7 +1,7 @@
 //! A web server that takes what is delivered to it, and answers as a test says.
 //! It keeps every request with the status that it was answered with, and checks nothing itself.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -38,13 +38,19 @@ pub(crate) struct Receiver {
     port: u16,
     received: Arc<Mutex<Vec<Received>>>,
     status: Arc<AtomicU16>,
+    queued: Arc<Mutex<VecDeque<u16>>>,
 }
 
 impl Receiver {
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let receiver = Self { port, received: Arc::default(), status: Arc::new(AtomicU16::new(200)) };
+        let receiver = Self {
+            port,
+            received: Arc::default(),
+            status: Arc::new(AtomicU16::new(200)),
+            queued: Arc::default(),
+        };
         let server = receiver.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -61,6 +67,11 @@ impl Receiver {
     /// From now on it answers with that status.
     pub(crate) fn answer(&self, status: u16) {
         self.status.store(status, Ordering::SeqCst);
+    }
+
+    /// Sets the statuses of the next responses.
+    pub(crate) fn queue(&self, statuses: &[u16]) {
+        self.queued.lock().unwrap().extend(statuses);
     }
 
     pub(crate) fn received(&self) -> Vec<Received> {
@@ -80,7 +91,8 @@ impl Receiver {
     async fn serve(self, stream: TcpStream) {
         let mut stream = BufReader::new(stream);
         while let Some(received) = read(&mut stream).await {
-            let status = self.status.load(Ordering::SeqCst);
+            let status =
+                self.queued.lock().unwrap().pop_front().unwrap_or(self.status.load(Ordering::SeqCst));
             self.received.lock().unwrap().push(Received { answered: status, ..received });
             let answer = format!("HTTP/1.1 {status} Told\r\ncontent-length: 4\r\n\r\nseen");
             if stream.get_mut().write_all(answer.as_bytes()).await.is_err() {

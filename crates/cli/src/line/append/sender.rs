@@ -94,7 +94,8 @@ impl Tally {
     /// Adds the lines with an unknown outcome to a failure.
     pub(super) fn with_unconfirmed(&self, mut failure: Failure) -> Failure {
         let Some((first, last)) = self.unconfirmed else { return failure };
-        failure.cause.push_str(&format!("; lines {first} to {last} are not confirmed"));
+        let lines = if first == last { format!("line {first}") } else { format!("lines {first} to {last}") };
+        failure.cause.push_str(&format!("; {lines} may have been appended, and no later line was sent"));
         let step = failure.next.take().map(|step| format!("{step}; then ")).unwrap_or_default();
         failure.next(match self.origin {
             Origin::Lines | Origin::EncryptedLines => {
@@ -208,11 +209,13 @@ impl Sender<'_> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
         let call = Call::ingest(body(&batch, first));
         tally.unconfirmed = Some((first.line, last.line));
-        let (answer, receipts) = match self.answer(&call).await {
+        let mut retries = Retries::default();
+        let (answer, receipts) = match self.answer(&call, &mut retries).await {
             Ok(answer) => answer,
-            Err(mut failure) if failure.exit != Exit::Unreachable => {
+            // A rejected retry does not reveal whether an earlier attempt was stored.
+            Err(mut failure) if failure.exit != Exit::Unreachable && retries.attempts() == 1 => {
                 tally.unconfirmed = None;
-                failure.cause.push_str(&format!("; lines {} to {} were not appended", first.line, last.line));
+                failure.cause.push_str(&format!("; nothing from line {} on was appended", first.line));
                 return Err(failure);
             }
             Err(failure) => return Err(failure),
@@ -223,8 +226,11 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn answer(&self, call: &Call) -> Result<(Ingested, IngestReceipts), Failure> {
-        let mut retries = Retries::default();
+    async fn answer(
+        &self,
+        call: &Call,
+        retries: &mut Retries,
+    ) -> Result<(Ingested, IngestReceipts), Failure> {
         loop {
             let error = match self.client.text(call).await {
                 Ok(text) => return Ok((answers::parse(&text)?, answers::parse(&text)?)),

@@ -1,0 +1,45 @@
+//! Error messages on which the user's next step depends.
+
+use std::fs;
+
+use crate::encryption::IDENTITY;
+use crate::node::bowline_with;
+use crate::receiver::Receiver;
+
+#[tokio::test]
+async fn append_does_not_deny_an_attempt_whose_outcome_is_unknown() {
+    let (folder, server) = (tempfile::tempdir().unwrap(), Receiver::start().await);
+    // The first two requests check the server and register the agent's key.
+    for (statuses, expected) in [
+        (&[200, 200, 504, 401][..], "line 1 may have been appended, and no later line was sent"),
+        (&[200, 200, 401], "nothing from line 1 on was appended"),
+    ] {
+        server.queue(statuses);
+        let ended =
+            bowline_with(folder.path(), &["append", "--url", &server.url(""), "--api-key", "k"], "{}\n")
+                .await;
+        assert!(ended.must(4).stderr.contains(expected), "{ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_decryption_key_file_is_explained_without_quoting_it() {
+    let (folder, digits) = (tempfile::tempdir().unwrap(), "ab".repeat(32));
+    for (text, expected) in [
+        (" \n".to_owned(), "it is empty"),
+        (format!("0x{digits}\n"), "such as a public key"),
+        (format!("# created\n{IDENTITY}\n"), "it is an age identity"),
+        (format!(r#"{{"x25519_private_key": "{digits}"#), "invalid JSON at line 1"),
+        (format!(r#"{{"secret_key": "{digits}"}}"#), "it has no `x25519_private_key`"),
+        (format!(r#"{{"x25519_private_key": "{digits}0"}}"#), "is not 64 hex digits"),
+    ] {
+        fs::write(folder.path().join("k"), text).unwrap();
+        let ended =
+            bowline_with(folder.path(), &["encryption", "decrypt", "-", "--decrypt-with", "k"], "").await;
+        let message = &ended.must(2).stderr;
+        assert!(
+            message.contains(expected) && !message.contains(&digits) && !message.contains(IDENTITY),
+            "{message}"
+        );
+    }
+}
