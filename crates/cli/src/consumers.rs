@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::line::events::payload_text;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
@@ -287,9 +288,9 @@ async fn next(context: &Context, options: NextOptions) -> Outcome {
         return Ok(Exit::No);
     };
     let mut rows = Vec::with_capacity(batch.events.len());
-    for event in &batch.events {
-        let event: Event = answers::parse(event.get())?;
-        let payload = event.payload.as_ref().map_or("(encrypted)", |payload| payload.get()).to_owned();
+    for json in &batch.events {
+        let event: Event = answers::parse(json.get())?;
+        let payload = payload_text(&event, json.get())?.to_owned();
         rows.push([event.sequence_number.to_string(), event.entity(), event.event_type, payload]);
     }
     output::table(["seq", "entity", "event type", "payload"], rows)?;

@@ -4,7 +4,7 @@ pub(crate) mod append;
 mod commitments;
 mod encryption;
 mod erasure;
-mod events;
+pub(crate) mod events;
 mod explain;
 mod export;
 mod head;

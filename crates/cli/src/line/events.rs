@@ -6,7 +6,9 @@ mod query;
 
 use bowline_client::answers::{Event, Page, RawPage};
 use bowline_client::{Call, answers};
+use bowline_types::{TenantId, public_tenant};
 use clap::{Args, Subcommand};
+use serde::Deserialize;
 
 use super::encryption::{DecryptArgs, parse_event};
 use super::erasure;
@@ -14,7 +16,7 @@ use super::explain::{EventRef, whole_id_of};
 use crate::terminal::args::StreamArgs;
 use crate::terminal::columns::{cut, short_time};
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output::{self, Format, LINE_CHARS_MAX, shown};
 
 /// Characters of a payload that a table shows.
@@ -105,10 +107,7 @@ async fn get(context: &Context, options: GetOptions) -> Outcome {
         return Ok(Exit::Done);
     }
     let event = parse_event(&text)?;
-    let payload = match answers::parse::<super::encryption::Members>(&text)?.contains_key("erasure") {
-        true => "(erased)".to_owned(),
-        false => payload_shown(&event),
-    };
+    let payload = shown(payload_text(&event, &text)?, PAYLOAD_CHARS_MAX);
     output::fields([
         ("event", event.event_id.to_string()),
         ("sequence number", event.sequence_number.to_string()),
@@ -144,7 +143,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     } else {
         output::line(&header())?;
         for event in answers::parse::<RawPage>(&text)?.events {
-            output::line(&line(&parse_event(event.get())?))?;
+            output::line(&line(event.get())?)?;
         }
     }
     if let Some(next) = page.next {
@@ -162,19 +161,21 @@ fn header() -> String {
 }
 
 /// One event in a line, which has 80 characters unless the format is wide.
-pub(crate) fn line(event: &Event) -> String {
+pub(crate) fn line(json: &str) -> Result<String, Failure> {
+    let event = parse_event(json)?;
+    let payload = shown(payload_text(&event, json)?, PAYLOAD_CHARS_MAX);
     let id = event.event_id.to_string();
     let (number, at) = (event.sequence_number.to_string(), shown(&event.sequenced_at, 40));
     let (kind, entity) = (shown(&event.event_type, 40), shown(&event.entity(), 60));
-    match output::format() {
+    Ok(match output::format() {
         Format::Table => {
             let id = id.chars().take(ID_CHARS).collect::<String>();
             // Without the year, which most readers know.
             let at = short_time(&at).chars().skip("2025-".len()).collect::<String>();
-            columns([&number, &id, &at, &cut(&kind, TYPE_CHARS_MAX), &entity, &payload_shown(event)])
+            columns([&number, &id, &at, &cut(&kind, TYPE_CHARS_MAX), &entity, &payload])
         }
-        Format::Wide | Format::Json => columns([&number, &id, &at, &kind, &entity, &payload_shown(event)]),
-    }
+        Format::Wide | Format::Json => columns([&number, &id, &at, &kind, &entity, &payload]),
+    })
 }
 
 /// Texts at the same places in each line. Lines are printed as they come, so no table can measure them.
@@ -190,10 +191,17 @@ fn columns([number, id, at, kind, entity, payload]: [&str; 6]) -> String {
     }
 }
 
-/// The beginning of a plain payload; an encrypted one reads `(encrypted)`.
-fn payload_shown(event: &Event) -> String {
-    match &event.payload {
-        Some(payload) => shown(payload.get(), PAYLOAD_CHARS_MAX),
-        None => "(encrypted)".to_owned(),
+/// An event's payload for a table, or the reason why it has none. `json` is the text of the same event.
+pub(crate) fn payload_text<'e>(event: &'e Event, json: &str) -> Result<&'e str, Failure> {
+    #[derive(Deserialize)]
+    struct Removal {
+        tenant_id: Option<TenantId>,
+        payload_removed: Option<bool>,
     }
+    let Removal { tenant_id, payload_removed } = answers::parse(json)?;
+    Ok(match payload_removed {
+        Some(true) if tenant_id == Some(public_tenant()) => "(pruned)",
+        Some(true) => "(erased)",
+        _ => event.payload.as_ref().map_or("(encrypted)", |payload| payload.get()),
+    })
 }

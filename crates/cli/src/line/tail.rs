@@ -13,7 +13,7 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use serde::Deserialize;
 
-use crate::line::encryption::{DecryptArgs, Decryptor, parse_event};
+use crate::line::encryption::{DecryptArgs, Decryptor};
 use crate::line::events;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::{Context, interrupt};
@@ -254,7 +254,7 @@ impl Tail<'_> {
         let data = self.decryptor.event(data)?;
         match self.json {
             true => output::line(&one_line(&data)),
-            false => output::line(&events::line(&parse_event(&data)?)),
+            false => output::line(&events::line(&data)?),
         }
     }
 }

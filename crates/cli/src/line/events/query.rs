@@ -230,7 +230,7 @@ impl<'o> Results<'o> {
         if self.printed == 1 {
             output::line(&header())?;
         }
-        output::line(&line(&found.event))
+        output::line(&line(found.raw)?)
     }
 
     fn count(&mut self, span: Span, found: &Found<'_>) {
