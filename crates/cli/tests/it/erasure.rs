@@ -11,11 +11,16 @@ use bowline_ves::Draft;
 use serde_json::{Value, json};
 use sqlx::Connection as _;
 
+use crate::approvals::{Office, SETTINGS, purchase};
 use crate::author::Author;
+use crate::client::Api;
 use crate::commands::Person;
 use crate::node::{ADMIN_KEY, Node};
+use crate::receiver::Receiver;
+use crate::redis::Redis;
 use crate::shop::Shop;
-use crate::site::{TestSite, until};
+use crate::site::{TestSite, from_xtask, soon, until};
+use crate::triggers_api::TO_THIS_MACHINE;
 
 on_both! {
     erasure {
@@ -26,13 +31,30 @@ on_both! {
     }
 }
 
+mod sqlite_only {
+    tests! { Sqlite:
+        erasure {
+            an_erasure_survives_a_kill_during_compaction,
+        }
+    }
+}
+
+mod external {
+    on_both! {
+        erasure {
+            an_erasure_waits_for_redis_and_deletes_its_dead_letter,
+            an_erased_document_leaves_the_bucket,
+        }
+    }
+}
+
 const NAME: &str = "Philippa Quarrington";
 
-fn flags(author: &Author) -> String {
+pub(crate) fn flags(author: &Author) -> String {
     format!("--tenant {} --store {}", author.stream.tenant_id, author.stream.store_id)
 }
 
-fn erase(author: &Author, what: &str) -> String {
+pub(crate) fn erase(author: &Author, what: &str) -> String {
     format!("events erase {what} --reason ticket-7 --yes {}", flags(author))
 }
 
@@ -140,7 +162,9 @@ async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
         api.post(&path, json!({ "event_id": id, "reason": "r" }).to_string())
             .await
             .refused(409, "LEGAL_HOLD");
-        person.asks(&format!("holds release {} --yes {stream}", hold["id"].as_str().unwrap())).await;
+        let release = format!("holds release {} {stream}", hold["id"].as_str().unwrap());
+        assert!(person.types(&release).await.must(2).stderr.contains("the hold was not released"));
+        person.asks(&format!("{release} --yes")).await;
     }
     for body in [
         json!({ "reason": "r" }),
@@ -170,7 +194,9 @@ async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
     }
     until(async || requests(&node, &author).await[0]["stage"] == "complete").await;
     assert!(!is_stored(&site, NAME).await);
-    assert!(person.types(&format!("events show 1 {stream}")).await.stdout.contains("(erased)"));
+    for command in ["events show 1", "events list", "tail --no-follow"] {
+        assert!(person.types(&format!("{command} {stream}")).await.stdout.contains("(erased)"), "{command}");
+    }
     assert!(person.types(&erase(&author, "2")).await.stderr.contains("cannot be erased"));
 }
 
@@ -238,4 +264,92 @@ async fn an_erasure_survives_a_kill_at_each_step(site: Arc<TestSite>) {
     assert_eq!(author.ingest(&node.api(), &events).await.head_sequence, 8);
     Person::with_key(&site, &node, ADMIN_KEY).asks("archive verify").await;
     site.verify_store("data").await.must(0);
+}
+
+async fn an_erasure_survives_a_kill_during_compaction(site: Arc<TestSite>) {
+    let mut node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    author.ingest(&node.api(), &[author.event(&json!({ "name": NAME }).to_string())]).await;
+    author.grow(&node.api(), 20).await;
+    // Compaction writes the whole database to the WAL, so the padding makes it observable and slow enough to interrupt.
+    site.execute_past(
+        "data",
+        "CREATE TABLE padding AS SELECT zeroblob(64 << 20); PRAGMA wal_checkpoint(TRUNCATE)",
+    )
+    .await;
+    let wal_mib = || fs::metadata(site.path("data/bowline.db-wal")).unwrap().len() >> 20;
+    assert_eq!(wal_mib(), 0);
+    let request = json!({ "event_id": author.read(&node.api(), 100).await[0].event_id, "reason": "r" });
+    assert_eq!(node.api().post(&route(&author, "erasures"), request.to_string()).await.status, 200);
+    soon(async {
+        while wal_mib() < 4 {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    node.kill();
+    assert!(wal_mib() >= 4, "the compaction finished before the kill");
+
+    let node = node.again().await;
+    until(async || requests(&node, &author).await[0]["stage"] == "complete").await;
+    assert!(!is_stored(&site, NAME).await);
+    site.assert_clean("data", 22).await;
+}
+
+async fn an_erasure_waits_for_redis_and_deletes_its_dead_letter(site: Arc<TestSite>) {
+    let (mut redis, receiver) = (Redis::start(&site.path("redis")).await, Receiver::start().await);
+    receiver.answer(400);
+    let node = site.node("data").config(TO_THIS_MACHINE).env("REDIS_URL", &redis.url()).start().await;
+    let (author, person) = (Author::known_to(&node.api()).await, Person::with_key(&site, &node, ADMIN_KEY));
+    let api = node.api().and("x-organization-id", &author.stream.tenant_id.to_string());
+    let trigger = json!({
+        "name": "orders", "registry": "line", "conditions": [{ "condition_type": "event_type_equals", "value": "order.created" }],
+        "actions": [{ "action_type": "rest", "config": { "url": receiver.url("/") } }],
+    });
+    assert_eq!(api.post("/api/v1/triggers", trigger.to_string()).await.status, 201);
+    author.grow(&node.api(), 3).await;
+    let events = author.read(&node.api(), 10).await;
+    let listed = |redis: &Redis| {
+        let letters = redis.says(&["LRANGE", "action_jobs_dlq", "0", "-1"]);
+        [0, 1, 2].map(|index| letters.contains(&events[index].event_id.to_string()))
+    };
+    until(async || listed(&redis) == [true; 3]).await;
+    person.asks(&erase(&author, "1")).await;
+    assert_eq!(listed(&redis), [false, true, true]);
+
+    redis.kill();
+    person.types(&erase(&author, "2 --wait 0")).await.must(1);
+    until(async || requests(&node, &author).await[1]["problem"].to_string().contains("Redis")).await;
+    redis.again().await;
+    until(async || requests(&node, &author).await[1]["stage"] == "complete").await;
+    until(async || listed(&redis) == [false, false, true]).await;
+}
+
+async fn an_erased_document_leaves_the_bucket(site: Arc<TestSite>) {
+    let (endpoint, author) = (from_xtask("BOWLINE_TEST_S3_URL"), Author::new());
+    let (s3, bucket) = (Api::new(&endpoint), format!("/d{}", author.stream.tenant_id));
+    assert_eq!(s3.try_ask("PUT", &bucket, String::new()).await.unwrap().status, 200);
+    let documents =
+        json!({ "location": format!("s3:/{bucket}/papers"), "endpoint": endpoint, "region": "us-east-1" });
+    let spec = site.node("data").config(&format!("{SETTINGS}  documents: {documents}\n"));
+    let node = spec.env("AWS_ACCESS_KEY_ID", "tests").env("AWS_SECRET_ACCESS_KEY", "tests").start().await;
+    let office = Office::at(&node, author.stream.tenant_id).await;
+    office.add("ann", "Ann", &["REQUESTER"]).await;
+    office.add("bob", "Bob", &["APPROVER"]).await;
+    let workflow = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await.body();
+    let (ann, request) =
+        (office.person("ann").await, json!({ "templateId": workflow["data"]["id"], "title": "A visa" }));
+    let approval = ann.post("/api/v1/workflow-instances", request.to_string()).await.body();
+    let id = approval["data"]["id"].as_str().unwrap();
+    let path = format!("/api/v1/workflow-instances/{id}/documents");
+    let uploaded = ann.post(&format!("{path}?name=passport"), NAME).await.json();
+    let download =
+        format!("{path}/{}", uploaded["data"]["documents"]["passport"]["sha256"].as_str().unwrap());
+    let observe = async || {
+        let objects = s3.get(&format!("{bucket}?list-type=2")).await.text.matches("<Key>").count();
+        (objects, ann.get(&download).await.status)
+    };
+    assert_eq!(observe().await, (1, 200));
+    Person::with_key(&site, &node, ADMIN_KEY).asks(&erase(&author, &format!("--approval {id}"))).await;
+    assert_eq!(observe().await, (0, 404));
 }
