@@ -32,6 +32,7 @@ mod external {
         released_data {
             every_release_opens_with_its_recorded_contents,
             every_release_resumes_its_work,
+            released_events_survive_rotation_archival_and_erasure,
         }
     }
 }

@@ -98,6 +98,49 @@ pub(crate) async fn every_release_resumes_its_work(site: Arc<TestSite>) {
     }
 }
 
+pub(crate) async fn released_events_survive_rotation_archival_and_erasure(site: Arc<TestSite>) {
+    let archive = json!({ "destination": site.shared_folder("archive"), "interval_secs": 0 });
+    for release in releases() {
+        let mut recording = Recording::unpack(&site, &release).await;
+        let mut settings = read_json(&site.path("data.yaml"));
+        settings["archive"] = archive.clone();
+        recording.spec = recording.spec.config(&settings.to_string());
+        let node = recording.start(ROLES_WITHOUT_WORKER).await;
+        let (api, administrator) = (recording.api(&node, "API_PORT"), recording.administrator(&site, &node));
+        // The recorded consumers would hold archival back.
+        site.execute_past("data", "DELETE FROM consumers").await;
+        administrator.asks("keys rotate-secrets").await;
+        administrator.asks("keys rotate-sequencer").await;
+        for name in ["export.ndjson", "export-edge-cases.ndjson"] {
+            let header: Value =
+                serde_json::from_str(read(&recording.folder.join(name)).lines().next().unwrap()).unwrap();
+            let [tenant, store] = ["tenant_id", "store_id"].map(|member| header[member].as_str().unwrap());
+            let (stream, query) = (
+                format!("--tenant {tenant} --store {store}"),
+                format!("tenant_id={tenant}&store_id={store}"),
+            );
+            // The newest event stays local, so this one lets all released events move.
+            let head = administrator.pipes("{}", &format!("append {stream} --output json")).await.json(0)["head_sequence"].as_u64();
+            let count = head.unwrap() - 1;
+            administrator.asks(&format!("commitments create {stream}")).await;
+            let events = format!("/api/v1/ves/events?{query}&receipts=true");
+            let before = api.get(&events).await;
+            let policy = format!("archive policy --keep 0s {stream}");
+            until(async || administrator.asks(&policy).await["ready_events"] == count).await;
+            assert_eq!(administrator.asks("archive run").await["events"], count);
+            assert_eq!((before.status, before.text), (200, api.get(&events).await.text));
+
+            administrator.asks(&format!("events erase 1 --reason request --yes {stream}")).await;
+            administrator.asks(&format!("archive policy --off {stream}")).await;
+            site.write(name, api.get(&format!("/api/v1/ves/export?{query}")).await.text);
+            let verify = format!("verify export {name} --sequencer-key {}", recording.text("sequencer_key"));
+            assert_eq!(administrator.asks(&verify).await["erasure_count"], 1);
+        }
+        administrator.asks("archive verify").await;
+        site.verify_store("data").await.must(0);
+    }
+}
+
 /// Waits until there are no findings, and prints them whenever they change.
 async fn until_empty(mut findings: impl AsyncFnMut() -> Vec<String>) {
     let mut last = Vec::new();

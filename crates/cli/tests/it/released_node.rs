@@ -79,6 +79,12 @@ impl Recording {
         let receiver = Receiver::start().await;
         let port_of = |url: &str| reqwest::Url::parse(url).unwrap().port().unwrap();
         let mut settings = read(&folder.join("settings.template")).replace("${API_PORT}", "0");
+        let archive = folder.join("archive.tar.gz");
+        if archive.exists() {
+            output_of(Command::new("tar").arg("xzf").arg(archive).current_dir(site.path("")));
+            let destination = format!(r#""destination": {:?}"#, site.path("archive"));
+            settings = settings.replace(r#""destination": "archive""#, &destination);
+        }
         let mut ports = BTreeMap::new();
         while let Some((_, rest)) = settings.split_once("${") {
             let name = rest.split_once('}').unwrap().0.to_owned();
