@@ -86,7 +86,9 @@ pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool
     for store in Store::ALL {
         for events in [options.events() / 10, options.events()] {
             eprintln!("{}: archiving {events} events", store.name());
-            archived.push(on_site(&build, store, options, |site| site.archive(events))?);
+            let row = on_site(&build, store, options, |site| site.archive(events))?;
+            eprintln!("{row:.2?}");
+            archived.push(row);
         }
     }
     let command = format!("`cargo xtask bench growth --archival{}{words}`", options_words(common));

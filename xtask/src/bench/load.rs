@@ -13,6 +13,8 @@ use serde::de::DeserializeOwned;
 
 use super::builds::Program;
 
+const SUSTAINED_ATTEMPTS_MAX: usize = 3;
+
 /// The length of each load run, after a warm-up that does not count.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
@@ -58,6 +60,13 @@ pub(super) struct LoadReport {
 }
 
 #[derive(Debug, Deserialize)]
+struct TimedReport {
+    #[serde(flatten)]
+    load: LoadReport,
+    seconds: f64,
+}
+
+#[derive(Debug, Deserialize)]
 struct WriterReport {
     events_per_sec: f64,
 }
@@ -78,6 +87,18 @@ impl Generator<'_> {
     /// Puts one shape of load on the node at `url`.
     pub(super) fn ingest(&self, url: &str, shape: Shape) -> Result<LoadReport> {
         self.ask(self.load(url, shape).args(self.timed()), "ingest")
+    }
+
+    /// [`Self::ingest`], repeated if a stall during calibration left too few signed events for half of the run.
+    pub(super) fn ingest_sustained(&self, url: &str, shape: Shape) -> Result<LoadReport> {
+        for _ in 0..SUSTAINED_ATTEMPTS_MAX {
+            let TimedReport { load, seconds } =
+                self.ask(self.load(url, shape).args(self.timed()), "ingest")?;
+            if load.errors > 0 || seconds * 2.0 >= f64::from(self.timing.seconds) {
+                return Ok(load);
+            }
+        }
+        bail!("the load ended early in {SUSTAINED_ATTEMPTS_MAX} attempts")
     }
 
     /// The same load on each of two nodes at the same time; the figures are those of both together.

@@ -18,6 +18,7 @@ use crate::bench::{ADMIN_API_KEY, Store};
 
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
+#[derive(Debug)]
 pub(super) struct Row {
     store: Store,
     events: u64,
@@ -39,16 +40,16 @@ impl Site<'_> {
 
         let node = self.start_archiving(1)?;
         let backlog = self.committed_streams(&node)?;
-        let before = self.generator.ingest(&node.url(), SHAPE)?;
+        let before = self.generator.ingest_sustained(&node.url(), SHAPE)?;
         self.set_policies(&node, &backlog, "--keep=0s")?;
         wait(|| Ok(self.total(&node, "archived_through")? > 0.0))?;
-        let during = self.generator.ingest(&node.url(), SHAPE)?;
+        let during = self.generator.ingest_sustained(&node.url(), SHAPE)?;
         ensure!(
             self.total(&node, "ready_events")? >= 4_096.0,
             "archival finished before the load; raise --events"
         );
         self.set_policies(&node, &backlog, "--off")?;
-        let after = self.generator.ingest(&node.url(), SHAPE)?;
+        let after = self.generator.ingest_sustained(&node.url(), SHAPE)?;
         let streams = self.committed_streams(&node)?;
         node.stop()?;
 
