@@ -17,7 +17,9 @@ mod plan;
 pub mod responses;
 mod routes;
 mod schedule;
+mod unreferenced;
 
 pub use archiver::{Archiver, CursorSource};
 pub use config::Config;
 pub use part::ArchivePart;
+pub use unreferenced::UnreferencedFile;

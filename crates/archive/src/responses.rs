@@ -62,6 +62,15 @@ pub struct ArchiveVerification {
     pub problem: Option<String>,
 }
 
+/// A page of archive files that the database does not refer to.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct UnreferencedFilePage {
+    /// Their paths below the archive's destination, in ascending order.
+    pub data: Vec<String>,
+    /// The `cursor` for the next page; null on the last page.
+    pub next: Option<String>,
+}
+
 /// The archive as one node sees it.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveHealth {

@@ -16,7 +16,9 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::Archiver;
-use crate::responses::{ArchiveHealth, ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification};
+use crate::responses::{
+    ArchiveHealth, ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification, UnreferencedFilePage,
+};
 
 /// The largest integer that every JSON client represents exactly.
 const LIMIT_MAX: u64 = (1 << 53) - 1;
@@ -27,6 +29,7 @@ pub(crate) fn routes() -> Routes<Arc<Archiver>> {
         .with(routes!(set_policy))
         .with(routes!(run))
         .with(routes!(verify))
+        .with(routes!(unreferenced))
         .with(routes!(health))
 }
 
@@ -135,13 +138,9 @@ async fn run(
     require_destination(&archiver)?;
     // In its own task, so that a disconnect cannot release the stream's lock while an upload is in flight.
     let step = tokio::spawn(async move { archiver.step(query.stream()).await });
-    match step.await.map_err(|error| StoreError::Internal(error.to_string()))? {
-        Err(error @ StoreError::ArchiveUnavailable(_)) => Err(ApiError::new(error.code(), error.to_string())),
-        moved => {
-            let (events, bytes) = moved?.unwrap_or_default();
-            Ok(Json(ArchiveStep { events, bytes }))
-        }
-    }
+    let moved = step.await.map_err(|error| StoreError::Internal(error.to_string()))?;
+    let (events, bytes) = moved.map_err(with_cause)?.unwrap_or_default();
+    Ok(Json(ArchiveStep { events, bytes }))
 }
 
 /// Download the file that contains an event, and verify its signatures and its index in the database.
@@ -161,13 +160,38 @@ async fn verify(
     let segment = archive::segment_at(&engine, stream, number).await?.filter(|_| number <= through);
     let segment = segment
         .ok_or_else(|| ApiError::new(Code::EventNotFound, format!("event {number} is not archived")))?;
-    let verified = async { archive::verify_index(&engine, &archive::verify(&engine, &segment).await?).await };
+    let verified = async {
+        let file = archive::verify(&engine, &segment).await?;
+        archive::verify_index(&engine, &file).await?;
+        archive::verify_erasures(&engine, &file).await
+    };
     let problem = match Box::pin(verified).await {
         Ok(()) => None,
         Err(StoreError::ArchiveUnavailable(problem)) => Some(problem),
         Err(error) => return Err(error.into()),
     };
     Ok(Json(ArchiveVerification { sequence_end: segment.end, problem }))
+}
+
+/// List the files that the database does not refer to, as after a restore. Erasure does not change them.
+#[utoipa::path(get, path = "/api/v1/archive/unreferenced-files", operation_id = "list_unreferenced_archive_files", tag = "archive", params(ListQuery), responses(
+    (status = 200, description = "The files", body = UnreferencedFilePage)))]
+async fn unreferenced(
+    State(archiver): State<Arc<Archiver>>,
+    principal: Principal,
+    Params(query): Params<ListQuery>,
+) -> Result<Json<UnreferencedFilePage>, ApiError> {
+    authorize(&principal)?;
+    let (limit, after, mut data) = (limit(query.limit)?, query.cursor.unwrap_or_default(), Vec::new());
+    for stream in archiver.streams_with_files(query.tenant_id).await.map_err(with_cause)? {
+        if data.len() <= limit && query.store_id.is_none_or(|id| id == stream.store_id) {
+            let files = archiver.unreferenced_files(stream).await.map_err(with_cause)?;
+            data.extend(files.into_iter().map(|file| file.path).filter(|path| *path > after));
+        }
+    }
+    let next = (data.len() > limit).then(|| data[limit - 1].clone());
+    data.truncate(limit);
+    Ok(Json(UnreferencedFilePage { data, next }))
 }
 
 /// Check whether this node can read the archive, on a sample of eight streams.
@@ -184,6 +208,14 @@ async fn health(
 fn authorize(principal: &Principal) -> Result<(), ApiError> {
     principal.require(Permission::Admin)?;
     principal.require_everything()
+}
+
+/// Unlike a tenant, an administrator may see why the archive is unavailable.
+fn with_cause(error: StoreError) -> ApiError {
+    match error {
+        StoreError::ArchiveUnavailable(_) => ApiError::new(error.code(), error.to_string()),
+        other => other.into(),
+    }
 }
 
 fn require_destination(archiver: &Archiver) -> Result<(), ApiError> {

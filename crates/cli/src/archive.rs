@@ -2,8 +2,10 @@
 //!
 //! The node does the work, one file per request. Interrupting a command loses nothing.
 
-use bowline_archive::responses::{ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification};
-use bowline_client::{Call, answers};
+use bowline_archive::responses::{
+    ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification, UnreferencedFilePage,
+};
+use bowline_client::{Call, Client, answers};
 use bowline_runtime::duration_with_unit;
 use bowline_types::{StoreId, StreamId, TenantId};
 use clap::{ArgGroup, Args, Subcommand};
@@ -30,7 +32,7 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Download every archive file and verify its signatures
+    /// Download and verify every archive file, and list the files that the database does not refer to
     Verify(Filter),
 }
 
@@ -66,6 +68,12 @@ pub(crate) struct Filter {
     /// Only this store [default: all]
     #[arg(long, value_name = "UUID")]
     store: Option<StoreId>,
+}
+
+impl From<StreamId> for Filter {
+    fn from(stream: StreamId) -> Self {
+        Self { tenant: Some(stream.tenant_id), store: Some(stream.store_id) }
+    }
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
@@ -163,9 +171,22 @@ async fn verify(context: &Context, filter: Filter) -> Outcome {
         }
     }
     bar.finish_and_clear();
+    let failed = problems.len();
+    let unreferenced = match unreferenced_files(&client, filter).await {
+        Ok(paths) => Some(paths),
+        // The files' problems explain an outage better.
+        Err(failure) if failed > 0 => {
+            problems.push(format!("cannot list the archive: {}", failure.cause));
+            None
+        }
+        Err(failure) => return Err(failure),
+    };
+    warn_of_unreferenced(unreferenced.as_deref().unwrap_or_default());
     if context.is_json() {
         output::line(
-            &json!({ "valid": problems.is_empty(), "files": files, "events": total, "problems": problems })
+            &json!({
+                "valid": problems.is_empty(), "files": files, "events": total, "problems": problems, "unreferenced_files": unreferenced,
+            })
                 .to_string(),
         )?;
     } else if problems.is_empty() {
@@ -177,10 +198,10 @@ async fn verify(context: &Context, filter: Filter) -> Outcome {
     } else {
         problems.iter().try_for_each(|problem| output::line(problem))?;
     }
-    match problems.len() {
+    match failed {
         0 => Ok(Exit::Done),
         count => Err(Failure::no(format!("{count} of {files} archive files did not verify"))
-            .next("check the archive settings and restore missing or damaged files; if a file has an erased payload, repeat the erasure")),
+            .next("check the archive settings and restore missing or damaged files; if a problem names an erasure, repeat it")),
     }
 }
 
@@ -202,6 +223,31 @@ async fn list(context: &Context, filter: Filter) -> Result<Vec<ArchiveStatus>, F
         output::talk("no matching stream has a policy; set one with `bowline archive policy`");
     }
     Ok(streams)
+}
+
+pub(crate) fn warn_of_unreferenced(paths: &[String]) {
+    for path in paths {
+        output::talk(&format!(
+            "warning: the database does not refer to the archive file {}, and erasure does not change it",
+            output::shown(path, usize::MAX)
+        ));
+    }
+}
+
+pub(crate) async fn unreferenced_files(client: &Client, filter: Filter) -> Result<Vec<String>, Failure> {
+    let (mut paths, mut cursor) = (Vec::new(), None::<String>);
+    loop {
+        let call = Call::get(&["api", "v1", "archive", "unreferenced-files"])
+            .query("tenant_id", filter.tenant)
+            .query("store_id", filter.store)
+            .query("limit", Some(100));
+        let page: UnreferencedFilePage = client.json(&call.query("cursor", cursor)).await?;
+        paths.extend(page.data);
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(paths);
+        }
+    }
 }
 
 fn show(status: &ArchiveStatus) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use bowline_archive::Archiver;
 use bowline_causation::Automation;
 use bowline_store::erasures::{self, Request, SaveOutcome, Stage};
 use bowline_store::{Engine, StoreError};
-use bowline_types::EngineKind;
+use bowline_types::{EngineKind, StreamId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -57,6 +57,8 @@ impl Reconciler {
                     has_work = !pending.is_empty();
                     Box::pin(self.reconcile(pending)).await;
                 }
+                // The store has already logged the outage.
+                Err(error) if error.is_known_absence() => {}
                 Err(error) => {
                     tracing::warn!(component = "erasure", %error, "Cannot read erasure requests; retrying")
                 }
@@ -107,7 +109,7 @@ impl Reconciler {
     async fn advance(&self, id: Uuid) -> Result<Stage, StoreError> {
         let engine = self.engine();
         while let Some(request) = erasures::request(&engine, id).await? {
-            let details = Details::of(&request)?;
+            let mut details = Details::of(&request)?;
             match request.stage {
                 Stage::Payloads => {
                     Box::pin(self.remove(request.stream, &details)).await?;
@@ -116,18 +118,58 @@ impl Reconciler {
                 Stage::Archives => {
                     for (stream, (_, numbers)) in payloads(request.stream.tenant_id, &details) {
                         Box::pin(self.archiver.rewrite(stream, numbers)).await?;
+                        Box::pin(self.note_unreferenced_files(stream, &mut details)).await?;
                     }
                     let stage = match engine.kind() {
                         EngineKind::Sqlite => Stage::Compaction,
                         EngineKind::Postgres => Stage::Complete,
                     };
-                    erasures::save(&engine, Request { stage, ..request }, Vec::new()).await?;
+                    erasures::save(
+                        &engine,
+                        Request { stage, details: details.to_json()?, ..request },
+                        Vec::new(),
+                    )
+                    .await?;
                 }
                 Stage::Compaction | Stage::Complete => return Ok(request.stage),
             }
             self.progress().problems.remove(&id);
         }
         Ok(Stage::Complete)
+    }
+
+    /// Records the files from before a restore that may still have a payload. An archive outage is recorded too, so that it
+    /// does not block the erasure of local events.
+    async fn note_unreferenced_files(
+        &self,
+        stream: StreamId,
+        details: &mut Details,
+    ) -> Result<(), StoreError> {
+        let files = match self.archiver.unreferenced_files(stream).await {
+            Err(StoreError::ArchiveUnavailable(problem)) => {
+                tracing::warn!(component = "erasure", %stream, problem, "Cannot list the archive");
+                None
+            }
+            files => Some(files?),
+        };
+        for event in details
+            .events
+            .iter_mut()
+            .filter(|event| event.erases_payload && event.store_id == stream.store_id)
+        {
+            let notes: Vec<String> = match &files {
+                Some(files) => {
+                    let covering = files.iter().filter(|file| file.covers(event.sequence_number));
+                    covering
+                        .map(|file| format!("possibly in the unreferenced archive file {}", file.path))
+                        .collect()
+                }
+                None => vec!["possibly in unreferenced archive files, which could not be listed".to_owned()],
+            };
+            event.remains =
+                event.remains.take().into_iter().chain(notes).reduce(|all, note| format!("{all}; {note}"));
+        }
+        Ok(())
     }
 
     /// Adds the events that were derived after the plan was made. The request moves on once none of them needs erasing.

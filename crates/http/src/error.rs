@@ -139,7 +139,7 @@ impl From<StoreError> for ApiError {
                 "the database is unavailable; nothing was done, try again"
             }
             StoreError::ArchiveUnavailable(_) => {
-                "this request needs archived events, and the archive is unreachable or damaged; repeat it later"
+                "this request needs archived events, and the archive is unreachable, damaged or ahead of a restored database; repeat it later"
             }
             StoreError::SchemaChanged => {
                 "this node cannot use the database's schema; nothing was done, try another node"

@@ -3,7 +3,7 @@
 //! Events that have their payloads cost no query. A database restored from an older backup can lack the erasure of an archived
 //! event, so the archive is the fallback.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_store::{LineStore, StoreError, StoredEvent, archive, erasures};
 use bowline_types::public_tenant;
@@ -12,12 +12,16 @@ use bowline_ves::erasure::{self, Erasure, ErasureError};
 
 /// The erasure events of a page, by the number of the erased event.
 #[derive(Debug, Default)]
-pub struct ErasureRecords(BTreeMap<u64, String>);
+pub struct ErasureRecords {
+    records: BTreeMap<u64, String>,
+    /// The events for which the database has no record.
+    only_archived: BTreeSet<u64>,
+}
 
 impl ErasureRecords {
     /// Loads the erasures of events that all belong to one stream.
     pub async fn of(store: &dyn LineStore, events: &[StoredEvent]) -> Result<Self, StoreError> {
-        let mut records = BTreeMap::new();
+        let (mut records, mut only_archived) = (BTreeMap::new(), BTreeSet::new());
         for event in events {
             let (stream, number) = (event.envelope.stream, event.receipt.sequence_number);
             if !event.envelope.payload.is_removed() || stream.tenant_id == public_tenant() {
@@ -26,11 +30,38 @@ impl ErasureRecords {
             let engine = store.engine();
             let record = match erasures::records(&engine, stream, number..=number).await?.remove(&number) {
                 Some(record) => Some(record),
-                None => Box::pin(archive::erasure_record(&engine, stream, number)).await?,
+                None => {
+                    only_archived.insert(number);
+                    Box::pin(archive::erasure_record(&engine, stream, number)).await?
+                }
             };
             records.extend(record.map(|record| (number, record)));
         }
-        Ok(Self(records))
+        Ok(Self { records, only_archived })
+    }
+
+    /// [`Self::of`] for exports and bundles, which list only the registered keys.
+    ///
+    /// An archive file can have an erasure from a key that a restore has since removed. It is not signed again automatically,
+    /// because only a succession vouches for that key, and its predecessor may have leaked.
+    pub async fn for_verifiers(store: &dyn LineStore, events: &[StoredEvent]) -> Result<Self, StoreError> {
+        let records = Self::of(store, events).await?;
+        if records.only_archived.is_empty() {
+            return Ok(records);
+        }
+        let keys = registered_keys(store).await?;
+        for event in events {
+            let (stream, number) = (event.envelope.stream, event.receipt.sequence_number);
+            if let Some(record) = records.get(event).filter(|_| records.only_archived.contains(&number))
+                && let Err(ErasureError::Signature) = erasure::verify(record, &event.envelope, number, &keys)
+            {
+                return Err(StoreError::ArchiveUnavailable(format!(
+                    "event {number} of stream {stream} was erased with a key that the database lacks, as after a restore; \
+                     erase that event again"
+                )));
+            }
+        }
+        Ok(records)
     }
 
     /// Verifies an event's erasure under the registered sequencer keys; `None` if it has no erasure.
@@ -40,15 +71,13 @@ impl ErasureRecords {
     ) -> Result<Option<Result<Erasure, ErasureError>>, StoreError> {
         let records = Self::of(store, std::slice::from_ref(event)).await?;
         let Some(record) = records.get(event) else { return Ok(None) };
-        let keys = store.sequencer_keys().await?;
-        let keys: Vec<_> =
-            keys.iter().filter_map(|key| AgentPublicKey::from_bytes(&key.public_key).ok()).collect();
+        let keys = registered_keys(store).await?;
         Ok(Some(erasure::verify(record, &event.envelope, event.receipt.sequence_number, &keys)))
     }
 
     /// The JSON of an event's erasure.
     pub fn get(&self, event: &StoredEvent) -> Option<&str> {
-        self.0.get(&event.receipt.sequence_number).map(String::as_str)
+        self.records.get(&event.receipt.sequence_number).map(String::as_str)
     }
 
     /// [`crate::event_json()`], with the member `erasure` if the event has one.
@@ -59,4 +88,9 @@ impl ErasureRecords {
         }
         json
     }
+}
+
+async fn registered_keys(store: &dyn LineStore) -> Result<Vec<AgentPublicKey>, StoreError> {
+    let keys = store.sequencer_keys().await?;
+    Ok(keys.iter().filter_map(|key| AgentPublicKey::from_bytes(&key.public_key).ok()).collect())
 }

@@ -145,7 +145,7 @@ impl Export {
         let last = events.last().ok_or(Broken::Missing(self.next))?;
         self.next = last.receipt.sequence_number + 1;
         let signatures = key_bundles::signatures(&self.line.store.engine(), &events).await?;
-        let records = ErasureRecords::of(self.line.store.as_ref(), &events).await?;
+        let records = ErasureRecords::for_verifiers(self.line.store.as_ref(), &events).await?;
         for event in &events {
             self.write_key(writer, event).await?;
             let number = event.receipt.sequence_number;

@@ -83,6 +83,10 @@ impl ArchiveFiles for Storage {
             .map(drop)
             .ok_or_else(|| "the file is missing".to_owned())
     }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, String> {
+        in_time(self.destination.list_path(folder)).await
+    }
 }
 
 async fn in_time<T>(transfer: impl Future<Output = Result<T, BackupError>>) -> Result<T, String> {

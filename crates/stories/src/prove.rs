@@ -73,7 +73,8 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         if !event.envelope.signs_controls() {
             (event.envelope.command_id, event.envelope.base_version) = (None, None);
         }
-        let erasures = ErasureRecords::of(line.store.as_ref(), std::slice::from_ref(&event)).await?;
+        let erasures =
+            ErasureRecords::for_verifiers(line.store.as_ref(), std::slice::from_ref(&event)).await?;
         if erasures.get(&event).is_some() {
             format = ERASURE_FORMAT;
         }

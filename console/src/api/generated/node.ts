@@ -542,6 +542,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/archive/unreferenced-files": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_unreferenced_archive_files"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/archive/verification/{sequence_number}": {
     parameters: {
       query?: never;
@@ -1428,6 +1438,16 @@ export interface paths {
       path?: never;
     };
     get: operations["trace_agent_message"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/node-keys": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_node_keys"];
     put?: never;
     post?: never;
     delete?: never;
@@ -4247,6 +4267,11 @@ export interface components {
     NodeKeyRotationRequest: {
       finish?: boolean;
     };
+    NodeKeyState: "current" | "unfinished" | "superseded";
+    NodeKeys: {
+      secrets?: components["schemas"]["NodeKeyState"] | null;
+      sequencer: components["schemas"]["NodeKeyState"];
+    };
     NodeState: "idle" | "connecting" | "connected" | "reconnecting" | "incompatible";
     NodeStatus: {
       binary_port_problem?: string | null;
@@ -4965,6 +4990,10 @@ export interface components {
     };
     UnblockedStreams: {
       unblocked: number;
+    };
+    UnreferencedFilePage: {
+      data: string[];
+      next?: string | null;
     };
     ValidateAnswer: {
       errors: components["schemas"]["ValidateError"][];
@@ -6187,6 +6216,25 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["ArchivePage"];
+        };
+      };
+    };
+  };
+  list_unreferenced_archive_files: {
+    parameters: {
+      query?: {
+        tenant_id?: string;
+        store_id?: string;
+        cursor?: string;
+        limit?: number;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["UnreferencedFilePage"];
         };
       };
     };
@@ -8067,6 +8115,20 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["List_AgentMessageHop"];
+        };
+      };
+    };
+  };
+  get_node_keys: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["NodeKeys"];
         };
       };
     };

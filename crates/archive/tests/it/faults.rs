@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::whole;
-use bowline_store::{ReadQuery, archive};
+use bowline_store::{ReadQuery, StoreError, archive};
 use bowline_types::Code;
 use flate2::read::GzDecoder;
 
@@ -67,4 +67,16 @@ pub(crate) async fn a_changed_file_is_never_served(database: Arc<TestDatabase>) 
     archive::verify_index(&engine, &verified).await.unwrap();
     database.execute("DELETE FROM archive_keys WHERE sequence_number = 1").await;
     archive::verify_index(&engine, &verified).await.unwrap_err();
+}
+
+pub(crate) async fn a_process_that_lost_its_lease_overwrites_no_file(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database, 7).await;
+    rig.run().await;
+    let before = rig.files.contents.lock().unwrap().clone();
+    // The truncation makes any upload visible.
+    rig.fail(Some(Fault::TruncatesWrites));
+    *rig.files.revokes_lease.lock().unwrap() = Some(Arc::clone(&database));
+    let result = rig.archiver.rewrite(rig.stream, vec![1]).await;
+    assert!(matches!(result, Err(StoreError::LeaseLost(_))), "{result:?}");
+    assert_eq!(*rig.files.contents.lock().unwrap(), before);
 }

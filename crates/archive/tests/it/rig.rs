@@ -29,6 +29,8 @@ pub(crate) enum Fault {
 pub(crate) struct MemoryFiles {
     pub(crate) contents: Mutex<BTreeMap<String, Vec<u8>>>,
     pub(crate) fault: Mutex<Option<Fault>>,
+    /// If set, the next download takes the archiver's lease away in this database.
+    pub(crate) revokes_lease: Mutex<Option<Arc<TestDatabase>>>,
 }
 
 #[async_trait]
@@ -49,12 +51,24 @@ impl ArchiveFiles for MemoryFiles {
     }
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, String> {
+        let database = self.revokes_lease.lock().unwrap().take();
+        if let Some(database) = database {
+            database.execute("UPDATE leases SET epoch = epoch + 1").await;
+        }
         let is_reachable = *self.fault.lock().unwrap() != Some(Fault::Unreachable);
         self.contents.lock().unwrap().get(name).filter(|_| is_reachable).cloned().ok_or("missing".to_owned())
     }
 
     async fn probe(&self, name: &str) -> Result<(), String> {
         self.get(name).await.map(drop)
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, String> {
+        let contents = self.contents.lock().unwrap();
+        let below = contents
+            .keys()
+            .filter_map(|name| name.strip_prefix(folder)?.split('/').find(|part| !part.is_empty()));
+        Ok(below.map(str::to_owned).collect())
     }
 }
 

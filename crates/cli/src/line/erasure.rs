@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::explain::{EventRef, whole_id_of};
+use crate::archive::{unreferenced_files, warn_of_unreferenced};
 use crate::terminal::args::StreamArgs;
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
@@ -98,6 +99,33 @@ impl Selection {
 
 pub(super) async fn erase(context: &Context, options: EraseOptions) -> Outcome {
     context.refuse_curl()?;
+    let stream = options.selection.stream;
+    let outcome = Box::pin(erase_selection(context, options)).await;
+    // A restore may have rolled back a person's events, so "not found" needs the warnings too.
+    if matches!(outcome, Ok(_) | Err(Failure { exit: Exit::No, .. })) {
+        warn_of_restores(context, &context.client()?, context.stream(stream).ok()).await;
+    }
+    outcome
+}
+
+/// Names what a restore left behind, as far as the caller may see it. An approval's selection needs no stream.
+async fn warn_of_restores(context: &Context, client: &Client, stream: Option<StreamId>) {
+    // The data folder is readable only on the node's own machine.
+    for entry in std::fs::read_dir(context.data()).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with("bowline.db.before-") {
+            output::talk(&format!("warning: {} was not erased; delete it", entry.path().display()));
+        }
+    }
+    let Some(stream) = stream else { return };
+    match unreferenced_files(client, stream.into()).await {
+        Ok(paths) => warn_of_unreferenced(&paths),
+        // Only the node's administrator may list the archive.
+        Err(Failure { exit: Exit::NotAllowed, .. }) => {}
+        Err(failure) => output::talk(&format!("warning: cannot list the archive: {}", failure.cause)),
+    }
+}
+
+async fn erase_selection(context: &Context, options: EraseOptions) -> Outcome {
     let Some((stream, body)) = Box::pin(options.selection.resolve(context, &options.reason)).await? else {
         return Ok(Exit::Done);
     };
@@ -139,15 +167,9 @@ pub(super) async fn erase(context: &Context, options: EraseOptions) -> Outcome {
         .next("the node continues it; check with `bowline events erasures`"));
     }
     output::talk(&format!(
-        "erased {}; older backups, copies of the archive and stores that a restore set aside still contain the data",
+        "erased {}; older backups, copies of the archive and whatever a restore left behind still contain the data",
         summary(&requests).unwrap_or(what)
     ));
-    // The data folder is readable only on the node's own machine.
-    for entry in std::fs::read_dir(context.data()).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with("bowline.db.before-") {
-            output::talk(&format!("warning: {} was not erased; delete it", entry.path().display()));
-        }
-    }
     Ok(Exit::Done)
 }
 
@@ -175,6 +197,7 @@ pub(super) async fn list(context: &Context, options: ListErasures) -> Outcome {
             output::talk(&format!("{}: {problem}", request.requested_at));
         }
     }
+    report_remains(&page.data);
     output::next_page(page.next);
     Ok(Exit::Done)
 }
@@ -250,13 +273,18 @@ fn show(context: &Context, requests: &[ErasureStatus]) -> Result<(), Failure> {
         [event.event_id.to_string(), event.event_type.clone(), erased.to_owned()]
     });
     output::table(["EVENT ID", "EVENT TYPE", "ERASES"], rows)?;
+    report_remains(requests);
+    Ok(())
+}
+
+fn report_remains(requests: &[ErasureStatus]) {
     for event in events(requests) {
         if let Some(remains) = &event.remains {
+            let verb = if event.erases_payload { "may remain" } else { "remains" };
             output::talk(&format!(
-                "data remains for event {} in store {}: {remains}",
+                "data {verb} for event {} in store {}: {remains}",
                 event.event_id, event.store_id
             ));
         }
     }
-    Ok(())
 }

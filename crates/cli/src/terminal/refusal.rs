@@ -87,9 +87,7 @@ fn hint(error: &ApiError, program: &Program) -> Hint {
 
 fn retention_remedy(code: &str) -> Option<&'static str> {
     match code {
-        "ARCHIVE_UNAVAILABLE" => {
-            Some("`bowline doctor --check archive` or `bowline archive verify` shows the cause")
-        }
+        "ARCHIVE_UNAVAILABLE" => Some("the node's log or `bowline archive verify` shows the cause"),
         "LEGAL_HOLD" => Some("see `bowline holds list`; erase again once the hold is released"),
         "ENTITY_NOT_FOUND" => {
             Some("check the entity's type and ID, which are case-sensitive, and --tenant and --store")

@@ -14,13 +14,19 @@ use crate::chain_node::{self, Wallet};
 use crate::client::Api;
 use crate::commands::Person;
 use crate::encryption::{IDENTITY, RECIPIENT};
-use crate::node::{ADMIN_KEY, Node};
+use crate::erasure::{erase, flags};
+use crate::evm::Anvil;
+use crate::node::{ADMIN_KEY, Node, Spec};
+use crate::registry::Registry;
 use crate::site::{TestSite, from_xtask, until};
 
 on_both! {
     archive {
         archived_events_are_read_proven_and_backed_up,
         archival_survives_kills,
+        erasures_that_a_restore_lost_are_named_and_can_be_repeated,
+        files_that_a_restore_left_behind_are_reported,
+        a_late_consumer_lags_and_reads_from_the_archive,
         a_chain_runs_and_rebuilds_with_archived_blocks,
     }
 }
@@ -29,6 +35,7 @@ mod external {
     on_both! {
         archive {
             a_bucket_has_encrypted_files,
+            an_evm_chain_is_indexed_and_reorged_after_archival,
         }
     }
 }
@@ -133,6 +140,156 @@ async fn archival_survives_kills(site: Arc<TestSite>) {
     site.assert_clean("data", 1).await;
 }
 
+/// Backs up the store, runs `commands`, and returns a node on the restored backup.
+async fn undone_by_restore(site: &TestSite, node: Node, spec: &Spec, commands: &[&str]) -> Node {
+    let person = Person::with_key(site, &node, ADMIN_KEY);
+    let database = site.database_url().map_or_else(String::new, |url| format!("--database-url {url}"));
+    person.asks(&format!("backup create --destination backups {database}")).await;
+    for command in commands {
+        person.asks(command).await;
+    }
+    stop(node).await;
+    person.asks(&format!("backup restore --replace --destination backups {database}")).await;
+    spec.start().await
+}
+
+async fn erasures_that_a_restore_lost_are_named_and_can_be_repeated(site: Arc<TestSite>) {
+    let spec = site.node("data").config(&settings(&site, 0).to_string());
+    let node = spec.start().await;
+    let (person, (author, _)) = (Person::with_key(&site, &node, ADMIN_KEY), committed(&node, 9).await);
+    let pin = person.asks("keys sequencer").await["keys"][0]["public_key"].take();
+    person.asks(&policy(&author)).await;
+    assert_eq!(person.asks("archive run").await["events"], 8);
+    let node = undone_by_restore(
+        &site,
+        node,
+        &spec,
+        &[&erase(&author, "2"), "keys rotate-sequencer", &erase(&author, "5")],
+    )
+    .await;
+    let (api, person) = (node.api(), Person::with_key(&site, &node, ADMIN_KEY));
+
+    assert!(person.types("archive verify").await.must(1).stdout.contains("erase these events again: 2, 5"));
+    assert_eq!(api.get(&author.path("export", "&to=4")).await.status, 200);
+    api.get(&author.path("export", "")).await.refused(503, "ARCHIVE_UNAVAILABLE");
+    let proof = person.types(&format!("prove 5 --out bundle.json {}", flags(&author))).await;
+    assert!(proof.must(3).stderr.contains("bowline archive verify"), "{proof:?}");
+    person.types(&erase(&author, "2 --wait 0")).await.must(1);
+    node.until_said("Erasure is not complete").await;
+    assert!(person.types("doctor --check erasures").await.must(1).stdout.contains("event 5 of stream"));
+
+    person.asks(&erase(&author, "5")).await;
+    until(async || api.get("/api/v1/erasures/health").await.json()["pending"] == 0).await;
+    person.asks("archive verify").await;
+    site.write("export.ndjson", api.get(&author.path("export", "")).await.text);
+    let report =
+        person.asks(&format!("verify export export.ndjson --sequencer-key {}", pin.as_str().unwrap())).await;
+    assert_eq!(report["erasure_count"], 2);
+}
+
+async fn files_that_a_restore_left_behind_are_reported(site: Arc<TestSite>) {
+    let spec = site.node("data").config(&settings(&site, 0).to_string());
+    let node = spec.start().await;
+    let (author, _) = committed(&node, 17).await;
+    let node = undone_by_restore(&site, node, &spec, &[&policy(&author), "archive run"]).await;
+    let (api, person) = (node.api(), Person::with_key(&site, &node, ADMIN_KEY));
+    let files = person.asks("archive verify").await["unreferenced_files"].take();
+    let [first, second]: [String; 2] = serde_json::from_value(files).unwrap();
+    for (cursor, page) in
+        [("", json!({ "data": [first], "next": first })), (&first, json!({ "data": [second], "next": null }))]
+    {
+        assert_eq!(
+            api.get(&format!("/api/v1/archive/unreferenced-files?limit=1&cursor={cursor}")).await.json(),
+            page
+        );
+    }
+    let remains = async |number: &str| {
+        person.asks(&erase(&author, number)).await["data"][0]["events"][0]["remains"].take()
+    };
+    assert_eq!(remains("9").await, format!("possibly in the unreferenced archive file {second}"));
+    assert_eq!(remains("17").await, Value::Null);
+    assert!(person.types(&format!("events erasures {}", flags(&author))).await.stderr.contains(&second));
+    let rolled_back = person.types(&erase(&author, "--entity-type customer --entity-id later")).await;
+    assert!(
+        [&first, &second].iter().all(|file| rolled_back.must(1).stderr.contains(*file)),
+        "{rolled_back:?}"
+    );
+    fs::rename(site.path("archive"), site.path("unmounted")).unwrap();
+    assert!(remains("1").await.to_string().contains("could not be listed"));
+
+    // The same ranges get the same names, so their files are replaced.
+    fs::rename(site.path("unmounted"), site.path("archive")).unwrap();
+    person.asks(&policy(&author)).await;
+    person.asks("archive run").await;
+    assert_eq!(person.asks("archive verify").await["unreferenced_files"], json!([]));
+}
+
+async fn a_late_consumer_lags_and_reads_from_the_archive(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&site, 0).to_string()).start().await;
+    let (person, (author, _)) = (Person::with_key(&site, &node, ADMIN_KEY), committed(&node, 20).await);
+    person.asks(&policy(&author)).await;
+    assert_eq!(person.asks("archive run").await["events"], 19);
+    let (tenant, store) = (author.stream.tenant_id, author.stream.store_id);
+    person.asks(&format!("consumers create late --tenant {tenant} --store {store}")).await;
+    let (api, list) = (node.api(), format!("/api/v1/consumers?tenant_id={tenant}"));
+    until(async || api.get(&list).await.json()["data"][0]["lag_secs"].as_u64() > Some(0)).await;
+
+    let next = format!("consumers next late --tenant {tenant} --max 100");
+    fs::rename(site.path("archive"), site.path("unmounted")).unwrap();
+    api.post(&format!("/api/v1/consumers/late/next?tenant_id={tenant}"), "{}")
+        .await
+        .refused(503, "ARCHIVE_UNAVAILABLE");
+    fs::rename(site.path("unmounted"), site.path("archive")).unwrap();
+    let batch = person.asks(&next).await;
+    let numbers =
+        batch["data"]["events"].as_array().unwrap().iter().map(|event| event["sequence_number"].as_u64());
+    assert!(numbers.eq((1..=20).map(Some)), "{batch}");
+}
+
+async fn an_evm_chain_is_indexed_and_reorged_after_archival(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let registry = Registry::deploy(&chain).await;
+    let mut config = settings(&site, 0);
+    config["indexer"] = json!({ "chains": [registry.chain_settings()] });
+    let spec = site.node("data").config(&config.to_string());
+    let node = spec.start().await;
+    let evm = Author::of(bowline_types::chain_stream(31337));
+    let until_head = async |node: &Node, head: u64| {
+        until(async || evm.head(&node.api()).await["head_sequence"] == head).await;
+    };
+    let listed = async |node: &Node, filter: &str| {
+        let api = node.api().and("x-organization-id", &Uuid::from_u128(7).to_string());
+        api.get(&format!("/api/v1/events?chainId=31337&limit=100{filter}")).await.json()["data"].take()
+    };
+    let observe =
+        async |node: &Node| [listed(node, "").await, listed(node, "&eventType=NewFeedback&agentId=1").await];
+    for number in 1..=12 {
+        registry.give(number % 2, 5_000, "quality").await;
+        until_head(&node, number).await;
+    }
+    evm.commit(&node.api(), None, None).await.json();
+    let (before, person) = (observe(&node).await, Person::with_key(&site, &node, ADMIN_KEY));
+    assert_eq!(before.each_ref().map(|events| events.as_array().unwrap().len()), [12, 6]);
+    until(async || person.asks(&policy(&evm)).await["held_by"] == "the end of the reorg window").await;
+    // This shortens the window, which otherwise takes 1,024 blocks to pass.
+    site.execute_past("data", "DELETE FROM source_blocks WHERE head < 9").await;
+    until(async || person.asks(&policy(&evm)).await["ready_events"] == 9).await;
+    assert_eq!(person.asks("archive run").await["events"], 9);
+    assert_eq!(observe(&node).await, before);
+    stop(node).await;
+
+    fs::rename(site.path("archive"), site.path("unmounted")).unwrap();
+    let node = spec.start().await;
+    chain.call("anvil_reorg", json!([2, []])).await;
+    registry.give(1, 5_000, "quality").await;
+    until_head(&node, 15).await;
+    fs::rename(site.path("unmounted"), site.path("archive")).unwrap();
+    let events = listed(&node, "&eventType=NewFeedback").await;
+    let events = events.as_array().unwrap();
+    assert_eq!((events.len(), events.iter().filter(|event| event["retracted"] == true).count()), (13, 2));
+    site.verify_store("data").await.must(0);
+}
+
 async fn a_chain_runs_and_rebuilds_with_archived_blocks(site: Arc<TestSite>) {
     let mut config: Value = serde_json::from_str(&chain_node::settings(&json!({}))).unwrap();
     config["archive"] = settings(&site, 0)["archive"].take();
@@ -184,6 +341,9 @@ async fn a_bucket_has_encrypted_files(site: Arc<TestSite>) {
     person.asks(&policy(&author)).await;
     assert_eq!(person.asks("archive run").await["events"], 9);
     assert_eq!(author.read(&node.api(), 4).await.len(), 10);
+    let stray = format!("{}/{}/1-2-0.ndjson.gz", author.stream.tenant_id, author.stream.store_id);
+    assert_eq!(s3.try_ask("PUT", &format!("{bucket}/old/{stray}"), "x").await.unwrap().status, 200);
+    assert_eq!(person.asks("archive verify").await["unreferenced_files"], json!([stray]));
     stop(node).await;
     let node = spec(&without_identity).start().await;
     node.api().get(&author.path("events", "")).await.refused(503, "ARCHIVE_UNAVAILABLE");

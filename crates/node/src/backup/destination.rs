@@ -230,20 +230,28 @@ impl Destination {
         Ok(Some(bytes))
     }
 
+    /// The names of the files and folders directly below a path. The destination's own folder must exist.
+    pub(crate) async fn list_path(&self, path: &str) -> Result<Vec<String>, BackupError> {
+        match self {
+            Self::Folder(root) => {
+                tokio::fs::metadata(root).await.map_err(BackupError::io(root))?;
+                names_in(&root.join(path)).await
+            }
+            Self::Bucket { bucket, prefix } => {
+                let key = path.split_terminator('/').fold(prefix.clone(), Key::join);
+                let listed = bucket.retry(|| bucket.store.list_with_delimiter(Some(&key))).await?;
+                let keys =
+                    listed.objects.iter().map(|object| &object.location).chain(&listed.common_prefixes);
+                Ok(keys.filter_map(Key::filename).map(str::to_owned).collect())
+            }
+        }
+    }
+
     /// Every name that could be a backup's, oldest first, whether it has a manifest or not.
     pub(super) async fn ids(&self) -> Result<Vec<BackupId>, BackupError> {
         let mut ids: Vec<BackupId> = match self {
             Self::Folder(folder) => {
-                let mut entries = match tokio::fs::read_dir(folder).await {
-                    Ok(entries) => entries,
-                    Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-                    Err(cause) => return Err(BackupError::Io { path: folder.clone(), cause }),
-                };
-                let mut ids = Vec::new();
-                while let Some(entry) = entries.next_entry().await.map_err(BackupError::io(folder))? {
-                    ids.extend(entry.file_name().to_str().and_then(|name| name.parse().ok()));
-                }
-                ids
+                names_in(folder).await?.iter().filter_map(|name| name.parse().ok()).collect()
             }
             Self::Bucket { bucket, prefix } => {
                 let listed = bucket.retry(|| bucket.store.list_with_delimiter(Some(prefix))).await?;
@@ -332,6 +340,20 @@ fn pieces(file: tokio::fs::File, path: PathBuf) -> BoxStream<'static, Result<Byt
         }
     };
     futures_util::stream::try_unfold(file, read).boxed()
+}
+
+/// The names of a folder's entries; none if it does not exist.
+async fn names_in(folder: &Path) -> Result<Vec<String>, BackupError> {
+    let mut entries = match tokio::fs::read_dir(folder).await {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(cause) => return Err(BackupError::Io { path: folder.to_owned(), cause }),
+    };
+    let mut names = Vec::new();
+    while let Some(entry) = entries.next_entry().await.map_err(BackupError::io(folder))? {
+        names.push(entry.file_name().to_string_lossy().into_owned());
+    }
+    Ok(names)
 }
 
 async fn make_folder(folder: &Path) -> Result<(), BackupError> {

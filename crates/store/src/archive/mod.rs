@@ -44,6 +44,10 @@ pub trait ArchiveFiles: Debug + Send + Sync + 'static {
 
     /// Succeeds if the file exists.
     async fn probe(&self, name: &str) -> Result<(), String>;
+
+    /// The names of the files and folders directly in a folder, in any order. A missing folder is empty, but a missing root
+    /// (`""`) MUST be an error.
+    async fn list(&self, folder: &str) -> Result<Vec<String>, String>;
 }
 
 /// How much of a stream stays in the database. An event is due once it exceeds either limit.
@@ -74,6 +78,8 @@ pub struct VerifiedSegment {
     segment: Segment,
     file: Vec<u8>,
     events: Vec<StoredEvent>,
+    /// The numbers of the events that have an erasure in the file.
+    erased: Vec<u64>,
 }
 
 impl VerifiedSegment {
@@ -129,6 +135,11 @@ pub async fn segment_at(
     number: u64,
 ) -> Result<Option<Segment>, StoreError> {
     Ok(reading!(engine, segment_from(stream, number))?.filter(|segment| segment.start <= number))
+}
+
+/// The paths of a stream's files, including an unfinished upload.
+pub async fn file_names(engine: &Engine, stream: StreamId) -> Result<Vec<String>, StoreError> {
+    reading!(engine, file_names(stream))
 }
 
 /// Records a segment before its upload, so that no crash leaves a file that an erasure would miss.
@@ -194,6 +205,21 @@ pub async fn verify_index(engine: &Engine, verified: &VerifiedSegment) -> Result
             Err(verified.segment.unavailable(format!("the database lacks {count} of its index entries")))
         }
     }
+}
+
+/// Checks that the database has every erasure of a file. After a restore it may not, and can still contain copies of the payloads.
+pub async fn verify_erasures(engine: &Engine, verified: &VerifiedSegment) -> Result<(), StoreError> {
+    let VerifiedSegment { segment, erased, .. } = verified;
+    let known = crate::erasures::records(engine, segment.stream, segment.start..=segment.end).await?;
+    let unknown: Vec<String> =
+        erased.iter().filter(|number| !known.contains_key(number)).map(u64::to_string).collect();
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    Err(segment.unavailable(format!(
+        "it has erasures that the database lacks, as after a restore; erase these events again: {}",
+        unknown.join(", ")
+    )))
 }
 
 /// [`streams`] in a snapshot of any schema version.

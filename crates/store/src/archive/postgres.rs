@@ -159,6 +159,11 @@ pub(super) async fn totals(pool: &Pool, stream: StreamId) -> Result<(u64, u64)> 
     Ok((unsigned(&row, "count")?, unsigned(&row, "bytes")?))
 }
 
+pub(super) async fn file_names(pool: &Pool, stream: StreamId) -> Result<Vec<String>> {
+    let select = query(format!("SELECT name FROM archive_segments WHERE {OF_STREAM}"), stream);
+    select.fetch_all(pool).await?.iter().map(|row| row.try_get(0)).collect()
+}
+
 pub(super) async fn set_policy(
     connection: &mut PgConnection,
     stream: StreamId,

@@ -105,7 +105,12 @@ pub async fn verify(engine: &Engine, segment: &Segment) -> Result<VerifiedSegmen
         return Err(segment.unavailable(format!("it still contains the erased payload of event {number}")));
     }
     let file = verify_signatures(engine, segment, file).await?;
-    Ok(VerifiedSegment { segment: segment.clone(), file, events: contents.events })
+    Ok(VerifiedSegment {
+        segment: segment.clone(),
+        file,
+        events: contents.events,
+        erased: contents.erasures.into_keys().collect(),
+    })
 }
 
 /// The erasure event that an archive file has for an event. A database restored from an older backup does not know it.

@@ -78,6 +78,11 @@ pub(super) fn totals(connection: &Connection, stream: StreamId) -> Result<(u64, 
     )
 }
 
+pub(super) fn file_names(connection: &Connection, stream: StreamId) -> Result<Vec<String>> {
+    let mut select = connection.prepare("SELECT name FROM archive_segments WHERE stream_no = ?1")?;
+    select.query_map([stream_no(connection, stream)?], |row| row.get(0))?.collect()
+}
+
 pub(super) fn set_policy(connection: &Connection, stream: StreamId, policy: Policy) -> Result<()> {
     let sql = "INSERT INTO archive_streams (stream_no, keep_secs, keep_bytes) VALUES (?1, ?2, ?3)
                ON CONFLICT DO UPDATE SET keep_secs = ?2, keep_bytes = ?3";
