@@ -113,7 +113,10 @@ async fn warn_of_restores(context: &Context, client: &Client, stream: Option<Str
     // The data folder is readable only on the node's own machine.
     for entry in std::fs::read_dir(context.data()).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("bowline.db.before-") {
-            output::talk(&format!("warning: {} was not erased; delete it", entry.path().display()));
+            output::talk(&format!(
+                "warning: a restore set aside {}, and erasure does not change it",
+                entry.path().display()
+            ));
         }
     }
     let Some(stream) = stream else { return };

@@ -153,6 +153,7 @@ async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
     author.ingest(&api, &[author.event(&json!({ "name": NAME }).to_string())]).await;
     let (id, stream, path) =
         (author.read(&api, 10).await[0].event_id, flags(&author), route(&author, "erasures"));
+    site.write("data/bowline.db.before-restore", "");
     for scope in ["", "1", "--entity-type order --entity-id o-1"] {
         let placed =
             person.types(&format!("holds place {scope} --reason case-1 {stream} --output json")).await;
@@ -162,6 +163,9 @@ async fn holds_and_invalid_requests_erase_nothing(site: Arc<TestSite>) {
         api.post(&path, json!({ "event_id": id, "reason": "r" }).to_string())
             .await
             .refused(409, "LEGAL_HOLD");
+        let blocked = person.types(&erase(&author, "1")).await;
+        let advice = &blocked.must(1).stderr;
+        assert!(advice.contains("before-restore") && !advice.contains("delete it"), "{advice}");
         let release = format!("holds release {} {stream}", hold["id"].as_str().unwrap());
         assert!(person.types(&release).await.must(2).stderr.contains("the hold was not released"));
         person.asks(&format!("{release} --yes")).await;
