@@ -127,7 +127,6 @@ mod released_interface;
 mod released_node;
 mod rights;
 mod roles;
-mod rotation;
 mod runbook;
 mod saved_files;
 mod schema_changes;
@@ -190,14 +189,9 @@ mod of_casper;
 mod of_chain;
 mod of_cluster;
 mod of_compatibility;
+mod rotation;
 
 on_both! {
-    rotation {
-        a_pinned_sequencer_key_leads_to_its_successors,
-        a_damaged_succession_is_a_finding,
-        doctor_reports_unfinished_and_undone_rotations,
-        stored_secrets_move_to_the_new_key,
-    }
     stateset {
         version_2_events_are_exported_and_proven,
         pages_follow_the_selected_dialect,

@@ -16,6 +16,15 @@ use crate::receiver::Receiver;
 use crate::site::{TestSite, until};
 use crate::triggers_api::TO_THIS_MACHINE;
 
+on_both! {
+    rotation {
+        a_pinned_sequencer_key_leads_to_its_successors,
+        a_damaged_succession_is_a_finding,
+        doctor_reports_unfinished_and_undone_rotations,
+        stored_secrets_move_to_the_new_key,
+    }
+}
+
 const KEYS: &str = "/api/v1/sequencer/keys";
 const ROTATE_SEQUENCER: &str = "/api/v1/sequencer/keys/rotate";
 const ROTATE_SECRETS: &str = "/api/v1/secrets-key/rotate";
