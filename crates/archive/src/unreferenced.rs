@@ -1,6 +1,6 @@
 //! Finds the archive files that the database does not refer to, which a restore of an older backup leaves behind.
 //!
-//! Such a file can have the only copy of events that the restore rolled back, so the node reports it and never changes it.
+//! Such a file can have the only copy of events that the restore rolled back, so the node reports it and never deletes it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::str::FromStr;
