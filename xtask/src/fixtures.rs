@@ -4,10 +4,12 @@
 //! commit. A recording replaces the previous one only after the release itself has reopened it and returned the
 //! data of every subsystem that it has. `fixtures/README.md` describes the files.
 
+mod cluster;
 mod declarations;
 mod files;
 mod http;
 mod interface;
+pub(crate) mod libraries;
 mod manifest;
 mod mock;
 mod process;
@@ -49,7 +51,7 @@ pub(crate) struct Options {
     /// The folder in which the release's folder is created [default: fixtures]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// Only list the public names of the libraries again, in an existing recording
+    /// Only record the public names and signatures of the libraries again, in an existing recording
     #[arg(long, conflicts_with = "binary")]
     names_only: bool,
 }
@@ -91,7 +93,13 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
 fn record_names(workspace: &Workspace, recording: &Path) -> Result<()> {
     let mut manifest: Manifest = files::read_json(&recording.join(manifest::FILE))?;
     public_names::save(workspace.root(), &manifest.commit, recording)?;
-    manifest.files.extend(files::checksums(recording)?.remove_entry(public_names::FILE));
+    if recording.join(libraries::FOLDER).exists() {
+        libraries::save(workspace, &manifest.commit, recording)?;
+    }
+    let checksums = files::checksums(recording)?.into_iter();
+    manifest.files.extend(
+        checksums.filter(|(name, _)| name == public_names::FILE || name.starts_with(libraries::FOLDER)),
+    );
     files::write_json(&recording.join(manifest::FILE), &manifest)
 }
 
@@ -111,6 +119,7 @@ fn record(workspace: &Workspace, release: &Release, scratch: &Path, output: &Pat
     }
     interface.save(output)?;
     public_names::save(workspace.root(), &release.commit, output)?;
+    libraries::save(workspace, &release.commit, output)?;
     files::write_lines(&output.join("interface/metrics.txt"), &metrics)?;
     files::reject_paths(output, &[scratch, workspace.root(), &release.binary])?;
 
