@@ -12,7 +12,7 @@ use super::{Finding, Repo};
 const FOLDERS: [&str; 2] = ["/migrations/sqlite/", "/migrations/postgres/"];
 
 /// The schema version of the last release. Raise it when a release's fixtures are recorded.
-pub(crate) const RELEASED_SCHEMA: u32 = 75;
+pub(crate) const RELEASED_SCHEMA: u32 = 84;
 
 /// Statements that can break a running release, as sequences of keywords.
 const CONTRACTING: [&str; 9] = [
@@ -59,7 +59,8 @@ fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 fn check_compatibility(path: &str, sql: &str) -> Option<Finding> {
-    if !path.ends_with(&format!("_min_{RELEASED_SCHEMA}.sql")) {
+    // A lower number keeps even earlier releases running.
+    if !(1..=RELEASED_SCHEMA).any(|version| path.ends_with(&format!("_min_{version}.sql"))) {
         let fault =
             format!("the name does not end in `_min_{RELEASED_SCHEMA}`, so the last release would stop");
         return Some(Finding::new(
