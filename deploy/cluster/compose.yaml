@@ -2,7 +2,7 @@
 name: caxton
 
 x-node: &node
-  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.3.0}
+  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.4.0}
   entrypoint: [caxton]
   environment:
     CAXTON_DATA_DIR: /var/lib/bowline

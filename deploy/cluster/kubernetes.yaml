@@ -76,7 +76,7 @@ spec:
             matchLabels: { app: caxton }
       containers:
         - name: caxton
-          image: bowline:0.3.0
+          image: bowline:0.4.0
           command:
             - sh
             - -c

@@ -23,7 +23,7 @@ spec:
         fsGroup: 10001
       containers:
         - name: backend
-          image: bowline:0.3.0
+          image: bowline:0.4.0
           args: ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", "gateway"]
           envFrom:
             - secretRef: { name: bowline }
