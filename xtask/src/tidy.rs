@@ -12,6 +12,7 @@ mod doubled;
 mod edges;
 mod glossary;
 mod json;
+mod libraries;
 mod licences;
 mod links;
 pub(crate) mod migrations;
@@ -51,6 +52,7 @@ const RULES: &[(&str, Rule)] = &[
     ("no test is switched off and no code is missing", sources::unfinished),
     ("one module reads the environment", sources::environment),
     ("texts become values through `types::json`", json::values),
+    ("new types of the libraries can be extended", libraries::extensible_types),
     ("no machine's paths", words::machine_paths),
     ("no notes to self", words::notes),
     ("the root's files exist", docs::root_files),

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod encryption;
+mod released;
 mod server;
 
 use std::time::Duration;
