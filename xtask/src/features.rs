@@ -37,11 +37,10 @@ fn the_tests_reuse_every_package_of_the_default_build() {
 }
 
 #[test]
-fn planted_defects_are_compiled_only_on_request() {
-    let has_defects =
-        |packages: BTreeSet<String>| packages.iter().any(|package| package.ends_with("[defects]"));
-    assert!(!has_defects(all_tests()));
-    assert!(has_defects(resolve(&["--package=bowline-simulation", "--features=instrumented"], "normal")));
+fn planted_defects_are_not_in_release_builds() {
+    let read = |path: &str| std::fs::read_to_string(Workspace::find().unwrap().root().join(path)).unwrap();
+    assert!(read("crates/store/src/lib.rs").contains("#[cfg(debug_assertions)]\npub mod defects;"));
+    assert!(!read("Cargo.toml").contains("debug-assertions = true"));
 }
 
 #[test]

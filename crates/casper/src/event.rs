@@ -7,8 +7,8 @@
 //! An event's id derives from its subject, so a copy from a second node or a second read is the same event.
 //! An event without a node's time has the time 0, since arrival times would make the copies differ.
 
-#[cfg(all(test, feature = "instrumented"))]
-mod instrumented;
+#[cfg(test)]
+mod generated;
 mod wire;
 
 use bowline_types::{AgentId, EventId, StreamId, Timestamp};

@@ -19,6 +19,8 @@ mod config;
 mod event;
 mod expansion;
 mod feed;
+#[cfg(test)]
+mod generated_values;
 mod handle;
 mod index;
 mod legacy;

@@ -297,7 +297,7 @@ impl<P: Projection> Projector<P> {
         let step = CursorStep { follower: self.projection.name(), stream: lag.stream, from: lag.cursor, to };
         let (lease, engine) = (lease.clone(), self.store.engine());
         async move {
-            #[cfg(feature = "defects")]
+            #[cfg(debug_assertions)]
             if bowline_store::defects::is_planted(bowline_store::defects::Defect::MoveCursorBeforeEffects) {
                 let moved = engine.transact(move |tx| Box::pin(async move { tx.move_cursor(&step).await }));
                 moved.await?;

@@ -19,7 +19,7 @@ mod rng;
 mod run;
 mod time;
 
-#[cfg(feature = "instrumented")]
+#[cfg(debug_assertions)]
 pub use bowline_store::defects::Defect;
 pub use invariant::{Invariant, Violation};
 pub use run::{Outcome, Settings, run};

@@ -7,12 +7,12 @@ use std::io::Write;
 use std::ops::Range;
 use std::process::ExitCode;
 
-#[cfg(feature = "instrumented")]
+#[cfg(debug_assertions)]
 use bowline_simulation::Defect;
 use bowline_simulation::fleet::run_each;
 use bowline_simulation::{Settings, run};
 use clap::Parser;
-#[cfg(feature = "instrumented")]
+#[cfg(debug_assertions)]
 use clap::ValueEnum;
 
 /// Lines of a failed run's log that are shown.
@@ -34,7 +34,7 @@ struct Arguments {
     steps: u64,
 
     /// Give the node a defect, which the checks must find
-    #[cfg(feature = "instrumented")]
+    #[cfg(debug_assertions)]
     #[arg(long, value_enum)]
     defect: Option<Planted>,
 
@@ -43,7 +43,7 @@ struct Arguments {
     log: bool,
 }
 
-#[cfg(feature = "instrumented")]
+#[cfg(debug_assertions)]
 #[derive(Clone, Copy, ValueEnum)]
 enum Planted {
     /// Answer an append before its transaction commits
@@ -56,7 +56,7 @@ enum Planted {
     IgnoreFailedCheckpoint,
 }
 
-#[cfg(feature = "instrumented")]
+#[cfg(debug_assertions)]
 impl Planted {
     const fn defect(self) -> Defect {
         match self {
@@ -71,12 +71,10 @@ impl Planted {
 impl Arguments {
     fn replay_command(&self) -> String {
         let run = format!("--seed {} --steps {} --log", self.seed, self.steps);
-        #[cfg(feature = "instrumented")]
+        #[cfg(debug_assertions)]
         if let Some(defect) = self.defect.and_then(|defect| defect.to_possible_value()) {
             let defect = defect.get_name();
-            return format!(
-                "cargo run -p bowline-simulation --features instrumented -- {run} --defect {defect}"
-            );
+            return format!("cargo run -p bowline-simulation -- {run} --defect {defect}");
         }
         format!("cargo run -p bowline-simulation -- {run}")
     }
@@ -107,7 +105,7 @@ fn main() -> ExitCode {
     let outcome = run(Settings {
         seed,
         steps,
-        #[cfg(feature = "instrumented")]
+        #[cfg(debug_assertions)]
         defect: arguments.defect.map(Planted::defect),
     });
     if log {

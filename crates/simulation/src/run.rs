@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::thread;
 
-#[cfg(feature = "instrumented")]
+#[cfg(debug_assertions)]
 use bowline_store::defects::{self, Defect};
 use bowline_types::StreamId;
 use tokio::runtime::Builder;
@@ -38,7 +38,7 @@ pub struct Settings {
     /// Steps until the run is over.
     pub steps: u64,
     /// A defect that the node is to have.
-    #[cfg(feature = "instrumented")]
+    #[cfg(debug_assertions)]
     pub defect: Option<Defect>,
 }
 
@@ -87,7 +87,7 @@ pub fn run(settings: Settings) -> Outcome {
         return Outcome::failed(&error);
     }
     foreign::simulate(settings.seed);
-    #[cfg(feature = "instrumented")]
+    #[cfg(debug_assertions)]
     if let Some(defect) = settings.defect {
         defects::plant(defect);
     }

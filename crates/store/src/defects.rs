@@ -1,6 +1,6 @@
 //! Deliberate defects: each breaks one invariant where the product keeps it, to prove that the simulation finds it.
 //!
-//! The file is compiled with the feature `defects` alone, which the simulation asks for and no crate that ships. A defect
+//! Only debug builds contain this file, and only the simulation calls [`plant`]. A defect
 //! is planted for the whole process and stays until it ends.
 
 use std::sync::OnceLock;

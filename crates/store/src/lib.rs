@@ -11,7 +11,7 @@ mod changes;
 mod commitments;
 mod contract;
 mod cursors;
-#[cfg(feature = "defects")]
+#[cfg(debug_assertions)]
 pub mod defects;
 mod diagnostics;
 mod engine;

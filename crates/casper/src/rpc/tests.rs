@@ -2,8 +2,7 @@
 //!
 //! A question that the interface puts to the node in other bytes than the recorded ones has no answer, and fails the test.
 
-#[cfg(feature = "instrumented")]
-mod instrumented;
+mod generated;
 mod upstream;
 
 use std::collections::{BTreeMap, HashMap};

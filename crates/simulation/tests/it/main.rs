@@ -4,8 +4,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[cfg(feature = "instrumented")]
-mod instrumented;
+#[cfg(debug_assertions)]
+mod canaries;
 
 use std::fs;
 use std::path::Path;

@@ -197,7 +197,7 @@ fn assign(index: usize, event: &VerifiedEvent, known: &mut Known, now: Timestamp
     // A counter at 0 may be left over from an append that accepted no event; its time does not count.
     counter.updated_at = if counter.current == 0 { now } else { counter.updated_at.max(now) };
     counter.current += 1;
-    #[cfg(feature = "defects")]
+    #[cfg(debug_assertions)]
     if crate::defects::is_planted(crate::defects::Defect::SkipNumber) && counter.current.is_multiple_of(16) {
         counter.current += 1;
     }

@@ -287,8 +287,9 @@ impl Writing {
                 Message::Work(work) => work(&mut self.connection),
                 Message::Stop(done) => return self.close(done),
             }
-            #[cfg(feature = "defects")]
-            if let Ok(connection) = self.connection.writable()
+            #[cfg(debug_assertions)]
+            if crate::defects::is_planted(crate::defects::Defect::AcknowledgeBeforeCommit)
+                && let Ok(connection) = self.connection.writable()
                 && !connection.is_autocommit()
             {
                 latency.elapse().await;

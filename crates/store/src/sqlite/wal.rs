@@ -138,7 +138,7 @@ impl WriteConnection {
                 tracing::warn!(component = "store", %error, "Checkpoint postponed");
                 self.due_at_pages += interval;
             }
-            #[cfg(feature = "defects")]
+            #[cfg(debug_assertions)]
             Err(_) if crate::defects::is_planted(crate::defects::Defect::IgnoreFailedCheckpoint) => {}
             Err(error) => self.stop_writes(&error, false),
         }

@@ -54,7 +54,7 @@ pub(crate) fn append(
 }
 
 fn finish(transaction: Transaction<'_>) -> Result<(), Failure> {
-    #[cfg(feature = "defects")]
+    #[cfg(debug_assertions)]
     if crate::defects::is_planted(crate::defects::Defect::AcknowledgeBeforeCommit) {
         // The transaction stays open; the writer's task commits it after the answer.
         let mut transaction = transaction;

@@ -3,14 +3,11 @@
 //!
 //! Each must be read as what it is; which members a reader needs is tested beside the code.
 
-use casper_types::execution::ExecutionResult;
-use casper_types::testing::TestRng;
-use casper_types::{
-    EraId, FinalitySignature, PublicKey, TestBlockBuilder, TestBlockV1Builder, Timestamp, Transaction,
-};
+use casper_types::EraId;
 use serde_json::{Value, json};
 
 use super::{NodeEvent, Reading};
+use crate::generated_values::{self, GeneratedValues};
 
 fn read(event: &Value) -> Reading {
     NodeEvent { api_version: String::new(), raw: event.to_string(), origin: String::new() }.read()
@@ -18,24 +15,17 @@ fn read(event: &Value) -> Reading {
 
 #[test]
 fn what_the_recording_lacks_is_read() {
-    let rng = &mut TestRng::from_seed([3; 16]);
-    let blocks = [
-        TestBlockV1Builder::new().height(40).switch_block(true).build_versioned(rng),
-        TestBlockBuilder::new().height(41).switch_block(true).build_versioned(rng),
-    ];
+    let GeneratedValues { blocks, signatures, executions, validator, timestamp } = generated_values::load();
     for (height, block) in (40..).zip(&blocks) {
         let found = read(&json!({ "BlockAdded": { "block_hash": block.hash(), "block": block } }));
         assert_eq!((found.event_type, &found.fields["block_height"]), ("BlockAdded", &json!(height)));
         assert_eq!(json!(found.entity_id), json!(block.hash()));
     }
-    // The generators choose between the versions.
-    for _ in 0..20 {
-        let signature = FinalitySignature::random(rng);
+    for (signature, (transaction, result)) in signatures.into_iter().zip(executions) {
         let found = read(&json!({ "FinalitySignature": signature }));
         assert_eq!(found.event_type, "FinalitySignature", "{signature}");
         assert_eq!(found.fields["public_key"], json!(signature.public_key()));
 
-        let (transaction, result) = (Transaction::random(rng), ExecutionResult::random(rng));
         let found = read(&json!({ "TransactionProcessed": {
             "transaction_hash": transaction.hash(), "initiator_addr": transaction.initiator_addr(),
             "timestamp": transaction.timestamp(), "ttl": transaction.ttl(), "block_hash": blocks[0].hash(),
@@ -44,9 +34,7 @@ fn what_the_recording_lacks_is_read() {
         assert_eq!(found.event_type, "TransactionProcessed", "{result:?}");
         assert_eq!(found.fields["error_message"], json!(result.error_message()));
     }
-    let validator = PublicKey::random(rng);
-    let fault =
-        json!({ "era_id": EraId::new(3), "public_key": validator, "timestamp": Timestamp::random(rng) });
+    let fault = json!({ "era_id": EraId::new(3), "public_key": validator, "timestamp": timestamp });
     let found = read(&json!({ "Fault": fault }));
     assert_eq!((found.event_type, json!(found.entity_id)), ("Fault", json!(validator)));
 }

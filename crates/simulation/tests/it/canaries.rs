@@ -1,6 +1,6 @@
 //! The simulation finds each planted defect.
 //!
-//! These tests need the feature `instrumented`, which `cargo xtask test` builds separately.
+//! Only debug builds contain the defects.
 
 use bowline_simulation::fleet::run_one;
 
@@ -16,8 +16,7 @@ fn assert_found(defect: &str, invariant: &str) {
     let found = found.unwrap_or_else(|| panic!("{SEEDS_OF_DEFECT} seeds do not find the defect {defect}"));
     let broken = format!("seed {} breaks {invariant}", found.seed);
     assert!(found.stderr.contains(&broken), "expected `{broken}`:\n{}", found.stderr);
-    let command =
-        format!("cargo run -p bowline-simulation --features instrumented -- --seed {} --steps", found.seed);
+    let command = format!("cargo run -p bowline-simulation -- --seed {} --steps", found.seed);
     assert!(found.stderr.contains(&command), "no command that repeats it:\n{}", found.stderr);
 }
 
