@@ -1,78 +1,89 @@
-//! `cargo xtask ci`: the checks that a change must pass, in one command, the quickest first.
+//! `cargo xtask ci`: runs the steps of `.ci/run` in this checkout, with its own target folder and Cargo settings.
 //!
-//! It stops at the first step that fails. `.ci/run` runs the same steps on a fresh machine as single commands, so it
-//! also reports when this crate itself does not build.
-
-use std::process::Command;
-use std::time::{Duration, Instant};
+//! The steps are defined only in that script.
 
 use anyhow::{Context, Result};
 
 use crate::workspace::Workspace;
-use crate::{console, lint, size, test, tidy};
 
-/// Runs all steps; `true` if each of them passed. The test runner's line is the last one.
+/// Returns whether every step passed.
 pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
-    let mut fmt = workspace.cargo();
-    fmt.args(["fmt", "--all", "--check"]);
-    let mut clippy = workspace.cargo();
-    clippy.args([
-        "clippy",
-        "--workspace",
-        "--all-targets",
-        "--features=instrumented",
-        "--",
-        "-D",
-        "warnings",
-    ]);
-    let mut line = workspace.cargo();
-    line.args(["clippy", "--package", size::PACKAGE, size::THE_LINE, "--", "-D", "warnings"]);
-    let options = test::Options::default();
-    let mut last_line = String::new();
-
-    let passed = step("fmt", || succeeds(&mut fmt))?
-        && step("clippy", || succeeds(&mut clippy))?
-        && step("the line alone", || succeeds(&mut line))?
-        && step("tidy", || tidy::run(workspace))?
-        && step("lint", || lint::run(workspace, &lint::Options::default()))?
-        && step("console", || console::check(workspace))?
-        && step("test", || {
-            let outcome = test::run(workspace, &options)?;
-            last_line = outcome.last_line();
-            Ok(outcome.is_success())
-        })?;
-    if !last_line.is_empty() {
-        println!("{last_line}");
-    }
-    Ok(passed)
-}
-
-fn step(name: &str, run: impl FnOnce() -> Result<bool>) -> Result<bool> {
-    println!("== {name}");
-    let started = Instant::now();
-    let passed = run().with_context(|| format!("step {name}"))?;
-    println!("{}", verdict(name, passed, started.elapsed()));
-    Ok(passed)
-}
-
-fn verdict(name: &str, passed: bool, took: Duration) -> String {
-    format!("== {name} {} in {:.1} s", if passed { "passed" } else { "failed" }, took.as_secs_f64())
-}
-
-fn succeeds(command: &mut Command) -> Result<bool> {
-    let status = command.status().context("cannot run cargo")?;
-    Ok(status.success())
+    let status = workspace.cargo_tool(&workspace.root().join(".ci/run")).arg("--in-place").status();
+    Ok(status.context("cannot run .ci/run")?.success())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::{self, File};
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::path::Path;
+    use std::process::Command;
+    use std::time::SystemTime;
+
     use super::*;
 
+    fn script(name: &str) -> Command {
+        Command::new(Workspace::find().unwrap().root().join(".ci").join(name))
+    }
+
+    fn shell(folder: &Path, line: &str) {
+        assert!(Command::new("sh").args(["-ec", line]).current_dir(folder).status().unwrap().success());
+    }
+
     #[test]
-    fn a_step_tells_its_verdict_and_an_error_names_its_step() {
-        assert_eq!(verdict("tidy", true, Duration::from_millis(1250)), "== tidy passed in 1.2 s");
-        assert!(!step("tidy", || Ok(false)).unwrap());
-        let error = step("clippy", || anyhow::bail!("no cargo")).unwrap_err();
-        assert_eq!(format!("{error:#}"), "step clippy: no cargo");
+    fn a_failure_of_any_step_fails_the_run_and_is_named() {
+        let programs = tempfile::tempdir().unwrap();
+        let cargo = programs.path().join("cargo");
+        shell(programs.path(), r#"printf '#!/bin/sh\ncase "$*" in $FAILING) exit 1;; esac\n' > cargo"#);
+        fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).unwrap();
+        let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").unwrap());
+        let run = |failing| {
+            script("run").arg("--in-place").env("PATH", &path).env("FAILING", failing).output().unwrap()
+        };
+        assert!(run("nothing").status.success());
+        for (failing, step) in [
+            ("fmt *", "format"),
+            ("xtask tidy", "tidy"),
+            ("* --no-run", "build"),
+            ("xtask test", "tests"),
+            ("xtask lint", "lint"),
+            ("xtask console *", "console"),
+            ("clippy --workspace *", "clippy"),
+            ("* --no-default-features *", "clippy-minimal"),
+        ] {
+            let output = run(failing);
+            assert!(!output.status.success(), "{step}");
+            assert!(
+                String::from_utf8_lossy(&output.stdout).contains(&format!("== {step} failed in ")),
+                "{output:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_mirror_rewrites_exactly_the_files_whose_content_differs() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let mirror = |source| {
+            assert!(script("mirror").args([path(source), path("mirror")]).status().unwrap().success())
+        };
+        let modified = |name| fs::metadata(path(name)).unwrap().modified().unwrap();
+        shell(
+            folder.path(),
+            "git init -q first; cd first; echo 1 | tee same edited removed damaged; git add .
+             git -c user.name=test -c user.email=test@example.com commit -qm first; git clone -q . ../second",
+        );
+        mirror("first");
+        let before = modified("mirror/same");
+        shell(
+            folder.path(),
+            "echo 2 | tee second/edited second/added mirror/damaged mirror/stray; rm second/removed
+             mkdir mirror/target; touch mirror/target/built",
+        );
+        File::open(path("second/edited")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        mirror("second");
+        shell(folder.path(), "diff -r -x .git -x target second mirror");
+        assert_eq!(modified("mirror/same"), before);
+        assert!(modified("mirror/edited") >= modified("mirror/target/built"));
     }
 }

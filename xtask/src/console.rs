@@ -54,11 +54,6 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     succeeds(command)
 }
 
-/// The same as `--check`.
-pub(crate) fn check(workspace: &Workspace) -> Result<bool> {
-    run(workspace, &Options { check: true, ..Options::default() })
-}
-
 /// Installs exactly the packages of the lock file, unless they are there. Returns the console's folder.
 pub(crate) fn install(workspace: &Workspace) -> Result<PathBuf> {
     let folder = workspace.root().join("console");

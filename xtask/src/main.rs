@@ -58,7 +58,7 @@ enum Command {
     /// Installs the programs that the selected tests need and starts private servers on free ports. The last line is
     /// `N passed, N failed`.
     Test(test::Options),
-    /// Run format check, clippy, tidy, lint, the console's check and tests in that order; stop at the first that fails
+    /// Run the format check, tidy, the tests, lint, the console's check and Clippy, and print the time of each
     Ci,
     /// Search for faults for a long time: kill nodes, fail every system call of a store, fuzz the byte rules
     ///
@@ -115,6 +115,7 @@ fn run(cli: Cli) -> Result<bool> {
     let workspace = Workspace::find()?;
     match cli.command {
         Command::Tidy => tidy::run(&workspace),
+        Command::Test(options) if options.no_run => test::prepare(&workspace).map(|()| true),
         Command::Test(options) => {
             let outcome = test::run(&workspace, &options)?;
             println!("{}", outcome.last_line());

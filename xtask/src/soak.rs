@@ -17,6 +17,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use crate::bench::builds::Build;
 use crate::test::{self, Soak};
 use crate::workspace::Workspace;
 use crate::{new_subsystem, toolchains};
@@ -31,6 +32,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE", conflicts_with = "fuzz")]
     binary: Option<PathBuf>,
 
+    /// Test upgrades from this binary of an earlier release, instead of building the previous release
+    #[arg(long, value_name = "FILE", conflicts_with = "fuzz")]
+    previous: Option<PathBuf>,
+
     /// Run only the experiments whose name contains this
     #[arg(long, value_name = "TEXT", conflicts_with = "fuzz")]
     filter: Option<String>,
@@ -41,7 +46,8 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 14] = [
+const TESTS: [&str; 15] = [
+    UPGRADE_TESTS,
     CLUSTER_TESTS,
     "what_was_acknowledged_survives_every_kill",
     "a_node_that_is_killed_while_it_anchors",
@@ -67,6 +73,9 @@ const TESTS: [&str; 14] = [
 ];
 /// Faults on three and on five nodes, for three times as long as the other experiments.
 const CLUSTER_TESTS: &str = "histories_survive_faults";
+/// Rolling upgrades and rollbacks with the real binary of an earlier release.
+const UPGRADE_TESTS: &str = "mixed_releases";
+const PREVIOUS_RELEASE: &str = "5031aad3";
 /// The test that takes a real Casper node, and the variable that names its program.
 const CASPER_NODE_TEST: &str = "a_sidecar_says_what_its_casper_node_says";
 const CASPER_NODE: &str = "CASPER_NODE_BIN";
@@ -139,11 +148,15 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
             continue;
         }
         let secs = if filter == CLUSTER_TESTS { secs.saturating_mul(3) } else { secs };
+        let previous = match &options.previous {
+            _ if filter != UPGRADE_TESTS => None,
+            Some(file) => Some(Build::of_file(file)?.node),
+            None => Some(Build::of_commit(workspace, PREVIOUS_RELEASE)?.node),
+        };
         let options = test::Options {
             filter: Some(filter.to_owned()),
-            quick: false,
-            cargo_args: Vec::new(),
-            soak: Some(Soak { secs, binary: binary.clone() }),
+            soak: Some(Soak { secs, binary: binary.clone(), previous }),
+            ..test::Options::default()
         };
         let outcome = match filter {
             NEW_SUBSYSTEM => new_subsystem::try_out(workspace)?,

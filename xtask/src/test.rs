@@ -1,8 +1,9 @@
 //! `cargo xtask test`: runs the workspace's tests with nextest and provides the programs and servers that they need.
 //!
-//! A full run checks the contract artifacts and then has three steps: the ordinary tests, the instrumented tests (which need
-//! Cargo features that the product must not have), and the doctests. No test is retried, and a run of no tests fails.
+//! A full run checks the contract artifacts and then runs the tests and the doctests.
+//! No test is retried, and a run of no tests fails.
 
+mod changes;
 mod doctests;
 mod nextest;
 mod outcome;
@@ -25,8 +26,6 @@ pub(crate) use outcome::Outcome;
 use resources::Resources;
 use selection::Selection;
 
-/// The name of the Cargo feature, the nextest profile and the modules of instrumented tests.
-const INSTRUMENTED: &str = "instrumented";
 const QUICK_PROFILE: &str = "quick";
 const EXCLUDE_FROM_QUICK: &str = "exclude the test from the profile `quick` in .config/nextest.toml";
 
@@ -39,6 +38,14 @@ pub(crate) struct Options {
     /// Run only the tests whose name contains NAME
     #[arg(long, value_name = "NAME")]
     pub(crate) filter: Option<String>,
+
+    /// Run only the tests of the crates that differ from COMMIT, and of the crates that depend on them
+    #[arg(long, value_name = "COMMIT", num_args = 0..=1, default_missing_value = "HEAD")]
+    pub(crate) changed: Option<String>,
+
+    /// Build all tests and install their programs, but run nothing
+    #[arg(long, exclusive = true)]
+    pub(crate) no_run: bool,
 
     /// Passed on to `cargo nextest run`, for instance `-- -p bowline-line --no-capture`; `-- --doc` runs the doctests
     #[arg(last = true, value_name = "NEXTEST_ARGUMENTS")]
@@ -55,11 +62,17 @@ pub(crate) struct Soak {
     pub(crate) secs: u64,
     /// The program of the nodes; that of the tests' own build if absent.
     pub(crate) binary: Option<PathBuf>,
+    /// The binary of the previous release, for the tests of upgrades.
+    pub(crate) previous: Option<PathBuf>,
 }
 
 /// Builds and runs the selected tests. The caller prints the last line.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Outcome> {
-    let (metadata, selection) = (workspace.metadata()?, Selection::of(options));
+    let (metadata, mut selection) = (workspace.metadata()?, Selection::of(options));
+    if let Some(commit) = &options.changed {
+        let filterset = changes::filterset(workspace, &metadata, commit)?;
+        selection.other_arguments.splice(..0, filterset.map(|filterset| format!("--filterset={filterset}")));
+    }
     let mut packages = metadata.workspace_packages();
     packages.retain(|package| selection.includes(&package.name));
     let mut outcome = if selection.other_arguments == ["--doc"] {
@@ -74,10 +87,25 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Outcome> {
         let hint = if options.quick { ", or run without --quick" } else { "" };
         outcome.errors.push(format!("no test ran; check the filter{hint}"));
     }
+    print!("{}", outcome.slowest_tests());
     for error in &outcome.errors {
         eprintln!("error: {error}");
     }
     Ok(outcome)
+}
+
+/// `--no-run`.
+pub(crate) fn prepare(workspace: &Workspace) -> Result<()> {
+    let target = workspace.metadata()?.target_directory.into_std_path_buf();
+    let nextest = Nextest::find_or_install(workspace, &target)?;
+    TestRun {
+        workspace,
+        options: &Options::default(),
+        selection: Selection::default(),
+        packages: Vec::new(),
+        nextest,
+    }
+    .prepare_full_run(&mut Resources::new(workspace, target))
 }
 
 struct TestRun<'r> {
@@ -128,39 +156,19 @@ impl TestRun<'_> {
     fn run_steps(&self, socket: &Path) -> Result<Outcome> {
         let mut variables = vec![(provisioner::SOCKET_VARIABLE, OsString::from(socket))];
         let arguments = self.selection.arguments();
-        if let Some(Soak { secs, binary }) = &self.options.soak {
+        if let Some(Soak { secs, binary, previous }) = &self.options.soak {
             variables.push(("BOWLINE_SOAK_SECS", secs.to_string().into()));
             variables.extend(binary.iter().map(|binary| ("BOWLINE_SOAK_BINARY", binary.into())));
+            variables.extend(previous.iter().map(|binary| ("BOWLINE_SOAK_PREVIOUS", binary.into())));
             return self.nextest.run("soak", &arguments, &variables);
         }
         if self.options.quick {
             return self.nextest.run(QUICK_PROFILE, &arguments, &variables);
         }
         let mut outcome = self.nextest.run("default", &arguments, &variables)?;
-        if !outcome.errors.is_empty() {
-            return Ok(outcome);
-        }
-        let is_filtered = !self.selection.other_arguments.is_empty();
-        if let Some(arguments) = self.instrumented_arguments() {
-            // The second build is too slow to repeat for every filter that has already found its tests.
-            if is_filtered && !outcome.is_empty() {
-                eprintln!("note: instrumented tests were not searched; `--filter {INSTRUMENTED}` runs them");
-            } else {
-                outcome.add(self.nextest.run(INSTRUMENTED, &arguments, &variables)?);
-            }
-        }
-        if !is_filtered {
+        if outcome.errors.is_empty() && self.selection.other_arguments.is_empty() {
             outcome.add(doctests::run(self.workspace, &self.packages)?);
         }
         Ok(outcome)
-    }
-
-    /// `None` if no selected package has instrumented tests.
-    fn instrumented_arguments(&self) -> Option<Vec<String>> {
-        let packages = self.packages.iter().filter(|package| package.features.contains_key(INSTRUMENTED));
-        let names: Vec<String> = packages.map(|package| package.name.to_string()).collect();
-        (!names.is_empty()).then(|| {
-            [vec![format!("--features={INSTRUMENTED}")], self.selection.arguments_for(&names)].concat()
-        })
     }
 }

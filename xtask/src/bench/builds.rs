@@ -141,7 +141,7 @@ fn tree_name(workspace: &Workspace) -> String {
     }
 }
 
-fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
+pub(crate) fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
     let output = Command::new("git").arg("-C").arg(folder).args(arguments).output();
     let output = output.context("cannot run git")?;
     if !output.status.success() {

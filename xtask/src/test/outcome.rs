@@ -5,6 +5,8 @@
 use anyhow::{Context, Result};
 use serde::Deserialize;
 
+const SLOWEST_COUNT: usize = 20;
+
 /// The result of a test run.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
@@ -12,6 +14,7 @@ pub(crate) struct Outcome {
     failed: u64,
     /// Reasons for failure other than failed tests.
     pub(super) errors: Vec<String>,
+    cases: Vec<TestCase>,
 }
 
 /// The root element of a JUnit report.
@@ -23,13 +26,33 @@ struct Totals {
     failures: u64,
     #[serde(rename = "@errors")]
     errors: u64,
+    #[serde(rename = "testsuite", default)]
+    suites: Vec<TestSuite>,
+}
+
+#[derive(Deserialize)]
+struct TestSuite {
+    #[serde(rename = "testcase", default)]
+    cases: Vec<TestCase>,
+}
+
+#[derive(Debug, Deserialize)]
+struct TestCase {
+    #[serde(rename = "@classname")]
+    binary: String,
+    #[serde(rename = "@name")]
+    name: String,
+    #[serde(rename = "@time", default)]
+    secs: f64,
 }
 
 impl Outcome {
     pub(super) fn from_junit(report: &str, exited_successfully: bool) -> Result<Self> {
         let totals: Totals = quick_xml::de::from_str(report).context("nextest's report is malformed")?;
         let failed = totals.failures + totals.errors;
-        let mut outcome = Self { passed: totals.tests.saturating_sub(failed), failed, errors: Vec::new() };
+        let cases = totals.suites.into_iter().flat_map(|suite| suite.cases).collect();
+        let mut outcome =
+            Self { passed: totals.tests.saturating_sub(failed), failed, errors: Vec::new(), cases };
         if failed == 0 && !exited_successfully {
             outcome.errors.push("nextest failed although no test did; see its output above".to_owned());
         }
@@ -38,13 +61,14 @@ impl Outcome {
 
     /// Counts a step, such as the doctests of a package, as one test.
     pub(super) fn of_step(passed: bool) -> Self {
-        Self { passed: passed.into(), failed: (!passed).into(), errors: Vec::new() }
+        Self { passed: passed.into(), failed: (!passed).into(), ..Self::default() }
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
         self.errors.extend(other.errors);
+        self.cases.extend(other.cases);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -53,6 +77,19 @@ impl Outcome {
 
     pub(crate) fn is_success(&self) -> bool {
         self.passed > 0 && self.failed == 0 && self.errors.is_empty()
+    }
+
+    /// A list of the slowest tests; empty for a run that has no others.
+    pub(super) fn slowest_tests(&self) -> String {
+        if self.cases.len() <= SLOWEST_COUNT {
+            return String::new();
+        }
+        let mut cases = Vec::from_iter(&self.cases);
+        cases.sort_by(|left, right| right.secs.total_cmp(&left.secs));
+        let lines = cases[..SLOWEST_COUNT]
+            .iter()
+            .map(|TestCase { binary, name, secs }| format!("{secs:7.1} s  {binary} {name}\n"));
+        lines.fold(format!("The {SLOWEST_COUNT} slowest tests:\n"), |list, line| list + &line)
     }
 
     /// `N passed, N failed`
@@ -80,6 +117,18 @@ mod tests {
         assert!(!outcome([3, 0, 1], true).is_success());
         assert!(!outcome([0, 0, 0], true).is_success());
         assert!(Outcome::from_junit(r#"<testsuites tests="3"/>"#, true).is_err());
+    }
+
+    #[test]
+    fn the_slowest_tests_of_all_binaries_are_listed() {
+        let suite = |n| format!(r#"<testsuite><testcase classname="b{n}" name="t" time="{n}"/></testsuite>"#);
+        let report = format!(
+            r#"<testsuites tests="30" failures="0" errors="0">{}</testsuites>"#,
+            String::from_iter((1..=30).map(suite))
+        );
+        let list = Outcome::from_junit(&report, true).unwrap().slowest_tests();
+        let lines: Vec<_> = list.lines().map(str::trim).collect();
+        assert_eq!((lines.len(), lines[1], lines[20]), (21, "30.0 s  b30 t", "11.0 s  b11 t"));
     }
 
     #[test]

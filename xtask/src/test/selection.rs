@@ -1,6 +1,6 @@
 //! The tests that a command line selects, as arguments for nextest.
 //!
-//! Package options are separated from the other arguments, because they also decide which instrumented tests and doctests run.
+//! Package options are separated from the other arguments, because they also decide which doctests run.
 
 use super::Options;
 
@@ -44,13 +44,8 @@ impl Selection {
     }
 
     pub(super) fn arguments(&self) -> Vec<String> {
-        self.arguments_for(&self.packages)
-    }
-
-    /// The same filters on other packages.
-    pub(super) fn arguments_for(&self, packages: &[String]) -> Vec<String> {
-        let workspace = packages.is_empty().then(|| "--workspace".to_owned());
-        let packages = packages.iter().map(|package| format!("--package={package}"));
+        let workspace = self.packages.is_empty().then(|| "--workspace".to_owned());
+        let packages = self.packages.iter().map(|package| format!("--package={package}"));
         packages.chain(workspace).chain(self.other_arguments.iter().cloned()).collect()
     }
 }
