@@ -24,6 +24,7 @@ on_both! {
     archive {
         archived_events_are_read_proven_and_backed_up,
         archival_survives_kills,
+        an_archived_event_that_was_sequenced_again_is_a_fault,
         erasures_that_a_restore_lost_are_named_and_can_be_repeated,
         files_that_a_restore_left_behind_are_reported,
         a_late_consumer_lags_and_reads_from_the_archive,
@@ -60,6 +61,35 @@ async fn committed(node: &Node, count: u64) -> (Author, Vec<String>) {
 
 async fn archived(node: &Node) -> u64 {
     node.api().get("/api/v1/archive/streams").await.json()["data"][0]["archived_through"].as_u64().unwrap()
+}
+
+/// A node that does not know the archive accepts a resent event. Hiding the archived ID has the same effect.
+async fn an_archived_event_that_was_sequenced_again_is_a_fault(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&site, 0).to_string()).start().await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    let (author, events) = committed(&node, 20).await;
+    until(async || person.asks(&policy(&author)).await["ready_events"] == 19).await;
+    person.asks("archive run").await;
+    site.verify_store("data").await.must(0);
+    let (table, first, columns) = match site.database_url() {
+        Some(_) => ("archive_event_ids", "ordinal = 0", "*"),
+        None => ("ves_id_entries", "sequence_number = 1", "2, event_id, stream_no, sequence_number"),
+    };
+    site.execute_past(
+        "data",
+        &format!(
+            "CREATE TABLE hidden AS SELECT * FROM {table} WHERE {first}; DELETE FROM {table} WHERE {first}"
+        ),
+    )
+    .await;
+    assert_eq!(author.ingest(&node.api(), &events[..1]).await.sequence_start, Some(21));
+    site.execute_past(
+        "data",
+        &format!("INSERT INTO {table} SELECT {columns} FROM hidden; DROP TABLE hidden"),
+    )
+    .await;
+    let report = site.verify_store("data").await.json(1).to_string();
+    assert!(report.contains("2 events, 1 the first and 21 the last"), "{report}");
 }
 
 async fn archived_events_are_read_proven_and_backed_up(site: Arc<TestSite>) {

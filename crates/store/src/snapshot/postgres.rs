@@ -12,6 +12,7 @@ use futures_util::TryStreamExt;
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
 
+use crate::archive::postgres::event_ids;
 use crate::keys::postgres::sequencer_key_row;
 use crate::migrations::{CORRECTIONS_SINCE, Schema};
 use crate::postgres::applied_versions;
@@ -232,11 +233,11 @@ impl Snapshot for PostgresSnapshot {
         // The rows themselves and no index: the unique index is what is not taken on trust here.
         self.plan("enable_indexscan = off; SET LOCAL enable_indexonlyscan = off").await?;
         let mut repeated = Vec::new();
-        for kind in ["event_id", "command_id"] {
+        for (kind, events) in [("event_id", event_ids()), ("command_id", "ves_events".to_owned())] {
             let sql = format!(
                 "SELECT tenant_id, store_id, {kind} AS id, min(sequence_number) AS first,
                         max(sequence_number) AS last, count(*) AS count
-                 FROM ves_events WHERE {kind} IS NOT NULL AND {OF_STREAM}
+                 FROM {events} events WHERE {kind} IS NOT NULL AND {OF_STREAM}
                  GROUP BY tenant_id, store_id, {kind} HAVING count(*) > 1 LIMIT $3"
             );
             for row in self.rows_of(sql, of, limit).await? {

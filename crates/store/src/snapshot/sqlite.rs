@@ -428,12 +428,20 @@ fn repeated_ids(
     limit: usize,
 ) -> Result<Vec<RepeatedId>, Failure> {
     let (first, last) = positions(connection, of)?;
-    // This check trusts no index, so it reads the rows themselves.
+    // This check trusts no index, so it reads the rows themselves. Of an archived event, only the index entry is left.
+    let archived = match kind {
+        "event_id" => {
+            "UNION ALL SELECT position, event_id FROM ves_event_ids JOIN archive_streams USING (stream_no)
+                       WHERE sequence_number <= archived_through"
+        }
+        _ => "",
+    };
     let sql = format!(
         "SELECT s.tenant_id, s.store_id, r.id, r.first, r.last, r.count
          FROM (SELECT position >> 40 AS stream_no, {kind} AS id, min(position) AS first, max(position) AS last,
                       count(*) AS count
-               FROM ves_events NOT INDEXED WHERE {kind} IS NOT NULL AND position BETWEEN ?1 AND ?2
+               FROM (SELECT position, {kind} FROM ves_events NOT INDEXED {archived})
+               WHERE {kind} IS NOT NULL AND position BETWEEN ?1 AND ?2
                GROUP BY 2, 1 HAVING count(*) > 1 LIMIT ?3) r
          JOIN streams s USING (stream_no)"
     );
