@@ -141,6 +141,13 @@ impl From<StoreError> for ApiError {
             StoreError::ArchiveUnavailable(_) => {
                 "this request needs archived events, and the archive is unreachable, damaged or ahead of a restored database; repeat it later"
             }
+            StoreError::UpgradeIncomplete(incomplete) => {
+                let nodes: Vec<_> = incomplete.nodes.iter().map(|node| &node.name).collect();
+                return Self::new(code, incomplete.to_string()).without_retry_after().with_details(json!({
+                    "reason": "upgrade_incomplete", "feature": incomplete.feature.name, "nodes": nodes,
+                    "fix": "upgrade or remove these nodes, then repeat the request; see `bowline upgrade status`",
+                }));
+            }
             StoreError::SchemaChanged => {
                 "this node cannot use the database's schema; nothing was done, try another node"
             }

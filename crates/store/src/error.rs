@@ -19,6 +19,9 @@ pub enum StoreError {
     /// Another process has changed the schema to one that this binary cannot use. Another node may serve the call.
     #[error("the database's schema has changed, and this binary cannot use it")]
     SchemaChanged,
+    /// Another node would misread the feature. The same call succeeds once that node is upgraded.
+    #[error("{0}")]
+    UpgradeIncomplete(Box<crate::features::UpgradeIncomplete>),
     /// The connection's server takes no writes: it is a standby since a fail-over, or read-only on purpose. Nothing was done,
     /// and a new connection may lead to another server.
     #[error("the database is not accepting writes: {0}")]
@@ -96,6 +99,7 @@ impl StoreError {
             Self::Unavailable(_)
             | Self::BreakerOpen
             | Self::SchemaChanged
+            | Self::UpgradeIncomplete(_)
             | Self::ReadOnly(_)
             | Self::LeaseLost(_)
             | Self::SourceMoved(_)
@@ -116,6 +120,7 @@ impl StoreError {
             Self::Unavailable(_)
             | Self::BreakerOpen
             | Self::SchemaChanged
+            | Self::UpgradeIncomplete(_)
             | Self::ReadOnly(_)
             | Self::OutcomeUnknown(_)
             | Self::Full(_)

@@ -112,6 +112,7 @@ pub mod agent_cursors;
 pub mod archive;
 pub mod entities;
 pub mod erasures;
+pub mod features;
 pub mod key_bundles;
 pub mod key_rotations;
 pub mod key_successions;

@@ -97,6 +97,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         82 "0082_key_rotations_min_75",
         83 "0083_archive_min_75",
         84 "0084_erasures_min_75",
+        85 "0085_used_features_min_75",
     ],
 };
 
@@ -142,6 +143,13 @@ impl Schema {
         let mut left_out: Vec<i64> = numbers.into_iter().collect();
         left_out.sort_unstable();
         Self { left_out: left_out.into(), ..self }
+    }
+
+    /// The schema without the migrations after `version`.
+    #[must_use]
+    pub fn up_to(&self, version: i64) -> Self {
+        let earlier = self.migrations().filter(|(_, migration)| migration.version <= version);
+        Self { migrations: earlier.copied().collect(), left_out: Arc::clone(&self.left_out) }
     }
 
     /// The highest number: the schema version that this binary reads and writes.

@@ -6,6 +6,7 @@
 use bowline_types::{AgentId, TenantId};
 use serde::{Deserialize, Serialize};
 
+use crate::features::{self, Feature};
 use crate::postgres::error::refuse;
 use crate::{AGENT_RECORDS_MAX, ChangeKind, Engine, StoreError, TxConnection, reading};
 
@@ -45,6 +46,7 @@ pub async fn put(
     policy: &AgentPolicy,
 ) -> Result<bool, StoreError> {
     let json = serde_json::to_string(policy).map_err(|error| StoreError::Internal(error.to_string()))?;
+    features::require(engine, Feature::AGENT_POLICIES).await?;
     engine
         .transact(move |tx| {
             Box::pin(async move {

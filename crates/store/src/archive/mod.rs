@@ -21,6 +21,7 @@ pub(crate) use self::keys::IndexKey;
 pub(crate) use self::reader::{Location, SegmentReader, entity_at, entity_latest, page, resolve};
 pub use self::reader::{attach, erasure_record, files, verify};
 pub use self::segment::{Segment, compress};
+use crate::features::{self, Feature};
 use crate::postgres::error::refuse;
 use crate::{
     CursorRecord, Engine, Lease, Snapshot, SnapshotConnection, StoreError, StoredEvent, TxConnection,
@@ -115,6 +116,9 @@ pub async fn totals(engine: &Engine, stream: StreamId) -> Result<(u64, u64), Sto
 
 /// Replaces the policy of a stream that has events.
 pub async fn set_policy(engine: &Engine, stream: StreamId, policy: Policy) -> Result<(), StoreError> {
+    if policy != Policy::default() {
+        features::require(engine, Feature::ARCHIVE).await?;
+    }
     writing!(engine, set_policy(stream, policy))
 }
 
@@ -144,6 +148,7 @@ pub async fn file_names(engine: &Engine, stream: StreamId) -> Result<Vec<String>
 
 /// Records a segment before its upload, so that no crash leaves a file that an erasure would miss.
 pub async fn begin(engine: &Engine, lease: Lease, segment: Segment) -> Result<(), StoreError> {
+    features::require(engine, Feature::ARCHIVE).await?;
     let recorded = engine.transact(move |tx| {
         Box::pin(async move {
             tx.hold(&lease).await?;

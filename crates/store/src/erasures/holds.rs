@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Entity, postgres, sqlite};
+use crate::features::{self, Feature};
 use crate::{Engine, StoreError, reading, writing};
 
 /// The maximum number of legal holds per tenant.
@@ -62,6 +63,7 @@ pub async fn holds(engine: &Engine, tenant_id: TenantId) -> Result<Vec<Hold>, St
 pub async fn place_hold(engine: &Engine, hold: &Hold) -> Result<bool, StoreError> {
     let json = serde_json::to_string(hold).map_err(|error| StoreError::Internal(error.to_string()))?;
     let (stream, id) = (hold.stream, hold.id);
+    features::require(engine, Feature::ERASURE).await?;
     writing!(engine, place_hold(stream, id, &json))
 }
 

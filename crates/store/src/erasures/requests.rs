@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::holds::decode;
 use super::{Hold, Subject, postgres, sqlite};
+use crate::features::{self, Feature};
 use crate::postgres::error::refuse;
 use crate::sqlite::pool::Failure;
 use crate::{Engine, StoreError, Tx, TxConnection, reading};
@@ -73,6 +74,7 @@ pub enum SaveOutcome {
 /// Inserts or updates a request, atomically with the legal hold check of the subjects that it adds.
 /// The subjects MUST belong to the request's tenant.
 pub async fn save(engine: &Engine, request: Request, added: Vec<Subject>) -> Result<SaveOutcome, StoreError> {
+    features::require(engine, Feature::ERASURE).await?;
     engine.transact(move |tx| Box::pin(async move { write(tx, &request, &added).await })).await
 }
 

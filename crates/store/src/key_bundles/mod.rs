@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use bowline_types::{AgentId, StreamId, TenantId};
 use bowline_ves::{Hash, MlDsaPublicKey, MlDsaSignature};
 
+use crate::features::{self, Feature};
 use crate::migrations::HYBRID_SINCE;
 use crate::postgres::error::refuse;
 use crate::{
@@ -56,6 +57,7 @@ pub async fn insert_hybrid_key(
     key: AgentKeyRecord,
     ml_dsa: MlDsaPublicKey,
 ) -> Result<bool, StoreError> {
+    features::require(engine, Feature::HYBRID_KEYS).await?;
     writing!(engine, insert_hybrid_key(&key, ml_dsa.as_bytes()))
 }
 

@@ -42,7 +42,9 @@ impl PostgresSnapshot {
     /// # Errors
     /// The database can't be read.
     pub async fn tables(&mut self, schema: &Schema) -> Result<Vec<TableLayout>, StoreError> {
-        layouts(self.client(), schema).await.map_err(|e| refuse(&e))
+        // A rollback leaves the tables of later migrations, which a restore of this schema version does not create.
+        let schema = schema.up_to(self.schema_version());
+        layouts(self.client(), &schema).await.map_err(|e| refuse(&e))
     }
 
     /// A table's rows as `COPY` gives them.
@@ -283,8 +285,8 @@ impl PostgresRestore {
         let home = self.home.clone();
         let connection = self.snapshot.client();
         for table in present(connection, &self.schema, &home, ObjectKind::Table).await? {
-            // These two hold rows in a new store, too.
-            if ["schema_migrations", "change_epochs"].contains(&table.as_str()) {
+            // These hold rows in a new store, too.
+            if ["schema_migrations", "change_epochs", "used_features"].contains(&table.as_str()) {
                 continue;
             }
             let found = read_old(connection, format!("SELECT 1 FROM {home}.{table} LIMIT 1")).await?;

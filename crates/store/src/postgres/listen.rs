@@ -4,6 +4,7 @@
 //! every break of the connection all waiters are woken, since notifications may have been lost, and the epochs are
 //! read once a second besides.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_types::{StoreId, StreamId, TenantId};
@@ -12,6 +13,7 @@ use sqlx::postgres::{PgListener, PgNotification};
 
 use super::guard::Guard;
 use crate::changes::postgres as changes;
+use crate::features::FeatureGate;
 use crate::{Changes, Tail};
 
 /// The channel that names a stream which has grown.
@@ -23,8 +25,14 @@ const RETRY_MS: u64 = 500;
 /// Between two looks at the epochs, in case a notification was lost.
 const EPOCHS_POLL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn listen(pool: PgPool, tail: Tail, changes: Changes, guard: Guard) {
-    tokio::join!(hear_all(&pool, &tail, &changes, &guard), poll_epochs(&pool, &changes));
+pub(crate) async fn listen(
+    pool: PgPool,
+    tail: Tail,
+    changes: Changes,
+    guard: Guard,
+    features: Arc<FeatureGate>,
+) {
+    tokio::join!(hear_all(&pool, &tail, &changes, &guard, &features), poll_epochs(&pool, &changes));
 }
 
 async fn poll_epochs(pool: &PgPool, known: &Changes) {
@@ -36,11 +44,15 @@ async fn poll_epochs(pool: &PgPool, known: &Changes) {
     }
 }
 
-async fn hear_all(pool: &PgPool, tail: &Tail, changes: &Changes, guard: &Guard) {
+async fn hear_all(pool: &PgPool, tail: &Tail, changes: &Changes, guard: &Guard, features: &FeatureGate) {
+    let mut is_reconnecting = false;
     while !pool.is_closed() {
         let retirement = guard.retirement();
         match PgListener::connect_with(pool).await {
             Ok(listener) => {
+                if std::mem::replace(&mut is_reconnecting, true) {
+                    features.note_disconnection();
+                }
                 let ended = tokio::select! {
                     ended = follow(listener, tail, changes) => ended,
                     // A standby sends no notifications of the primary's writes.
@@ -56,6 +68,7 @@ async fn hear_all(pool: &PgPool, tail: &Tail, changes: &Changes, guard: &Guard) 
             }
             Err(error) => tracing::debug!(component = "store", %error, "No notifications yet"),
         }
+        features.note_disconnection();
         tail.wake_all();
         tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
     }

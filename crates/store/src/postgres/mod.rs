@@ -40,6 +40,7 @@ use self::sessions::Sessions;
 use crate::archive::SegmentReader;
 use crate::events::postgres::append::Contention;
 use crate::events::prepared::Unwritten;
+use crate::features::FeatureGate;
 use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_error, declare};
 use crate::migrations::{AppliedMigration, Schema};
 use crate::{Changes, Engine, LineStore, StoreError, Tail};
@@ -113,6 +114,7 @@ pub struct PostgresStore {
     pub(crate) writing: ConnectionSlot,
     growth: Growth,
     pub(crate) archive: Arc<SegmentReader>,
+    pub(crate) features: Arc<FeatureGate>,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     guard: Guard,
@@ -205,8 +207,14 @@ impl PostgresStore {
         let tail = Tail::default();
         let changes = Changes::default();
         crate::changes::postgres::load(&pool, &changes).await.map_err(|e| refuse(&e))?;
-        let listener =
-            tokio::spawn(listen::listen(pool.clone(), tail.clone(), changes.clone(), guard.clone()));
+        let features = Arc::<FeatureGate>::default();
+        let listener = tokio::spawn(listen::listen(
+            pool.clone(),
+            tail.clone(),
+            changes.clone(),
+            guard.clone(),
+            Arc::clone(&features),
+        ));
         let renewal = tokio::spawn(sessions.clone().renew_certificates(pool.clone()));
         let watch = tokio::spawn(guard.clone().watch(sessions.clone()));
         let sessions = Arc::new(sessions);
@@ -233,6 +241,7 @@ impl PostgresStore {
             writing: ConnectionSlot::new(guard.clone()),
             growth,
             archive: Arc::default(),
+            features,
             tail,
             changes,
             guard,

@@ -79,7 +79,8 @@ impl Sessions {
              SET default_transaction_isolation = 'read committed';
              -- A database may be told not to wait for its disk; an acknowledgement of ours does wait. What is stricter than
              -- `on`, such as `remote_apply`, stays.
-             SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'"
+             SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off';
+             {}", crate::features::report_level_sql()
         );
         Ok(Self {
             options: parse_url(url)?.application_name(application_name),

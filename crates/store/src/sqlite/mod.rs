@@ -28,6 +28,7 @@ use crate::archive::SegmentReader;
 use crate::engine::GroupCommit;
 use crate::events::prepared::Unwritten;
 use crate::events::sqlite::id_filter::IdFilter;
+use crate::features::{FEATURES_SINCE, FeatureGate, inherit_on_sqlite};
 use crate::migrations::{AppliedMigration, History, Schema};
 use crate::{Changes, Engine, LineStore, StoreError, Tail, WriteGate, metrics};
 
@@ -77,6 +78,7 @@ pub struct SqliteStore {
     pub(crate) unwritten: Unwritten,
     pub(crate) id_filter: IdFilter,
     pub(crate) archive: Arc<SegmentReader>,
+    pub(crate) features: Arc<FeatureGate>,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     pub(crate) gate: WriteGate,
@@ -115,6 +117,7 @@ impl SqliteStore {
             unwritten,
             id_filter,
             archive,
+            features: Arc::default(),
             tail,
             changes,
             gate,
@@ -151,7 +154,7 @@ impl SqliteStore {
     }
 }
 
-fn connect(path: &Path) -> Result<Connection, StoreError> {
+pub(crate) fn connect(path: &Path) -> Result<Connection, StoreError> {
     // A file that is there may be another program's: it is not touched before it was looked at.
     let is_there = std::fs::metadata(path).is_ok_and(|found| found.len() > 0);
     if !is_there {
@@ -212,6 +215,10 @@ fn migrate(
                      version INTEGER PRIMARY KEY, name TEXT NOT NULL, applied_at TEXT NOT NULL) STRICT",
             )
             .and_then(|()| transaction.execute_batch(migration.sqlite))
+            .and_then(|()| match migration.version {
+                FEATURES_SINCE => inherit_on_sqlite(&transaction, schema.found(&known)),
+                _ => Ok(()),
+            })
             .and_then(|()| {
                 transaction.execute(
                     "INSERT INTO schema_migrations (version, name, applied_at)

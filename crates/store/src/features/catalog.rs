@@ -1,0 +1,117 @@
+//! The releases with their feature levels, and the features that each level adds.
+//!
+//! Names and levels are stored, so released entries never change. A new stored format, or a new meaning of a stored value,
+//! needs a feature here at [`Release::CURRENT`].
+
+/// A release that can share its data with the next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Release {
+    /// Its version, or its commit if the version is ambiguous.
+    pub name: &'static str,
+    /// The start of its commit hash, once it is released.
+    pub commit: Option<&'static str>,
+    /// The highest feature level that it reads correctly.
+    pub level: u32,
+    /// Its last migration. From level 2 on, that MUST belong to the line, so that every build applies it.
+    pub(super) schema_version: i64,
+}
+
+const LEVEL_1: Release = Release { name: "612256ba", commit: Some("612256ba"), level: 1, schema_version: 75 };
+const LEVEL_2: Release = Release { name: "0.3.0", commit: Some("5031aad3"), level: 2, schema_version: 84 };
+const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 85 };
+
+impl Release {
+    /// This build.
+    pub const CURRENT: Self = LEVEL_3;
+    /// The release whose level a new database has.
+    pub const OLDEST: Self = LEVEL_1;
+    /// The targets of a rollback, newest first.
+    pub const EARLIER: [Self; 2] = [LEVEL_2, LEVEL_1];
+
+    /// The earlier release with this version or commit hash.
+    pub fn find_earlier(name: &str) -> Option<Self> {
+        Self::EARLIER.into_iter().find(|release| {
+            release.name == name.trim_start_matches('v')
+                || release.commit.is_some_and(|commit| name.starts_with(commit))
+        })
+    }
+
+    /// The first release that supports a level.
+    pub fn of_level(level: u32) -> Option<Self> {
+        Self::EARLIER.into_iter().chain([Self::CURRENT]).find(|release| release.level == level)
+    }
+}
+
+/// Something that the releases before `since` would misread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Feature {
+    /// Its name in the database and in errors.
+    pub name: &'static str,
+    /// The first release that supports it.
+    pub since: Release,
+}
+
+impl Feature {
+    /// Version 0.3.0 has run on the database, and may have used any of its features.
+    pub const UNRECORDED: Self = Self { name: "unrecorded", since: LEVEL_2 };
+    /// Archival policies and archived events.
+    pub const ARCHIVE: Self = Self { name: "archive", since: LEVEL_2 };
+    /// Erasure requests and legal holds.
+    pub const ERASURE: Self = Self { name: "erasure", since: LEVEL_2 };
+    /// Rotation of the sequencer key or the secrets key.
+    pub const KEY_ROTATION: Self = Self { name: "key_rotation", since: LEVEL_2 };
+    /// Restrictions on the events of an agent.
+    pub const AGENT_POLICIES: Self = Self { name: "agent_policies", since: LEVEL_2 };
+    /// Keys with an ML-DSA half.
+    pub const HYBRID_KEYS: Self = Self { name: "hybrid_keys", since: LEVEL_2 };
+    /// Signing version 2, and the encrypted payloads of StateSet's clients.
+    pub const EVENT_FORMATS: Self = Self { name: "event_formats", since: LEVEL_2 };
+    /// Schema patterns that need more than 256 KiB.
+    pub const LARGE_PATTERNS: Self = Self { name: "large_patterns", since: LEVEL_2 };
+    /// Sources of CloudEvents and signed webhooks.
+    pub const INBOUND_SOURCES: Self = Self { name: "inbound_sources", since: LEVEL_2 };
+    /// Trigger conditions on nested fields.
+    pub const NESTED_FIELDS: Self = Self { name: "nested_fields", since: LEVEL_2 };
+    /// Native actions of triggers and agents, agents' subscriptions, and `record_outcome`.
+    pub const NATIVE_ACTIONS: Self = Self { name: "native_actions", since: LEVEL_2 };
+    /// `ordering_key_template`.
+    pub const ORDERED_DELIVERIES: Self = Self { name: "ordered_deliveries", since: LEVEL_2 };
+    /// The workflow members, steps and attributes of people that version 0.3.0 added.
+    pub const APPROVAL_EXTENSIONS: Self = Self { name: "approval_extensions", since: LEVEL_2 };
+    /// Agents with floats, WASI or components, and the manifest members that version 0.3.0 added.
+    pub const AGENT_EXTENSIONS: Self = Self { name: "agent_extensions", since: LEVEL_2 };
+    /// Blocks with version 2 of the execution rules.
+    pub const CHAIN_RULES_2: Self = Self { name: "chain_rules_2", since: LEVEL_2 };
+    /// An operator has given up rolling back.
+    pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
+
+    /// Membership in a cluster whose log is at the level of `since`.
+    pub const fn cluster(since: Release) -> Self {
+        Self { name: "cluster", since }
+    }
+
+    /// The level that it needs.
+    pub const fn level(self) -> u32 {
+        self.since.level
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Schema;
+
+    #[test]
+    fn the_current_release_is_this_build() {
+        assert!(env!("CARGO_PKG_VERSION").starts_with(Release::CURRENT.name.trim_end_matches('0')));
+        assert_eq!(Release::CURRENT.schema_version, Schema::default().version());
+        assert_eq!(Release::CURRENT.level, Release::EARLIER[0].level + 1);
+    }
+
+    #[test]
+    fn a_release_is_found_by_version_or_commit() {
+        let levels = ["0.3.0", "v0.3.0", "5031aad3f00d", "612256ba", "0.1.1", "125fd1f8", ""]
+            .map(|name| Release::find_earlier(name).map(|release| release.level));
+        assert_eq!(levels, [Some(2), Some(2), Some(2), Some(1), None, None, None]);
+    }
+}

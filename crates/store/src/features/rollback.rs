@@ -1,0 +1,130 @@
+//! Returns a database to the schema version of an earlier release, if that release reads all of its data correctly.
+//!
+//! The checks and the change are one transaction. Only the records of later migrations are deleted. Their tables stay, so
+//! those migrations MUST be repeatable.
+
+use std::path::Path;
+
+use sqlx::Connection as _;
+
+use super::Release;
+use super::usage::{self, FEATURES_SINCE, Usage, execute, query};
+use crate::postgres::MIGRATION_LOCK;
+use crate::postgres::error::{refuse, refuse_commit};
+use crate::sqlite::pool::Failure;
+use crate::{Schema, StoreError, TxConnection};
+
+/// Acknowledged work that releases without the migration would never finish.
+const UNFINISHED: [(i64, &str); 2] = [
+    (76, "SELECT 'transactions in the pool of the chain', count(*) FROM chain_pending"),
+    (76, "SELECT 'abandoned blocks whose transactions are not forwarded yet', count(*) FROM chain_abandoned"),
+];
+
+/// What to undo with a migration. Nothing else would release the jobs that wait for a predecessor.
+const UNDO: [(i64, &str); 2] = [
+    (
+        78,
+        "UPDATE action_jobs SET due_at = created_at WHERE job_id IN (SELECT job_id FROM job_order); DELETE FROM job_order",
+    ),
+    (FEATURES_SINCE, "DROP TABLE used_features"),
+];
+
+/// Why a database was not rolled back.
+#[derive(Debug, thiserror::Error)]
+pub enum RollbackError {
+    /// The release would misread these features.
+    #[error("the data uses features that it would misread: {}", .0.join(", "))]
+    FeaturesUsed(Vec<String>),
+    /// These nodes need the current schema.
+    #[error("nodes are still running: {}", .0.join(", "))]
+    NodesConnected(Vec<String>),
+    /// The release would lose this work.
+    #[error("it would lose {what} ({count})")]
+    Unfinished {
+        /// The kind of work.
+        what: String,
+        /// The number of items.
+        count: i64,
+    },
+    /// The database failed, or belongs to a later release.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Rolls back a PostgreSQL database, and returns the versions of the removed migrations. A dry run only checks.
+pub async fn roll_back_postgres(
+    url: &str,
+    schema: &Schema,
+    to: Release,
+    is_dry_run: bool,
+) -> Result<Vec<i64>, RollbackError> {
+    let mut connection = crate::snapshot::postgres::connect(url, "bowline rollback").await?;
+    let mut transaction = connection.begin().await.map_err(|error| refuse(&error))?;
+    let tx = &mut TxConnection::Postgres(&mut transaction);
+    // Starting nodes wait for the first lock, and the first use of a feature waits for the second.
+    execute(
+        tx,
+        format!("SELECT pg_advisory_xact_lock({MIGRATION_LOCK}); LOCK schema_migrations IN EXCLUSIVE MODE"),
+    )
+    .await?;
+    let removed = roll_back(tx, schema, to).await?;
+    if !is_dry_run {
+        transaction.commit().await.map_err(|error| refuse_commit(&error))?;
+    }
+    Ok(removed)
+}
+
+/// Like [`roll_back_postgres`], for an SQLite file whose data folder the caller has locked.
+pub async fn roll_back_sqlite(
+    path: &Path,
+    schema: &Schema,
+    to: Release,
+    is_dry_run: bool,
+) -> Result<Vec<i64>, RollbackError> {
+    let mut connection = crate::sqlite::connect(path)?;
+    let tx = &mut TxConnection::Sqlite(&mut connection);
+    execute(tx, "BEGIN IMMEDIATE".to_owned()).await?;
+    let removed = roll_back(tx, schema, to).await?;
+    if !is_dry_run {
+        execute(tx, "COMMIT".to_owned()).await?;
+    }
+    Ok(removed)
+}
+
+async fn roll_back(
+    tx: &mut TxConnection<'_>,
+    schema: &Schema,
+    to: Release,
+) -> Result<Vec<i64>, RollbackError> {
+    let usage = usage::read(tx).await?;
+    schema.refuse_newer(&usage.history.keys().copied().collect())?;
+    check(&usage, to)?;
+    let removed: Vec<i64> =
+        usage.history.into_keys().filter(|version| *version > to.schema_version).collect();
+    for (_, sql) in UNFINISHED.into_iter().filter(|(version, _)| removed.contains(version)) {
+        if let Some((what, count @ 1..)) = query(tx, sql.to_owned()).await?.pop() {
+            return Err(RollbackError::Unfinished { what, count });
+        }
+    }
+    for (_, sql) in UNDO.into_iter().filter(|(version, _)| removed.contains(version)) {
+        execute(tx, sql.to_owned()).await?;
+    }
+    execute(tx, format!("DELETE FROM schema_migrations WHERE version > {}", to.schema_version)).await?;
+    Ok(removed)
+}
+
+fn check(usage: &Usage, to: Release) -> Result<(), RollbackError> {
+    let features = usage.unsupported_by(to);
+    if !features.is_empty() {
+        return Err(RollbackError::FeaturesUsed(features));
+    }
+    let newer = usage.nodes.iter().filter(|node| node.level > Some(to.level));
+    let names: Vec<_> = newer.map(|node| node.name.clone()).collect();
+    if names.is_empty() { Ok(()) } else { Err(RollbackError::NodesConnected(names)) }
+}
+
+impl From<Failure> for RollbackError {
+    fn from(failure: Failure) -> Self {
+        Self::Store(failure.into())
+    }
+}

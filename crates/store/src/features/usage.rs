@@ -1,0 +1,169 @@
+//! Reads and records the features that a database has used.
+//!
+//! Recording a feature also replaces `_min_` in the stored name of its release's last migration. Earlier releases then reject
+//! the schema, at startup and while running. The statements contain only constants, and both engines accept them.
+
+use std::collections::BTreeMap;
+
+use futures_util::FutureExt as _;
+use sqlx::AssertSqlSafe;
+
+use super::{Feature, NodeLevel, Release, nodes};
+use crate::migrations::History;
+use crate::postgres::error::refuse;
+use crate::sqlite::pool::Failure;
+use crate::{Diagnostics, Reader, StoreError, TxConnection, postgres, sqlite};
+
+/// The migration that creates `used_features`.
+pub(crate) const FEATURES_SINCE: i64 = 85;
+
+/// Rows that show a feature's use by version 0.3.0, which can run on a later database, with the migration of their table.
+const TRACES: [(Feature, i64, &str); 7] = [
+    (Feature::INBOUND_SOURCES, 77, "inbound_sources"),
+    (Feature::HYBRID_KEYS, 79, "agent_key_bundles WHERE key_type = 1"),
+    (Feature::AGENT_POLICIES, 80, "agent_policies"),
+    (Feature::KEY_ROTATION, 82, "key_rotations"),
+    (Feature::ARCHIVE, 83, "archive_segments"),
+    (Feature::ERASURE, 84, "erasure_requests"),
+    (Feature::ERASURE, 84, "legal_holds"),
+];
+
+/// The used features and the connected nodes of a database.
+#[derive(Debug, Clone)]
+pub struct Usage {
+    /// The level of each used feature, by name.
+    pub features: BTreeMap<String, u32>,
+    /// Empty on SQLite.
+    pub nodes: Vec<NodeLevel>,
+    pub(super) history: History,
+}
+
+/// Reads a database of any schema version, and changes nothing.
+pub async fn usage(store: &dyn Diagnostics) -> Result<Usage, StoreError> {
+    match store.reader().await? {
+        Reader::Sqlite(file) => {
+            file.run(|connection| complete(read(&mut TxConnection::Sqlite(connection)))).await
+        }
+        Reader::Postgres(mut connection) => Ok(read(&mut TxConnection::Postgres(&mut connection)).await?),
+    }
+}
+
+impl Usage {
+    /// The lowest level that reads the database correctly.
+    pub fn level(&self) -> u32 {
+        self.features.values().copied().fold(Release::OLDEST.level, u32::max)
+    }
+
+    /// The used features that a release would misread.
+    pub fn unsupported_by(&self, release: Release) -> Vec<String> {
+        self.features
+            .iter()
+            .filter(|(_, level)| **level > release.level)
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    pub(super) fn includes(&self, feature: Feature) -> bool {
+        self.features.get(feature.name) >= Some(&feature.level())
+    }
+
+    /// The level of a node that reports none: that of the release from which the database was upgraded.
+    pub(super) fn assumed_level(&self) -> u32 {
+        self.features.get(Feature::UNRECORDED.name).copied().unwrap_or(Release::OLDEST.level)
+    }
+}
+
+pub(super) async fn read(connection: &mut TxConnection<'_>) -> Result<Usage, Failure> {
+    let (history, nodes) = match connection {
+        TxConnection::Sqlite(connection) => (sqlite::history(connection)?, Vec::new()),
+        TxConnection::Postgres(connection) => {
+            let history = postgres::history(connection).await.map_err(|error| refuse(&error))?;
+            if history.is_empty() {
+                return Err(StoreError::Unfit("it contains no event store".to_owned()).into());
+            }
+            (history, nodes::connected(connection).await.map_err(|error| refuse(&error))?)
+        }
+    };
+    let select = |feature: Feature| format!("SELECT '{}', CAST({} AS bigint)", feature.name, feature.level());
+    let traces = TRACES.iter().filter(|(_, migration, _)| history.contains_key(migration));
+    let mut queries: Vec<_> = traces
+        .map(|(feature, _, rows)| format!("{} WHERE EXISTS (SELECT 1 FROM {rows})", select(*feature)))
+        .collect();
+    if history.contains_key(&FEATURES_SINCE) {
+        queries.push("SELECT name, level FROM used_features".to_owned());
+    } else if history.contains_key(&Feature::UNRECORDED.since.schema_version) {
+        queries.push(select(Feature::UNRECORDED));
+    }
+    let mut features = BTreeMap::new();
+    if !queries.is_empty() {
+        for (name, level) in query(connection, queries.join(" UNION ")).await? {
+            let level = level
+                .try_into()
+                .map_err(|_| StoreError::damaged(format!("the level of the feature {name}")))?;
+            features.insert(name, level);
+        }
+    }
+    Ok(Usage { features, nodes, history })
+}
+
+pub(super) async fn insert(connection: &mut TxConnection<'_>, feature: Feature) -> Result<(), Failure> {
+    let version = feature.since.schema_version;
+    let fence = format!(
+        "UPDATE schema_migrations SET name = replace(name, '_min_', '_raised_from_') WHERE version = {version}"
+    );
+    execute(connection, format!("{fence}; {}", insert_sql(feature))).await
+}
+
+/// Completes migration [`FEATURES_SINCE`] of a file whose schema version was `previous_version` when it was opened.
+pub(crate) fn inherit_on_sqlite(
+    connection: &rusqlite::Connection,
+    previous_version: i64,
+) -> rusqlite::Result<()> {
+    if previous_version < Feature::UNRECORDED.since.schema_version {
+        return Ok(());
+    }
+    connection.execute_batch(&insert_sql(Feature::UNRECORDED))
+}
+
+fn insert_sql(feature: Feature) -> String {
+    format!(
+        "INSERT INTO used_features VALUES ('{}', {})
+         ON CONFLICT (name) DO UPDATE SET level = excluded.level WHERE excluded.level > used_features.level",
+        feature.name,
+        feature.level()
+    )
+}
+
+pub(super) async fn query(
+    connection: &mut TxConnection<'_>,
+    sql: String,
+) -> Result<Vec<(String, i64)>, Failure> {
+    Ok(match connection {
+        TxConnection::Sqlite(connection) => {
+            connection.prepare(&sql)?.query_map((), |row| row.try_into())?.collect::<Result<_, _>>()?
+        }
+        TxConnection::Postgres(connection) => sqlx::query_as(AssertSqlSafe(sql))
+            .fetch_all(&mut **connection)
+            .await
+            .map_err(|error| refuse(&error))?,
+    })
+}
+
+pub(super) async fn execute(connection: &mut TxConnection<'_>, sql: String) -> Result<(), Failure> {
+    match connection {
+        TxConnection::Sqlite(connection) => connection.execute_batch(&sql)?,
+        TxConnection::Postgres(connection) => {
+            sqlx::raw_sql(AssertSqlSafe(sql))
+                .execute(&mut **connection)
+                .await
+                .map_err(|error| refuse(&error))?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs work on an SQLite connection, whose statements never wait.
+fn complete<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    work.now_or_never()
+        .ok_or_else(|| StoreError::Internal("a statement on SQLite did not complete".to_owned()))?
+}
