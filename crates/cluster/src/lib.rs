@@ -20,6 +20,7 @@ mod gossip;
 mod identity;
 mod join;
 mod leader;
+mod level;
 mod log;
 mod machine;
 mod membership;
@@ -54,6 +55,7 @@ pub use cluster::{Cluster, Service};
 pub use error::{CallError, ClusterError, OpenError, Refusal, RefusalReason};
 pub use events::{Event, EventLevel};
 pub use identity::{Reset, SavedMember, reset_member, saved_member};
+pub use level::BASE_LEVEL;
 pub use machine::*;
 #[doc(hidden)]
 pub use net::wire::check_decoders;

@@ -42,7 +42,7 @@ fn choose_voters(mut candidates: Vec<Candidate>) -> Option<BTreeSet<MemberId>> {
 
 impl Engine {
     /// Afterwards the applied members are the committed ones.
-    async fn begin_change(&self) -> Result<MutexGuard<'_, ()>, ClusterError> {
+    pub(crate) async fn begin_change(&self) -> Result<MutexGuard<'_, ()>, ClusterError> {
         let guard = self.changing.lock().await;
         self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| ClusterError::NoQuorum)?;
         Ok(guard)
@@ -109,14 +109,15 @@ impl Node {
         if !is_member && self.replica.hosts().len() >= MEMBERS_MAX {
             return Err(ClusterError::Conflict(format!("a cluster has at most {MEMBERS_MAX} members")));
         }
-        if *name != self.settings.name
-            && let Err(error) = self.connect(address, Some(name), Lane::Admission).await
-        {
-            return Err(ClusterError::Conflict(format!(
-                "the leader cannot connect to {name} ({error}); check the firewall and the advertised address"
-            )));
+        if *name == self.settings.name {
+            return Ok(());
         }
-        Ok(())
+        let connection = self.connect(address, Some(name), Lane::Admission).await.map_err(|error| {
+            ClusterError::Conflict(format!(
+                "the leader cannot connect to {name} ({error}); check the firewall and the advertised address"
+            ))
+        })?;
+        self.check_applicant_level(&connection).await
     }
 
     pub(crate) async fn remove_member(&self, engine: &Engine, id: MemberId) -> Result<(), ClusterError> {

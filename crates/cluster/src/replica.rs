@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, AtomicU32};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::watch;
@@ -20,6 +20,9 @@ use crate::{RegistryEntry, lock};
 pub(crate) struct Replica {
     pub(crate) applied: watch::Sender<u64>,
     pub(crate) time_micros: AtomicI64,
+    /// The log's feature level; 0 if it was never raised.
+    pub(crate) raised_level: AtomicU32,
+    pub(crate) supported_level: u32,
     /// While there is no state, the members that were last known.
     pub(crate) hosts: Mutex<Hosts>,
     pub(crate) retired: Mutex<VecDeque<MemberId>>,

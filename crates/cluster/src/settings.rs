@@ -38,6 +38,8 @@ pub struct Settings {
     pub tls: TlsFiles,
     /// The program's version, as reported to peers.
     pub version: String,
+    /// The highest feature level that the program supports.
+    pub feature_level: u32,
     /// The capacity of the minority queue; 0 disables it.
     pub queued_writes_max: u64,
     /// The time between the leader's heartbeats.
@@ -93,6 +95,7 @@ impl Settings {
             gossip_interval: Duration::from_millis(200),
             tls,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            feature_level: crate::BASE_LEVEL,
             queued_writes_max: 100_000,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_millis(750),

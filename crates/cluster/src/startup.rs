@@ -44,7 +44,11 @@ pub(crate) fn launch(
     let identity = current_identity(&settings, address, saved);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&settings.dir)?;
     let _ = fs::remove_dir_all(settings.dir.join(STAGING));
-    let replica = Arc::new(Replica { hosts: Mutex::new(identity.hosts.clone()), ..Replica::default() });
+    let replica = Arc::new(Replica {
+        hosts: Mutex::new(identity.hosts.clone()),
+        supported_level: settings.feature_level,
+        ..Replica::default()
+    });
     let applier = Applier::spawn(settings.name.clone(), machine, replica.clone())?;
     let runtime = Builder::new_current_thread().enable_all().thread_name("cluster-disk").build()?;
     let node = Arc::new(Node {

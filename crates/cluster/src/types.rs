@@ -81,6 +81,7 @@ pub(crate) enum Change {
     Rejoin { name: String },
     Write { key: String, value: Option<Bytes>, expected: Expected },
     Checkpoint(u64),
+    RaiseLevel(u32),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ mod error;
 mod files;
 mod healing;
 mod keys;
+mod level;
 mod member;
 mod metrics;
 mod model;

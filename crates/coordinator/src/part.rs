@@ -114,6 +114,10 @@ impl Part for CoordinatorPart {
         metrics::declare(member.is_some());
         let routes = Some(Router::from(routes()).with_state(ClusterRoutes(member.clone())));
         let Some(member) = member else { return Ok(Built { routes, ..Built::default() }) };
+        bowline_store::features::attach_cluster(
+            &member.line.store.engine(),
+            Arc::<Member>::downgrade(&member),
+        );
         if let Ok(status) = member.status() {
             metrics::record(&status);
         }
@@ -134,7 +138,8 @@ fn start(member: Arc<Member>, tasks: &Tasks) {
     member.cluster.serve(peers::SERVICE, Arc::new(peers::PeerService(member.clone())));
     member.cluster.serve(backup::SERVICE, Arc::new(member.copies.clone()));
     member.cluster.serve(standby::SERVICE, Arc::new(standby::Running));
-    let rounds: [(_, _, Round); 5] = [
+    let rounds: [(_, _, Round); 6] = [
+        ("cluster level", ROUND, |member| Box::pin(member.record_level())),
         ("cluster keys", ROUND, |member| Box::pin(share(member))),
         ("cluster plan", ROUND, |member| Box::pin(member.advance_plan())),
         ("cluster step", ROUND, |member| Box::pin(member.follow_plan())),

@@ -79,6 +79,7 @@ impl Worker {
     /// Reads the stored state, and returns the ID of its cluster.
     pub(crate) fn load(&mut self) -> io::Result<Option<String>> {
         self.state = State::from_rows(&self.machine.rows()?)?;
+        self.replica.check_level(self.state.raised_level)?;
         self.inputs.clear();
         self.unsynced_since = None;
         lock(&self.replica.retired).clone_from(&self.state.retired);
@@ -112,6 +113,7 @@ impl Worker {
             }
             bytes += entry_size(&entry);
             outcomes.push(self.state.apply(entry, &mut effects));
+            self.replica.check_level(self.state.raised_level)?;
             effects.drain(..).try_for_each(|effect| self.add(effect))?;
         }
         self.flush(false)?;
@@ -198,7 +200,8 @@ impl Worker {
         let since = self.unsynced_since.unwrap_or_else(Instant::now);
         // A restarted node reads the registry before it reaches a majority, and must not forget a revoked key.
         let has_registry = changed.iter().any(|row| matches!(row, Row::Registry(_)));
-        let sync = must_sync || has_registry || since.elapsed() >= SYNC_INTERVAL;
+        let sync =
+            must_sync || has_registry || changed.contains(&Row::Level) || since.elapsed() >= SYNC_INTERVAL;
         self.machine.apply(Batch { inputs: mem::take(&mut self.inputs), rows, sync })?;
         self.unsynced_since = (!sync).then_some(since);
         let mut registry = lock(&self.replica.registry);
@@ -209,7 +212,7 @@ impl Worker {
                     None => drop(registry.remove(&key)),
                 },
                 Row::Membership => self.publish_membership(),
-                Row::Progress | Row::Outcomes | Row::Chunk(..) => {}
+                Row::Progress | Row::Outcomes | Row::Chunk(..) | Row::Level => {}
             }
         }
         drop(registry);
@@ -237,6 +240,7 @@ impl Worker {
         if let Some(session) = self.own_session() {
             self.replica.session.confirm(session);
         }
+        self.replica.raised_level.store(self.state.raised_level, Ordering::Relaxed);
         self.replica.time_micros.store(self.state.time_micros, Ordering::Relaxed);
         self.replica.applied.send_replace(self.state.index());
     }

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 
 use super::server::{self, Caller, Endpoint};
 use super::wire::{Lane, Reply, Request, Response, Stream, Welcome};
+use crate::level;
 use crate::node::Node;
 use crate::types::MemberId;
 use crate::{ClusterError, RefusalReason, lock};
@@ -66,6 +67,9 @@ impl Endpoint for Node {
             (Lane::Admission, Request::Invite) => {
                 Box::pin(self.accept_invitation(&caller.address)).await.map(|()| Response::Done)
             }
+            (Lane::Admission, Request::Call { service, .. }) if service == level::SERVICE => {
+                self.report_level()
+            }
             (Lane::Direct, request @ Request::Call { .. }) => self.dispatch(&caller.name, request).await,
             (lane, request) if lane == request.lane() => self.dispatch(&caller.name, request).await,
             _ => Err(misplaced()),
@@ -91,6 +95,9 @@ impl Node {
             Request::Gossip(gossip) => Box::pin(async move { self.handle_gossip(from, &gossip) }),
             Request::Raft(route, request) => Box::pin(self.handle_raft(from, route, request)),
             Request::Leader(request) => Box::pin(self.handle_as_leader(request)),
+            Request::Call { service, .. } if service == level::SERVICE => {
+                Box::pin(async { self.report_level() })
+            }
             Request::Call { service, body } => Box::pin(async move {
                 let handler = lock(&self.services).get(service.as_str()).cloned();
                 let handler = handler.ok_or_else(|| {

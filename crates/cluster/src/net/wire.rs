@@ -110,6 +110,7 @@ pub(crate) enum LeaderRequest {
         from: String,
         to: Option<String>,
     },
+    RaiseLevel(u32),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -63,6 +63,8 @@ pub(crate) struct State {
     pub(crate) membership: Membership,
     pub(crate) hosts: Hosts,
     pub(crate) retired: VecDeque<MemberId>,
+    /// The log's feature level; 0 if it was never raised.
+    pub(crate) raised_level: u32,
     pub(crate) registry: BTreeMap<String, RegistryEntry>,
     registry_bytes: usize,
     /// The chunks of unfinished commands, by session and serial.
@@ -242,6 +244,11 @@ impl State {
                 (host.is_isolated, host.is_cordoned) = (false, false);
             }
             Change::Write { key, value, expected } => return Some(self.write(key, value, expected)),
+            Change::RaiseLevel(level) => {
+                self.raised_level = self.raised_level.max(level);
+                self.changed.insert(Row::Level);
+                return Some(Outcome::Applied(self.index()));
+            }
             Change::Checkpoint(id) => {
                 effects.push(Effect::Checkpoint(id));
                 return Some(Outcome::Applied(self.index()));

@@ -11,6 +11,9 @@ use super::State;
 use crate::codec::{damaged, seal, unseal};
 use crate::{RegistryEntry, SessionId, TableDigest};
 
+/// Version 0.3.0 fails to decode this as a membership, and asks for an upgrade. It would report an unknown prefix as damage.
+const LEVEL_ROW: &str = "membership/level";
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Row {
     Progress,
@@ -18,6 +21,7 @@ pub(crate) enum Row {
     Outcomes,
     Chunk(SessionId, u64),
     Registry(String),
+    Level,
 }
 
 impl State {
@@ -25,6 +29,7 @@ impl State {
         let (mut state, mut row_count) = (Self::default(), 0);
         for (name, record) in rows {
             match name.split('/').next() {
+                _ if name == LEVEL_ROW => state.raised_level = unseal(record)?,
                 Some("progress") => {
                     (state.applied, state.time_micros, state.hosts, row_count) = unseal(record)?
                 }
@@ -58,6 +63,7 @@ impl State {
             Row::Membership => {
                 ("membership".to_owned(), Some(seal(&(&self.cluster_id, &self.membership, &self.retired))))
             }
+            Row::Level => (LEVEL_ROW.to_owned(), (self.raised_level > 0).then(|| seal(&self.raised_level))),
             Row::Outcomes => ("outcomes".to_owned(), Some(seal(&self.outcomes))),
             Row::Chunk(session, serial) => (
                 format!("chunk/{}/{serial}", session.0),
@@ -74,7 +80,11 @@ impl State {
         let chunks = self.chunks.keys().map(|&(session, serial)| Row::Chunk(session, serial));
         let registry = self.registry.keys().cloned().map(Row::Registry);
         let mut hash = Sha256::new();
-        for row in [Row::Progress, Row::Membership, Row::Outcomes].into_iter().chain(chunks).chain(registry) {
+        for row in [Row::Progress, Row::Membership, Row::Outcomes, Row::Level]
+            .into_iter()
+            .chain(chunks)
+            .chain(registry)
+        {
             hash.update(self.encode_row(&row)?.1.unwrap_or_default());
         }
         Ok(TableDigest { rows: self.row_count() as u64, sha256: hex::encode(hash.finalize()) })
@@ -83,6 +93,7 @@ impl State {
     fn row_count(&self) -> usize {
         1 + usize::from(self.membership.log_id().is_some())
             + usize::from(!self.outcomes.is_empty())
+            + usize::from(self.raised_level > 0)
             + self.chunks.len()
             + self.registry.len()
     }

@@ -7,6 +7,7 @@
 
 mod admission;
 mod calls;
+mod levels;
 mod recovery;
 mod replication;
 mod rig;

@@ -57,7 +57,10 @@ impl Member {
                 Some(plan) if plan.is_active() && plan.canary.is_none() => {
                     plan.abort("cancelled by an operator".to_owned())
                 }
-                Some(plan) if !plan.reversible().is_empty() => plan.roll_back(),
+                Some(plan) if !plan.reversible().is_empty() => {
+                    plan.reversible().iter().try_for_each(|step| self.require_readable_by(&step.from))?;
+                    plan.roll_back()
+                }
                 _ => return Err(Error::conflict("there is no upgrade to roll back")),
             }
             Ok(plan)

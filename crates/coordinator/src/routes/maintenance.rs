@@ -78,6 +78,7 @@ async fn upgrade(admin: Admin, JsonBody(request): JsonBody<UpgradeRequest>) -> R
     if canary_secs > 30 * DAY_SECS {
         return Err(ApiError::field("canary_secs", "must be at most 30 days"));
     }
+    admin.member.require_readable_by(&version)?;
     admin.member.require_release_source()?;
     admin.member.start_plan(Kind::Upgrade, version.clone(), canary_secs).await?;
     planned(&admin, "cluster.upgrade_started", version).await
