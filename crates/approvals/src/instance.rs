@@ -6,6 +6,7 @@
 mod audience;
 mod blocked;
 mod deadlines;
+mod extensions;
 mod intent;
 mod summary;
 mod votes;

@@ -4,6 +4,7 @@
 mod action;
 mod echo;
 mod endpoint;
+mod features;
 mod ordering;
 mod renderer;
 mod request_view;

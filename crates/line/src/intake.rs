@@ -163,6 +163,7 @@ impl Intake {
             places.iter().zip(&verified).filter_map(contestable).collect();
         let mut heads = HashMap::new();
         if !verified.is_empty() {
+            self.verifier.require_formats(&verified).await?;
             self.verifier.store_signatures(&verified, origin).await?;
             let report = self.appender.append(VerifiedBatch { events: verified, keys_epoch }).await?;
             heads = report.heads;

@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use bowline_runtime::{Clock, FairSemaphore, RecentTenants};
 use bowline_store::StoreError;
+use bowline_store::features::{self, Feature};
 use bowline_store::key_bundles::{self, MlDsaSignatures, SignatureRecord};
 use bowline_types::{TenantId, Timestamp};
+use bowline_ves::{EncryptedPayload, Payload};
 use bowline_ves::{
     Envelope, KeyObjection, MlDsaSignature, Rejected, Rejection, VerifiedEvent, event_signing_hash,
     verify_all,
@@ -167,6 +169,18 @@ impl Verifier {
             .filter_map(|j| j.as_ref().err())
             .for_each(|rejected| count_rejection(&rejected.rejection));
         Ok((judged, keys_epoch))
+    }
+
+    /// Fails if another node could not verify one of the events.
+    pub(crate) async fn require_formats(&self, events: &[VerifiedEvent]) -> Result<(), StoreError> {
+        let is_extended = |envelope: &Envelope| {
+            envelope.signs_controls()
+                || matches!(&envelope.payload, Payload::Encrypted(text) if EncryptedPayload::parse(text).is_err())
+        };
+        if events.iter().any(|event| is_extended(&event.envelope)) {
+            features::require(&self.keys.store.engine(), Feature::EVENT_FORMATS).await?;
+        }
+        Ok(())
     }
 
     /// Stores the ML-DSA signatures of verified events. This precedes the append, so no stored event lacks its signature.

@@ -104,6 +104,10 @@ impl Document {
         Ok(Self { validator, extent, patterns: found, bytes })
     }
 
+    pub(crate) fn has_large_patterns(&self) -> bool {
+        self.patterns.has_large()
+    }
+
     /// Steps that holding so many bytes against its patterns takes at most.
     pub(crate) fn steps(&self, bytes: usize) -> u64 {
         self.extent.states.saturating_mul(bytes as u64)

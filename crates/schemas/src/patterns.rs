@@ -123,6 +123,11 @@ impl Patterns {
         Ok(())
     }
 
+    /// Whether one of them is too large for a table of states.
+    pub(crate) fn has_large(&self) -> bool {
+        self.large_bytes > 0
+    }
+
     /// Why a schema with these patterns is not to be registered, if that is so.
     pub(crate) fn objection(&self) -> Option<String> {
         if let Some(text) = &self.oversized {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, MemoryBudget, MemoryPermit};
+use bowline_store::features::{self, Feature};
 use bowline_store::{
     ChangeKind, InsertSchema, LineStore, SchemaCompatibility, SchemaFilter, SchemaRecord, SchemaRoom,
     SchemaStatus, StoreError,
@@ -248,6 +249,7 @@ impl Registry {
         let compiled = bowline_runtime::compute(move || Document::compile(&text)).await;
         let (document, value) =
             compiled.map_err(|e| StoreError::Internal(e.to_string()))?.map_err(RegisterError::Unusable)?;
+        let has_large_patterns = document.has_large_patterns();
         drop(document);
         for _ in 0..TRIES_MAX {
             let head = self.store.schema_head(new.tenant_id, &new.event_type).await?;
@@ -272,6 +274,9 @@ impl Registry {
                     let (event_type, version) = (new.event_type, current.version);
                     return Err(RegisterError::Incompatible { event_type, version, problem });
                 }
+            }
+            if has_large_patterns {
+                features::require(&self.store.engine(), Feature::LARGE_PATTERNS).await?;
             }
             let record = self.record(&new, head.last_version.saturating_add(1), compatibility);
             let Config { schemas_per_tenant_max, tenant_bytes_max, .. } = self.config;

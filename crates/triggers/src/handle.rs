@@ -24,6 +24,7 @@ use bowline_deliveries::tables::JobStore;
 use bowline_http::schemas;
 use bowline_runtime::OpaqueArc;
 use bowline_store::StoreError;
+use bowline_store::features::{self, Feature};
 use bowline_types::{StreamId, TenantId, Timestamp, json_value};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -325,6 +326,11 @@ impl Handle {
             TriggerRoom { bytes: bytes.unwrap_or(0), triggers_max, bytes_max: u64::MAX }
         } else {
             let bytes = bytes.map_err(TriggerError::Invalid)?;
+            let mut used: Vec<_> = record.actions.iter().flat_map(|action| action.features()).collect();
+            used.extend(rules::reads_nested_fields(&record).then_some(Feature::NESTED_FIELDS));
+            for feature in used {
+                features::require(&self.store().engine(), feature).await?;
+            }
             self.0.room.admit(self.store(), &record, bytes, self.now()).await?;
             TriggerRoom { bytes, triggers_max, bytes_max: config.tenant_bytes_max }
         };

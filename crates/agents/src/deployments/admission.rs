@@ -203,6 +203,7 @@ impl Deployments {
         module: AgentModule,
     ) -> Result<DeploymentRecord, HostError> {
         let PendingVersion { mut record, manifest, code_bytes, signer } = pending;
+        super::features::require(&host.line().store.engine(), &manifest, &module).await?;
         let (tenant_id, name, by) = (record.tenant_id, record.agent.clone(), record.by.clone());
         let present = record
             .former

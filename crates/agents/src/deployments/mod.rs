@@ -7,6 +7,7 @@
 
 mod admission;
 mod check;
+mod features;
 mod registry;
 mod replication;
 mod rollout;

@@ -36,6 +36,9 @@ pub(crate) enum HostError {
     NotSigned(String),
     #[error(transparent)]
     Store(#[from] StoreFault),
+    /// The node's database failed, or does not allow a feature yet.
+    #[error(transparent)]
+    Database(#[from] bowline_store::StoreError),
     #[error("{0}")]
     Failed(String),
 }

@@ -31,6 +31,7 @@ impl From<HostError> for ApiError {
             HostError::Busy | HostError::Store(StoreFault::Fenced | StoreFault::NoSession) => {
                 Code::ServiceUnavailable
             }
+            HostError::Database(error) => return error.clone().into(),
             HostError::NotSigned(_) => Code::InvalidSignature,
             HostError::Store(fault) => {
                 tracing::warn!(component = "agents", error = %fault, "Request failed in the store of agents");

@@ -181,6 +181,11 @@ impl Sandbox {
 }
 
 impl AgentModule {
+    /// Whether it runs on the metered engine, which has neither floats nor WASI.
+    pub(crate) fn is_metered(&self) -> bool {
+        matches!(self.code, Code::Metered(_))
+    }
+
     /// The SHA-256 value of the code as it was deployed.
     pub(crate) fn code_hash(&self) -> Hash {
         match &self.code {

@@ -92,6 +92,7 @@ impl Desk {
             check_against(&instance, &record.action)?;
             let statement = statement(id, &record);
             require_room(caller, &instance, &record.action, statement.payload.len())?;
+            self.require_step_support(&instance, &record).await?;
             if let Some(written) = self.write(caller, EventId::random(), statement).await? {
                 return done(caller, instance, &record, &written);
             }
@@ -160,6 +161,7 @@ impl Desk {
         verdict.map_err(|objection| caller.objected(&objection, &instance))?;
         check_against(&instance, &record.action)?;
         require_room(caller, &instance, &record.action, envelope.payload.text().len())?;
+        self.require_step_support(&instance, &record).await?;
         match self.append(envelope).await? {
             Some(written) => done(caller, instance, &record, &written),
             None => {

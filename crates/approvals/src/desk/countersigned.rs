@@ -58,6 +58,7 @@ impl Desk {
         instance.judge(&record).map_err(|objection| caller.objected(&objection, &instance))?;
         let statement = statement(id, &record);
         require_room(caller, &instance, &record.action, statement.payload.len())?;
+        self.require_step_support(&instance, &record).await?;
         match self.write(caller, EventId::random(), statement).await? {
             Some(written) => done(caller, instance, &record, &written),
             None => Err(caller.objected(&Objection::Stale, &self.instance(caller, id).await?)),

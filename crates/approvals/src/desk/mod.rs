@@ -9,6 +9,7 @@ mod blocked;
 mod countersigned;
 mod delegations;
 mod documents;
+mod features;
 mod identities;
 mod invitations;
 mod lists;

@@ -86,6 +86,7 @@ impl PeopleLock {
 
     /// Appends the audit event and writes the person. Deactivation and new credentials end the person's sessions.
     pub(super) async fn save(mut self, person: &Person, event: Option<PersonRecord>) -> Result<(), Refusal> {
+        self.desk.require_person_support(person).await?;
         let previous: Option<Person> = self.loaded.as_deref().map(parse).transpose()?;
         let row = PersonRow {
             tenant_id: self.tenant_id,

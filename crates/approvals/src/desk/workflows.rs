@@ -149,6 +149,9 @@ impl Desk {
     ) -> Result<Workflow, Refusal> {
         let inferred_outcomes = definition.as_ref().map(Definition::inferred_outcomes).unwrap_or_default();
         let definition = definition.map(Definition::with_resolved_outcomes);
+        if let Some(definition) = &definition {
+            self.require_workflow_support(definition).await?;
+        }
         let publication = Publication { actor: caller.actor.clone(), version, definition };
         let annotated = AnnotatedPublication { publication, inferred_outcomes };
         let payload = payload(&annotated);

@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bowline_line::{Handle as LineHandle, OwnKeyError, own_key_id};
 use bowline_runtime::{Clock, compute};
+use bowline_store::features::{self, Feature};
 use bowline_store::{
     ChangeKind, EntityFilter, LineStore, ReadQuery, SourceAdvance, SourceTime, StoreError, StoredEvent,
     VerifiedBatch,
@@ -235,6 +236,9 @@ impl BlockLine {
             && (tip.height + 1, tip.hash) != (height, previous)
         {
             return Err(LineError::Event(format!("block {height} does not follow block {}", tip.height)));
+        }
+        if header.schedule > bowline_wasm::Schedule::V1.version {
+            features::require(&self.store.engine(), Feature::CHAIN_RULES_2).await?;
         }
         let generation = after.map_or(0, |tip| tip.generation);
         let (author, keys_epoch) = self.author().await?;

@@ -6,6 +6,7 @@ mod postgres;
 mod sqlite;
 
 use bowline_runtime::RotatingKey;
+use bowline_store::features::{self, Feature};
 use bowline_store::sealed_columns::{SealedColumn, Statements};
 use bowline_store::{Engine, Migration, StoreError, migrations, reading, writing};
 use bowline_types::TenantId;
@@ -47,6 +48,7 @@ pub(crate) async fn list(
 
 /// Creates or replaces a source; `false` if the tenant has [`SOURCES_MAX`] others.
 pub(crate) async fn put(engine: &Engine, source: Source) -> Result<bool, StoreError> {
+    features::require(engine, Feature::INBOUND_SOURCES).await?;
     writing!(engine, put(&source))
 }
 

@@ -203,4 +203,11 @@ mod tests {
         let list: Roles = serde_json::from_str(r#"["indexer","triggers"]"#).unwrap();
         assert_eq!(serde_json::to_string(&list).unwrap(), r#""indexer,triggers""#);
     }
+
+    #[test]
+    fn the_feature_gate_knows_every_application_name() {
+        for name in application_names() {
+            assert!(bowline_store::features::APPLICATION_NAMES.contains(&name), "{name}");
+        }
+    }
 }

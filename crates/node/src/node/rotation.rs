@@ -12,6 +12,7 @@ use bowline_gateway::responses::{NodeKeyRotation, NodeKeyState};
 use bowline_http::ApiError;
 use bowline_runtime::Shutdown;
 use bowline_store::Engine;
+use bowline_store::features::{self, Feature};
 use bowline_store::key_rotations::{self, KeyKind, Rotation, Stage};
 use bowline_store::sealed_columns::{Pass, SealedColumn};
 use bowline_types::Code;
@@ -138,6 +139,7 @@ impl Rotator {
                 format!("a store allows at most {ROTATIONS_MAX} rotations of the {} key", kind.as_str());
             return Err(ApiError::new(Code::InvalidRequestBody, message));
         }
+        features::require(&self.engine, Feature::KEY_ROTATION).await?;
         let generated = self.keyring.lock().await.generate(&self.engine, kind, previous);
         let rotation = generated.map_err(|error| api_error(error.into()))?;
         self.store(kind, rotation).await

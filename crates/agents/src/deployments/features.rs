@@ -1,0 +1,46 @@
+//! Records the gated features that a version of an agent uses, before the version is stored.
+//!
+//! Only cluster members share agents, and all of them support the extensions. Native actions and subscriptions also write to
+//! the database, so every node there must support them.
+
+use bowline_store::features::{self, Feature};
+use bowline_store::{Engine, StoreError};
+
+use crate::model::{Manifest, ToolAccess};
+use crate::sandbox::AgentModule;
+
+pub(super) async fn require(
+    engine: &Engine,
+    manifest: &Manifest,
+    module: &AgentModule,
+) -> Result<(), StoreError> {
+    if !manifest.actions.is_empty() || !manifest.events.is_empty() {
+        features::require(engine, Feature::NATIVE_ACTIONS).await?;
+    }
+    if !module.is_metered() || manifest.mcp.is_some() || manifest.tools.values().any(is_extended) {
+        features::record(engine, Feature::AGENT_EXTENSIONS).await?;
+    }
+    Ok(())
+}
+
+fn is_extended(tool: &ToolAccess) -> bool {
+    // Every member is named, so that a new one cannot be added without a decision here.
+    let ToolAccess {
+        kind: _,
+        tool: _,
+        timeout_ms: _,
+        url,
+        method,
+        headers,
+        query,
+        auth_token,
+        body_template,
+        response_kib,
+        sealed,
+    } = tool;
+    url.contains("{{")
+        || [method, auth_token, sealed].into_iter().any(Option::is_some)
+        || !(headers.is_empty() && query.is_empty())
+        || body_template.is_some()
+        || response_kib.is_some()
+}

@@ -1,0 +1,45 @@
+//! Keeps workflows, steps and people within what every node of the database reads correctly.
+//!
+//! A node of feature level 1 cannot read the extended workflows. It ignores the extended steps, so it could approve a cancelled
+//! request, and it drops the extended attributes when it saves a person.
+
+use bowline_store::StoreError;
+use bowline_store::features::{self, Feature};
+
+use super::Desk;
+use crate::definition::Definition;
+use crate::instance::Instance;
+use crate::people::Person;
+use crate::record::Record;
+
+impl Desk {
+    pub(super) async fn require_workflow_support(&self, definition: &Definition) -> Result<(), StoreError> {
+        let has_path = definition
+            .transitions
+            .iter()
+            .flat_map(|rule| &rule.conditions)
+            .any(|one| !one.field.starts_with('/'));
+        self.require_extensions(has_path || definition.uses_extensions()).await
+    }
+
+    pub(super) async fn require_step_support(
+        &self,
+        instance: &Instance,
+        record: &Record,
+    ) -> Result<(), StoreError> {
+        self.require_extensions(instance.is_extended_by(record)).await
+    }
+
+    pub(super) async fn require_person_support(&self, person: &Person) -> Result<(), StoreError> {
+        let is_extended =
+            person.scheduled_delegate.is_some() || person.manager_id.is_some() || person.department.is_some();
+        self.require_extensions(is_extended).await
+    }
+
+    async fn require_extensions(&self, are_used: bool) -> Result<(), StoreError> {
+        if are_used {
+            features::require(&self.0.engine, Feature::APPROVAL_EXTENSIONS).await?;
+        }
+        Ok(())
+    }
+}

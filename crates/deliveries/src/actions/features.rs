@@ -1,0 +1,25 @@
+//! The gated features that an action's settings use.
+//!
+//! The action's owner requires them before it stores the action, because any node's worker can claim its jobs.
+
+use bowline_causation::ActionKind;
+use bowline_store::features::Feature;
+
+use super::object;
+use super::ordering::ORDERING_KEY;
+use super::settings::RECORD_OUTCOME;
+use crate::tables::ActionRecord;
+
+impl ActionRecord {
+    /// The features that every worker must support. An older one rejects an unknown setting, whatever its value.
+    pub fn features(&self) -> Vec<Feature> {
+        let settings = object(&self.config);
+        let has = |name: &str| settings.as_ref().is_ok_and(|settings| settings.contains_key(name));
+        let is_native = ActionKind::parse(&self.action_type).is_some() || has(RECORD_OUTCOME);
+        let features = [
+            is_native.then_some(Feature::NATIVE_ACTIONS),
+            has(ORDERING_KEY).then_some(Feature::ORDERED_DELIVERIES),
+        ];
+        features.into_iter().flatten().collect()
+    }
+}
