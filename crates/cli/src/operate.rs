@@ -11,6 +11,7 @@ mod migrate;
 pub(crate) mod refusals;
 pub(crate) mod serve;
 mod top;
+mod upgrade;
 
 use clap::Subcommand;
 
@@ -27,6 +28,9 @@ pub(crate) enum Command {
     Config(config::Command),
     /// Migrate the store's schema to this binary's version, or list the migrations
     Migrate(migrate::Options),
+    /// Show the state of an upgrade, finalize it, or roll it back
+    #[command(subcommand)]
+    Upgrade(upgrade::Command),
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::Command),
@@ -43,6 +47,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Serve(options) => block_on(serve::run(context, options)),
         Command::Config(what) => config::run(context, what),
         Command::Migrate(options) => block_on(migrate::run(context, options)),
+        Command::Upgrade(what) => block_on(upgrade::run(context, what)),
         Command::Backup(what) => block_on(backup::run(context, what)),
         Command::Doctor(options) => block_on(doctor::run(context, options)),
         Command::Top(options) => block_on(top::run(context, options)),

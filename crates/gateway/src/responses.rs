@@ -16,6 +16,7 @@ pub use crate::routes::explain::Explanation;
 pub use crate::routes::health::ProcessStatus;
 pub use crate::routes::node_keys::{NodeKeyRotation, NodeKeyState, NodeKeys};
 pub use crate::routes::schemas::{SchemaList, ValidateAnswer, ValidateError};
+pub use crate::routes::upgrade::{RollbackTarget, UpgradeNode, UpgradeStatus};
 
 /// One version of an event type's schema.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

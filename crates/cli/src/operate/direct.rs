@@ -6,10 +6,12 @@
 use std::sync::Arc;
 
 use bowline_node::{Config, DataFolder, open_store};
-use bowline_store::{AppliedMigration, LineStore};
+use bowline_store::{
+    AppliedMigration, Diagnostics, LineStore, PostgresInspector, SqliteInspector, StoreError,
+};
 
 use crate::operate::refusals::{data_refused, store_refused};
-use crate::terminal::exit::Failure;
+use crate::terminal::exit::{Exit, Failure};
 
 /// An open store, and the folder that it is in if it is embedded.
 #[derive(Debug)]
@@ -42,4 +44,20 @@ impl DirectStore {
     pub(crate) async fn close(self) {
         self.store.close().await;
     }
+}
+
+/// A read-only connection that works while nodes run; `None` if the SQLite file does not exist.
+pub(super) async fn inspector(config: &Config) -> Result<Option<Arc<dyn Diagnostics>>, Failure> {
+    let (file, schema) = (DataFolder::database_in(&config.data), bowline_node::schema());
+    let opened = match &config.store.url {
+        Some(url) => PostgresInspector::connect(url.reveal(), schema).await,
+        None if file.is_file() => SqliteInspector::open(&file, schema).await,
+        None => return Ok(None),
+    };
+    opened.map(Some).map_err(unreadable)
+}
+
+pub(super) fn unreadable(error: StoreError) -> Failure {
+    Failure::new(Exit::Unreachable, error.to_string())
+        .next("check DATABASE_URL, and that the database is running")
 }

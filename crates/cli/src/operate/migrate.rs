@@ -4,13 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use bowline_node::{Config, DataFolder};
-use bowline_store::{PostgresInspector, SqliteInspector};
+use bowline_node::Config;
 use bowline_types::EngineKind;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use crate::operate::direct::DirectStore;
+use crate::operate::direct::{DirectStore, inspector, unreadable};
 use crate::operate::serve::SettingsArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -87,22 +86,7 @@ async fn list(config: &Config, as_json: bool) -> Outcome {
 
 /// The numbers of the migrations that the store has had; none of an embedded store that is not made yet.
 async fn applied(config: &Config) -> Result<(EngineKind, BTreeSet<i64>), Failure> {
-    let (engine, inspector) = match &config.store.url {
-        Some(url) => {
-            (EngineKind::Postgres, PostgresInspector::connect(url.reveal(), bowline_node::schema()).await)
-        }
-        None => {
-            let file = DataFolder::database_in(&config.data);
-            if !file.is_file() {
-                return Ok((EngineKind::Sqlite, BTreeSet::new()));
-            }
-            (EngineKind::Sqlite, SqliteInspector::open(&file, bowline_node::schema()).await)
-        }
-    };
-    let unread = |error: bowline_store::StoreError| {
-        Failure::new(Exit::Unreachable, error.to_string())
-            .next("check DATABASE_URL, and that the database is running")
-    };
-    let applied = inspector.map_err(unread)?.applied_migrations().await;
-    Ok((engine, applied.map_err(unread)?))
+    let engine = if config.store.url.is_some() { EngineKind::Postgres } else { EngineKind::Sqlite };
+    let Some(inspector) = inspector(config).await? else { return Ok((engine, BTreeSet::new())) };
+    Ok((engine, inspector.applied_migrations().await.map_err(unreadable)?))
 }

@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Roughly in the order in which a new user needs them.
 const GROUPS: [(&str, &[&str]); 9] = [
-    ("Server", &["serve", "demo", "apply", "config", "migrate"]),
+    ("Server", &["serve", "demo", "apply", "config", "migrate", "upgrade"]),
     (
         "Event",
         &[

@@ -39,6 +39,7 @@ mod settings;
 mod sso;
 mod stream_names;
 mod sync;
+pub(crate) mod upgrade;
 
 use axum::extract::State;
 use axum::http::header;
@@ -116,6 +117,8 @@ fn line() -> Routes<Api> {
         .with(routes!(settings::show))
         .with(routes!(backups::list, backups::create))
         .with(routes!(backups::verify))
+        .with(routes!(upgrade::status))
+        .with(routes!(upgrade::finalize))
 }
 
 /// The routes of every process, whatever its roles.

@@ -22,7 +22,7 @@ fn every_schema_that_is_named_is_there() {
 }
 
 /// The gateway's own paths: what a node serves that was built without parts.
-const PATHS_OF_THE_LINE: [&str; 63] = [
+const PATHS_OF_THE_LINE: [&str; 65] = [
     "/api/v1/agents/keys",
     "/api/v1/agents/keys/rotate",
     "/api/v1/agents/{agent_id}/api-keys",
@@ -56,6 +56,8 @@ const PATHS_OF_THE_LINE: [&str; 63] = [
     "/api/v1/sequencer/keys",
     "/api/v1/sequencer/keys/rotate",
     "/api/v1/sync/events",
+    "/api/v1/upgrade",
+    "/api/v1/upgrade/finalize",
     "/api/v1/ves/commitments",
     "/api/v1/ves/commitments/{batch_id}",
     "/api/v1/ves/commitments/{batch_id}/check",
