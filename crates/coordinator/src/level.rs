@@ -10,26 +10,23 @@ use bowline_store::features::{self, ClusterLog, Feature, NodeLevel, Release};
 
 use crate::error::{Error, Result};
 use crate::member::Member;
+use crate::peers::Request;
 use crate::rollout::Plan;
 
 impl Member {
-    pub(crate) async fn record_level(&self) -> Result<()> {
-        Ok(features::record(&self.line.store.engine(), Feature::cluster(self.oldest_release())).await?)
+    pub(crate) async fn record_level(&self, level: u32) -> Result<()> {
+        Ok(features::record(&self.line.store.engine(), Feature::cluster(Release::of_level(level))).await?)
     }
 
     /// Fails if `version` is too old for the cluster's log.
     pub(crate) fn require_readable_by(&self, version: &str) -> Result<()> {
-        let Release { name, level, .. } = self.oldest_release();
+        let Release { name, level, .. } = Release::of_level(self.cluster.feature_level());
         if level == BASE_LEVEL || level_of(version) >= level {
             return Ok(());
         }
         Err(Error::conflict(format!(
             "the cluster is at feature level {level}, which needs version {name} or later, so {version} could not start"
         )))
-    }
-
-    fn oldest_release(&self) -> Release {
-        Release::of_level(self.cluster.feature_level()).unwrap_or(Release::CURRENT)
     }
 }
 
@@ -59,6 +56,10 @@ impl ClusterLog for Member {
             level: Some(level_of(&step.from).min(level_of(&step.to))),
         });
         features::require_support(feature, in_rollout.collect(), BASE_LEVEL)?;
+        // The databases come first, so that a member that stops now never appears ready for a rollback.
+        if let Some(silent) = self.broadcast(Request::RecordLevel(feature.level())).await.pop() {
+            return Err(unavailable(Error::failed(format!("{}: {}", silent.node, silent.problem))));
+        }
         self.cluster.raise_feature_level(feature.level()).await.map_err(|error| unavailable(error.into()))
     }
 }

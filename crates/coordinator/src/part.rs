@@ -139,7 +139,7 @@ fn start(member: Arc<Member>, tasks: &Tasks) {
     member.cluster.serve(backup::SERVICE, Arc::new(member.copies.clone()));
     member.cluster.serve(standby::SERVICE, Arc::new(standby::Running));
     let rounds: [(_, _, Round); 6] = [
-        ("cluster level", ROUND, |member| Box::pin(member.record_level())),
+        ("cluster level", ROUND, |member| Box::pin(member.record_level(member.cluster.feature_level()))),
         ("cluster keys", ROUND, |member| Box::pin(share(member))),
         ("cluster plan", ROUND, |member| Box::pin(member.advance_plan())),
         ("cluster step", ROUND, |member| Box::pin(member.follow_plan())),

@@ -44,6 +44,8 @@ pub(crate) enum Request {
     Probe,
     /// How many messages the node has queued and not yet replayed.
     QueuedWrites,
+    /// Record in the database that the log is about to have this feature level.
+    RecordLevel(u32),
 }
 
 impl Request {
@@ -126,6 +128,7 @@ impl Service for PeerService {
                 encode(Ok(()))
             }
             Request::HoldReplay(is_held) => encode(member.hold_locally(is_held)),
+            Request::RecordLevel(level) => encode(member.record_level(level).await),
             Request::Probe => encode(Ok(())),
             Request::QueuedWrites => encode(Ok(member.workload.queued_writes())),
             Request::Diagnostics => encode(member.diagnostics()),

@@ -145,7 +145,7 @@ impl From<StoreError> for ApiError {
                 let nodes: Vec<_> = incomplete.nodes.iter().map(|node| &node.name).collect();
                 return Self::new(code, incomplete.to_string()).without_retry_after().with_details(json!({
                     "reason": "upgrade_incomplete", "feature": incomplete.feature.name, "nodes": nodes,
-                    "fix": "upgrade or remove these nodes, then repeat the request; see `bowline upgrade status`",
+                    "fix": "upgrade these nodes and start any unreachable member, then repeat the request; see `bowline upgrade status`",
                 }));
             }
             StoreError::SchemaChanged => {

@@ -98,6 +98,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         83 "0083_archive_min_75",
         84 "0084_erasures_min_75",
         85 "0085_used_features_min_75",
+        86 "0086_exclude_unrecorded_use_min_75",
     ],
 };
 

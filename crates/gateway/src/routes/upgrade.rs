@@ -64,8 +64,9 @@ pub(super) async fn status(
     }
     let mut members = Vec::new();
     if let Some(log) = features::cluster(&engine) {
-        // The copy in the database can lag.
-        usage.features.insert(Feature::cluster(Release::CURRENT).name.to_owned(), log.level());
+        // A new member has not recorded it yet.
+        let feature = Feature::cluster(Release::of_level(log.level()));
+        usage.features.entry(feature.name.to_owned()).or_insert(feature.level());
         members.extend(log.members().await.into_iter().map(UpgradeNode::from));
     }
     Ok(Json(UpgradeStatus { members, ..usage.into() }))

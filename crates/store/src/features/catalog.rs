@@ -18,7 +18,7 @@ pub struct Release {
 
 const LEVEL_1: Release = Release { name: "612256ba", commit: Some("612256ba"), level: 1, schema_version: 75 };
 const LEVEL_2: Release = Release { name: "0.3.0", commit: Some("5031aad3"), level: 2, schema_version: 84 };
-const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 85 };
+const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 86 };
 
 impl Release {
     /// This build.
@@ -36,9 +36,9 @@ impl Release {
         })
     }
 
-    /// The first release that supports a level.
-    pub fn of_level(level: u32) -> Option<Self> {
-        Self::EARLIER.into_iter().chain([Self::CURRENT]).find(|release| release.level == level)
+    /// The first release that supports a level, or else this one.
+    pub fn of_level(level: u32) -> Self {
+        Self::EARLIER.into_iter().find(|release| release.level == level).unwrap_or(Self::CURRENT)
     }
 }
 
@@ -87,7 +87,7 @@ impl Feature {
 
     /// Membership in a cluster whose log is at the level of `since`.
     pub const fn cluster(since: Release) -> Self {
-        Self { name: "cluster", since }
+        Self { name: if since.level > LEVEL_2.level { "raised_cluster_level" } else { "cluster" }, since }
     }
 
     /// The level that it needs.

@@ -48,7 +48,8 @@ pub(crate) fn report_level_sql() -> String {
 pub(super) async fn connected(connection: &mut PgConnection) -> sqlx::Result<Vec<NodeLevel>> {
     let sql = "SELECT DISTINCT
              '`' || application_name || '` ' || CASE WHEN query LIKE 'LISTEN %'
-                 THEN 'at ' || coalesce(host(client_addr), 'a local socket') || ' (PostgreSQL session ' || session.pid || ')'
+                 THEN 'at ' || coalesce(host(client_addr), 'a local socket') || ' (PostgreSQL session ' || session.pid
+                     || to_char(backend_start AT TIME ZONE 'UTC', '\", connected \"YYYY-MM-DD HH24:MI:SS\" UTC)\"')
                  ELSE 'of the database role ' || usename END,
              coalesce(held.objid::bigint, (SELECT 1 FROM schema_migrations WHERE version = $4 AND applied_at > backend_start))
          FROM pg_stat_activity session

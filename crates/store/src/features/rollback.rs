@@ -8,7 +8,7 @@ use std::path::Path;
 use sqlx::Connection as _;
 
 use super::Release;
-use super::usage::{self, FEATURES_SINCE, Usage, execute, query};
+use super::usage::{self, FEATURES_SINCE, execute, query};
 use crate::postgres::MIGRATION_LOCK;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::sqlite::pool::Failure;
@@ -36,7 +36,7 @@ pub enum RollbackError {
     #[error("the data uses features that it would misread: {}", .0.join(", "))]
     FeaturesUsed(Vec<String>),
     /// These nodes need the current schema.
-    #[error("nodes are still running: {}", .0.join(", "))]
+    #[error("the data allows it, but nodes are still running: {}", .0.join(", "))]
     NodesConnected(Vec<String>),
     /// The release would lose this work.
     #[error("it would lose {what} ({count})")]
@@ -59,6 +59,8 @@ pub async fn roll_back_postgres(
     is_dry_run: bool,
 ) -> Result<Vec<i64>, RollbackError> {
     let mut connection = crate::snapshot::postgres::connect(url, "bowline rollback").await?;
+    // Names an empty database as such, which the lock would report as a missing table.
+    usage::read(&mut TxConnection::Postgres(&mut connection)).await?;
     let mut transaction = connection.begin().await.map_err(|error| refuse(&error))?;
     let tx = &mut TxConnection::Postgres(&mut transaction);
     // Starting nodes wait for the first lock, and the first use of a feature waits for the second.
@@ -67,14 +69,15 @@ pub async fn roll_back_postgres(
         format!("SELECT pg_advisory_xact_lock({MIGRATION_LOCK}); LOCK schema_migrations IN EXCLUSIVE MODE"),
     )
     .await?;
-    let removed = roll_back(tx, schema, to).await?;
+    let removed = check(tx, schema, to).await?;
     if !is_dry_run {
+        undo(tx, to, &removed).await?;
         transaction.commit().await.map_err(|error| refuse_commit(&error))?;
     }
     Ok(removed)
 }
 
-/// Like [`roll_back_postgres`], for an SQLite file whose data folder the caller has locked.
+/// Like [`roll_back_postgres`], for an SQLite file. Except for a dry run, the caller has locked its data folder.
 pub async fn roll_back_sqlite(
     path: &Path,
     schema: &Schema,
@@ -84,21 +87,22 @@ pub async fn roll_back_sqlite(
     let mut connection = crate::sqlite::connect(path)?;
     let tx = &mut TxConnection::Sqlite(&mut connection);
     execute(tx, "BEGIN IMMEDIATE".to_owned()).await?;
-    let removed = roll_back(tx, schema, to).await?;
+    let removed = check(tx, schema, to).await?;
     if !is_dry_run {
+        undo(tx, to, &removed).await?;
         execute(tx, "COMMIT".to_owned()).await?;
     }
     Ok(removed)
 }
 
-async fn roll_back(
-    tx: &mut TxConnection<'_>,
-    schema: &Schema,
-    to: Release,
-) -> Result<Vec<i64>, RollbackError> {
+/// Returns the migrations to remove. Running nodes are checked last, so that nobody stops them in vain.
+async fn check(tx: &mut TxConnection<'_>, schema: &Schema, to: Release) -> Result<Vec<i64>, RollbackError> {
     let usage = usage::read(tx).await?;
     schema.refuse_newer(&usage.history.keys().copied().collect())?;
-    check(&usage, to)?;
+    let features = usage.unsupported_by(to);
+    if !features.is_empty() {
+        return Err(RollbackError::FeaturesUsed(features));
+    }
     let removed: Vec<i64> =
         usage.history.into_keys().filter(|version| *version > to.schema_version).collect();
     for (_, sql) in UNFINISHED.into_iter().filter(|(version, _)| removed.contains(version)) {
@@ -106,21 +110,16 @@ async fn roll_back(
             return Err(RollbackError::Unfinished { what, count });
         }
     }
+    let newer = usage.nodes.into_iter().filter(|node| node.level > Some(to.level));
+    let names: Vec<_> = newer.map(|node| node.name).collect();
+    if names.is_empty() { Ok(removed) } else { Err(RollbackError::NodesConnected(names)) }
+}
+
+async fn undo(tx: &mut TxConnection<'_>, to: Release, removed: &[i64]) -> Result<(), Failure> {
     for (_, sql) in UNDO.into_iter().filter(|(version, _)| removed.contains(version)) {
         execute(tx, sql.to_owned()).await?;
     }
-    execute(tx, format!("DELETE FROM schema_migrations WHERE version > {}", to.schema_version)).await?;
-    Ok(removed)
-}
-
-fn check(usage: &Usage, to: Release) -> Result<(), RollbackError> {
-    let features = usage.unsupported_by(to);
-    if !features.is_empty() {
-        return Err(RollbackError::FeaturesUsed(features));
-    }
-    let newer = usage.nodes.iter().filter(|node| node.level > Some(to.level));
-    let names: Vec<_> = newer.map(|node| node.name.clone()).collect();
-    if names.is_empty() { Ok(()) } else { Err(RollbackError::NodesConnected(names)) }
+    execute(tx, format!("DELETE FROM schema_migrations WHERE version > {}", to.schema_version)).await
 }
 
 impl From<Failure> for RollbackError {

@@ -17,17 +17,6 @@ use crate::{Diagnostics, Reader, StoreError, TxConnection, postgres, sqlite};
 /// The migration that creates `used_features`.
 pub(crate) const FEATURES_SINCE: i64 = 85;
 
-/// Rows that show a feature's use by version 0.3.0, which can run on a later database, with the migration of their table.
-const TRACES: [(Feature, i64, &str); 7] = [
-    (Feature::INBOUND_SOURCES, 77, "inbound_sources"),
-    (Feature::HYBRID_KEYS, 79, "agent_key_bundles WHERE key_type = 1"),
-    (Feature::AGENT_POLICIES, 80, "agent_policies"),
-    (Feature::KEY_ROTATION, 82, "key_rotations"),
-    (Feature::ARCHIVE, 83, "archive_segments"),
-    (Feature::ERASURE, 84, "erasure_requests"),
-    (Feature::ERASURE, 84, "legal_holds"),
-];
-
 /// The used features and the connected nodes of a database.
 #[derive(Debug, Clone)]
 pub struct Usage {
@@ -84,24 +73,16 @@ pub(super) async fn read(connection: &mut TxConnection<'_>) -> Result<Usage, Fai
             (history, nodes::connected(connection).await.map_err(|error| refuse(&error))?)
         }
     };
-    let select = |feature: Feature| format!("SELECT '{}', CAST({} AS bigint)", feature.name, feature.level());
-    let traces = TRACES.iter().filter(|(_, migration, _)| history.contains_key(migration));
-    let mut queries: Vec<_> = traces
-        .map(|(feature, _, rows)| format!("{} WHERE EXISTS (SELECT 1 FROM {rows})", select(*feature)))
-        .collect();
-    if history.contains_key(&FEATURES_SINCE) {
-        queries.push("SELECT name, level FROM used_features".to_owned());
-    } else if history.contains_key(&Feature::UNRECORDED.since.schema_version) {
-        queries.push(select(Feature::UNRECORDED));
-    }
     let mut features = BTreeMap::new();
-    if !queries.is_empty() {
-        for (name, level) in query(connection, queries.join(" UNION ")).await? {
+    if history.contains_key(&FEATURES_SINCE) {
+        for (name, level) in query(connection, "SELECT name, level FROM used_features".to_owned()).await? {
             let level = level
                 .try_into()
                 .map_err(|_| StoreError::damaged(format!("the level of the feature {name}")))?;
             features.insert(name, level);
         }
+    } else if history.contains_key(&Feature::UNRECORDED.since.schema_version) {
+        features.insert(Feature::UNRECORDED.name.to_owned(), Feature::UNRECORDED.level());
     }
     Ok(Usage { features, nodes, history })
 }
