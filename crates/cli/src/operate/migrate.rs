@@ -44,6 +44,9 @@ pub(crate) async fn apply(config: &Config, as_json: bool) -> Outcome {
     let (direct, applied) = DirectStore::open(config, true).await?;
     let (engine, version) = (direct.store.engine().name(), direct.store.schema_version());
     direct.close().await;
+    if config.store.url.is_none() && applied.iter().any(|migration| migration.version == 1) {
+        output::talk(&format!("created a new database in {}", config.data.display()));
+    }
     if as_json {
         let applied: Vec<_> =
             applied.iter().map(|m| json!({ "version": m.version, "name": m.name })).collect();

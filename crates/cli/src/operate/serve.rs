@@ -53,6 +53,10 @@ pub(crate) struct SettingsArgs {
 }
 
 impl SettingsArgs {
+    pub(crate) fn has_file(&self) -> bool {
+        self.config.is_some()
+    }
+
     /// Everything that is wrong with the settings.
     pub(crate) fn faults(&self) -> Vec<String> {
         Config::faults(self.config.as_deref())

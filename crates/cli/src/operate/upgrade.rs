@@ -18,6 +18,8 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::{output, response};
 
+const NAME_THE_DATABASE: &str =
+    "to open the database directly, pass the node's --config or --data, or set DATABASE_URL";
 const UNRECORDED_NOTE: &str =
     "`unrecorded` means that version 0.3.0 has run on this data and may have used any of its features";
 
@@ -26,7 +28,7 @@ const UNRECORDED_NOTE: &str =
 pub(crate) enum Command {
     /// Show the nodes, the feature level, and whether a rollback is still possible
     ///
-    /// Asks the node. If that is stopped or runs an earlier release, reads the database instead.
+    /// Asks the node at --url. With --config, or if that node is stopped or runs an earlier release, reads the database instead.
     Status(SettingsArgs),
     /// Prevent earlier releases from starting on this data; optional and permanent
     Finalize(YesArgs),
@@ -52,11 +54,7 @@ pub(crate) struct RollbackOptions {
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     let response = match command {
         Command::Status(settings) => status(context, &settings).await?,
-        Command::Finalize(yes) => {
-            yes.ask(context, "permanently prevent a rollback to earlier releases?", "nothing was changed")
-                .await?;
-            context.call(&Call::post(&["api", "v1", "upgrade", "finalize"], &json!({}))?).await?
-        }
+        Command::Finalize(yes) => finalize(context, yes).await?,
         Command::Rollback(options) => return roll_back(context, options).await,
     };
     match response {
@@ -68,23 +66,53 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 }
 
 async fn status(context: &Context, settings: &SettingsArgs) -> Result<Option<String>, Failure> {
-    let failure = match context.call(&Call::get(&["api", "v1", "upgrade"])).await {
-        Err(failure)
-            if failure.exit == Exit::Unreachable || failure.code.as_deref() == Some("RESOURCE_NOT_FOUND") =>
-        {
-            failure
+    let failure = if settings.has_file() {
+        context.refuse_curl()?;
+        None
+    } else {
+        match context.call(&Call::get(&["api", "v1", "upgrade"])).await {
+            Err(failure) if failure.exit == Exit::Unreachable => Some(failure),
+            Err(failure) if is_unknown_route(&failure) => Some(earlier_release(context)),
+            response => {
+                return response.inspect(|_| output::talk(&format!("status of {}", context.server())));
+            }
         }
-        response => return response,
     };
     let config = settings.load(context)?;
     // A local SQLite file says nothing about a remote node.
-    let inspector = inspector(&config).await?.filter(|_| config.store.url.is_some() || context.is_local());
-    let usage = features::usage(inspector.ok_or(failure)?.as_ref()).await.map_err(store_failure)?;
+    let is_meant = failure.is_none() || config.store.url.is_some() || context.is_local();
+    let Some(inspector) = inspector(&config).await?.filter(|_| is_meant) else {
+        return Err(failure.unwrap_or_else(|| no_database(&config)).next(NAME_THE_DATABASE));
+    };
+    let usage = features::usage(inspector.as_ref()).await.map_err(store_failure)?;
+    let source = match config.store.url {
+        Some(_) => "the PostgreSQL database".to_owned(),
+        None => DataFolder::database_in(&config.data).display().to_string(),
+    };
     output::talk(&format!(
-        "{} did not report a status, so this is read from the database and omits cluster members",
-        context.server()
+        "status read from {source}; only a running node of this release lists cluster members"
     ));
     Ok(Some(json!(UpgradeStatus::from(usage)).to_string()))
+}
+
+async fn finalize(context: &Context, yes: YesArgs) -> Result<Option<String>, Failure> {
+    let question = format!("permanently prevent a rollback of the data of {}?", context.server());
+    yes.ask(context, &question, "nothing was changed").await?;
+    let response = context.call(&Call::post(&["api", "v1", "upgrade", "finalize"], &json!({}))?).await;
+    response.map_err(|failure| if is_unknown_route(&failure) { earlier_release(context) } else { failure })
+}
+
+fn is_unknown_route(failure: &Failure) -> bool {
+    failure.code.as_deref() == Some("RESOURCE_NOT_FOUND")
+}
+
+fn earlier_release(context: &Context) -> Failure {
+    Failure::no(format!("{} runs an earlier release, or lacks the gateway role", context.server()))
+        .next("upgrade that node, or pass --url")
+}
+
+fn no_database(config: &Config) -> Failure {
+    Failure::usage(format!("{} has no database", config.data.display())).next(NAME_THE_DATABASE)
 }
 
 fn show(status: &UpgradeStatus) -> Result<(), Failure> {
@@ -119,12 +147,19 @@ fn describe(UpgradeNode { name, level }: &UpgradeNode) -> String {
 async fn roll_back(context: &Context, RollbackOptions { to, dry_run, settings }: RollbackOptions) -> Outcome {
     context.refuse_curl()?;
     let (config, schema) = (settings.load(context)?, bowline_node::schema());
+    let file = DataFolder::database_in(&config.data);
     let result = match &config.store.url {
         Some(url) => features::roll_back_postgres(url.reveal(), &schema, to, dry_run).await,
-        None => {
-            let folder = lock_folder(&config, to)?;
-            features::roll_back_sqlite(&folder.database(), &schema, to, dry_run).await
-        }
+        None if !file.is_file() => return Err(no_database(&config)),
+        None => match DataFolder::open(&config.data) {
+            Ok(_lock) => features::roll_back_sqlite(&file, &schema, to, dry_run).await,
+            Err(DataError::InUse(path)) => {
+                let running =
+                    RollbackError::NodesConnected(vec![format!("the node that uses {}", path.display())]);
+                features::roll_back_sqlite(&file, &schema, to, true).await.and(Err(running))
+            }
+            Err(error) => return Err(data_refused(&error)),
+        },
     };
     let removed = result.map_err(|error| rollback_failure(to, error))?;
     let name = to.name;
@@ -142,20 +177,6 @@ async fn roll_back(context: &Context, RollbackOptions { to, dry_run, settings }:
     Ok(Exit::Done)
 }
 
-fn lock_folder(config: &Config, to: Release) -> Result<DataFolder, Failure> {
-    if !DataFolder::database_in(&config.data).is_file() {
-        let cause = format!("{} has no database", config.data.display());
-        return Err(Failure::usage(cause).next("pass the node's --data or --config, or set DATABASE_URL"));
-    }
-    DataFolder::open(&config.data).map_err(|error| match error {
-        DataError::InUse(path) => rollback_failure(
-            to,
-            RollbackError::NodesConnected(vec![format!("the node that uses {}", path.display())]),
-        ),
-        error => data_refused(&error),
-    })
-}
-
 fn rollback_failure(to: Release, error: RollbackError) -> Failure {
     let mut cause = format!("cannot roll back to {}: {error}", to.name);
     let (code, next) = match error {
@@ -165,7 +186,7 @@ fn rollback_failure(to: Release, error: RollbackError) -> Failure {
             }
             (
                 "FEATURES_USED",
-                "restore a backup from before the upgrade with `bowline backup restore --replace --no-migrate`",
+                "stay on this release, or restore a backup from before the upgrade, which loses all later writes; see docs/upgrading.md",
             )
         }
         RollbackError::NodesConnected(_) => ("NODES_CONNECTED", "stop them, then repeat the command"),
