@@ -33,7 +33,10 @@ pub(crate) fn faketime() -> Result<PathBuf> {
 
 /// The program `chromium`.
 pub(crate) fn chromium() -> Result<PathBuf> {
-    find_or_install(|| on_path("chromium"), "chromium", "install Chromium 137 or newer as `chromium`")
+    // The full browser renders its own interface even when it is headless.
+    program("chromium-headless-shell").or_else(|_| {
+        find_or_install(|| on_path("chromium"), "chromium", "install Chromium 137 or newer as `chromium`")
+    })
 }
 
 /// Looks for a program or file, and installs its package if it is missing.

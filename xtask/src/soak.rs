@@ -46,7 +46,7 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 15] = [
+const TESTS: [&str; 18] = [
     UPGRADE_TESTS,
     CLUSTER_TESTS,
     "what_was_acknowledged_survives_every_kill",
@@ -66,8 +66,12 @@ const TESTS: [&str; 15] = [
     "stories_happen_exactly_once_across_kills",
     // Once, with a real node.
     CASPER_NODE_TEST,
-    // Once, with twenty times as many seeds.
+    // Once, with a thousand seeds.
     "every_seed_keeps_the_invariants",
+    // Once each, with more random cases.
+    "a_seed_gives_the_same_log_twice",
+    "receipts_and_roots_are_the_same_for_any_number_of_workers",
+    "schemathesis_finds_no_fault",
     // Once, with a hundred times as many modules.
     "both_engines_agree_on_generated_modules",
 ];

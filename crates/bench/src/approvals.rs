@@ -37,8 +37,9 @@ const PEOPLE: usize = 32;
 const FILLING: usize = 256;
 const STAFF: &str = "STAFF";
 const PASSWORD: &str = "correct horse battery";
-const INBOX_LOOKS: usize = 1_000;
-const PROOFS: usize = 100;
+/// A debug build only tests the generator, and its times mean nothing.
+const INBOX_LOOKS: usize = if cfg!(debug_assertions) { 20 } else { 1_000 };
+const PROOFS: usize = INBOX_LOOKS / 10;
 const DOCUMENTS: usize = 20;
 const TRANSITIONS: usize = 50;
 const POLL: Duration = Duration::from_millis(10);

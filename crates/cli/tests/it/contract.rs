@@ -145,7 +145,9 @@ pub(crate) fn examination(site: &TestSite, address: &str, settings: &str) -> Com
     command.args(["-m", "schemathesis.cli", "--no-color", "--config-file", "schemathesis.toml", "run"]);
     command.arg(format!("{address}/openapi.json"));
     // One worker: `ast.parse` of Python 3.11, which Hypothesis calls, fails now and then beside a second thread (CPython's gh-106905).
-    command.args(["--header", &format!("x-api-key: {ADMIN_KEY}"), "--workers", "1", "--max-examples", "5"]);
+    command.args(["--header", &format!("x-api-key: {ADMIN_KEY}"), "--workers", "1"]);
+    // The coverage phase tries the boundary values of every operation either way; this limits the random ones.
+    command.args(["--max-examples", if crate::site::soak_secs().is_some() { "10" } else { "1" }]);
     command
 }
 

@@ -7,18 +7,23 @@
 #[cfg(debug_assertions)]
 mod canaries;
 
-use std::fs;
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 
 use bowline_simulation::fleet::{Ended, run_each, run_one};
 
 /// Seeds of an ordinary run of the tests.
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 6;
 /// Seeds of a soak.
 const SEEDS_OF_SOAK: u64 = 1_000;
 
 fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_bowline-simulation"))
+}
+
+fn soaks() -> bool {
+    std::env::var_os("BOWLINE_SOAK_SECS").is_some()
 }
 
 fn shown(failed: &[Ended]) -> String {
@@ -27,24 +32,24 @@ fn shown(failed: &[Ended]) -> String {
 
 #[test]
 fn every_seed_keeps_the_invariants() {
-    let soaks = std::env::var_os("BOWLINE_SOAK_SECS").is_some();
-    let seeds = if soaks { SEEDS_OF_SOAK } else { SEEDS };
+    let seeds = if soaks() { SEEDS_OF_SOAK } else { SEEDS };
     let failed = run_each(program(), 0..seeds, &[]).unwrap();
     assert!(failed.is_empty(), "{} of {seeds} seeds failed:\n{}", failed.len(), shown(&failed));
 }
 
 #[test]
 fn a_seed_gives_the_same_log_twice() {
-    for seed in [3, 4, 5] {
+    let seeds = if soaks() { SEEDS..SEEDS + 10 } else { SEEDS..SEEDS + 2 };
+    let mut logs = BTreeSet::new();
+    for seed in seeds {
         let [first, second] = [(); 2].map(|()| run_one(program(), seed, &["--log"]).unwrap());
         assert!(first.is_success, "{}", first.stderr);
         assert!(first.stdout.lines().count() > 200, "{}", first.stdout);
         let differs = first.stdout.lines().zip(second.stdout.lines()).find(|(left, right)| left != right);
         assert_eq!(differs, None, "seed {seed}: the first line that differs");
         assert_eq!(first.stdout, second.stdout);
+        assert!(logs.insert(first.stdout), "seed {seed} has the log of another seed");
     }
-    let [third, fourth] = [3, 4].map(|seed| run_one(program(), seed, &["--log"]).unwrap().stdout);
-    assert_ne!(third, fourth);
 }
 
 /// A run has the tasks of a whole node, not a selection of them.
@@ -56,20 +61,10 @@ fn the_node_of_a_run_has_every_role() {
     assert!(ended.stdout.lines().any(|line| line.ends_with(&said)), "{said}:\n{}", ended.stdout);
 }
 
-/// The defects are compiled for the simulation, and for nothing that ships.
+/// Debug builds contain the defects, but only the simulation can turn one on.
 #[test]
 fn no_other_crate_asks_for_the_defects() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let asking = |manifest: &str| {
-        manifest.lines().any(|line| line.contains("defects\"") && !line.starts_with("defects = "))
-    };
-    let mut names = Vec::new();
-    for entry in fs::read_dir(crates).unwrap() {
-        let folder = entry.unwrap();
-        let manifest = fs::read_to_string(folder.path().join("Cargo.toml")).unwrap();
-        if asking(&manifest) {
-            names.push(folder.file_name().into_string().unwrap());
-        }
-    }
-    assert_eq!(names, ["simulation"]);
+    let mut grep = Command::new("grep");
+    grep.args(["-rlE", "--include=*.rs", r"defects::.*\bplant\b", "."]).current_dir("..");
+    assert_eq!(String::from_utf8(grep.output().unwrap().stdout).unwrap(), "./simulation/src/run.rs\n");
 }

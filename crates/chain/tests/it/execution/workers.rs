@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bowline_chain::execution::{Executed, Mode};
 use bowline_chain::{Action, SignedTransaction};
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestRunner};
+use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 use super::ledger::{Ledger, address, call, of, signed};
 
@@ -83,7 +83,10 @@ fn in_two_steps(ledger: &Ledger, transactions: &[SignedTransaction]) -> Executed
 #[test]
 fn receipts_and_roots_are_the_same_for_any_number_of_workers() {
     let ledgers = [1, 2, 4, 16].map(Ledger::new);
-    let mut runner = TestRunner::new(Config::with_cases(48));
+    let mut runner = match std::env::var_os("BOWLINE_SOAK_SECS") {
+        Some(_) => TestRunner::new(Config::with_cases(480)),
+        None => TestRunner::new(Config { rng_seed: RngSeed::Fixed(1), ..Config::with_cases(12) }),
+    };
     let result = runner.run(&steps(), |steps| {
         let transactions = sign(&ledgers[0], steps);
         let expected = ledgers[0].execute(&transactions, Mode::Produce).unwrap();
