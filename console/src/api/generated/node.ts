@@ -1723,6 +1723,26 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/upgrade": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_upgrade_status"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/upgrade/finalize": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["finalize_upgrade"];
+    delete?: never;
+  };
   "/api/v1/ves/anchor": {
     parameters: {
       query?: never;
@@ -4659,6 +4679,11 @@ export interface components {
       message: string;
       success: boolean;
     };
+    RollbackTarget: {
+      blocked_by: string[];
+      possible: boolean;
+      release: string;
+    };
     RotateRequest: {
       agentId: string;
       newKeyId?: number | null;
@@ -4994,6 +5019,18 @@ export interface components {
     UnreferencedFilePage: {
       data: string[];
       next?: string | null;
+    };
+    UpgradeNode: {
+      level?: number | null;
+      name: string;
+    };
+    UpgradeStatus: {
+      features: string[];
+      level: number;
+      members: components["schemas"]["UpgradeNode"][];
+      nodes: components["schemas"]["UpgradeNode"][];
+      rollback: components["schemas"]["RollbackTarget"][];
+      supported_level: number;
     };
     ValidateAnswer: {
       errors: components["schemas"]["ValidateError"][];
@@ -8812,6 +8849,34 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["List_ConditionState"];
+        };
+      };
+    };
+  };
+  get_upgrade_status: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["UpgradeStatus"];
+        };
+      };
+    };
+  };
+  finalize_upgrade: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["UpgradeStatus"];
         };
       };
     };
