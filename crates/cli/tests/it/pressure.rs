@@ -2,7 +2,7 @@
 //!
 //! Each attack is a function in [`attacks`] that goes on until it is dropped. The node must stay within the memory of a
 //! small machine, answer for its health, and reject none of the neighbour's requests. Latency is printed, not asserted;
-//! `cargo xtask soak` measures it on an otherwise idle machine.
+//! `cargo xtask soak` measures it on an otherwise idle machine. Fairness is asserted as each tenant's share of the writes.
 
 use std::net::Ipv4Addr;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_http::PIECE_ITEMS;
-use bowline_ves::Draft;
+use bowline_ves::{Draft, Receipt};
 use serde_json::{Value, json};
 
 use crate::author::{Author, INGEST};
@@ -59,6 +59,10 @@ const SCHEMAS: usize = 60;
 const SCHEMA_BYTES: usize = 90_000;
 const UNREAD_LISTS: usize = 150;
 const ROUNDS_BESIDE_UNREAD: usize = 30;
+
+/// The requests of the two tenants in the test of shares.
+const BACKLOG_REQUESTS: usize = 40;
+const LATE_REQUESTS: usize = 12;
 
 /// A tenant with a node to attack.
 #[derive(Debug, Clone)]
@@ -375,6 +379,47 @@ pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestS
     assert!(memory < MEMORY_BYTES_MAX, "{} MiB", memory >> 20);
     let head = neighbour.author.head(&neighbour.api).await;
     assert_eq!(head["head_sequence"], 3 * (rounds_alone + rounds_beside));
+}
+
+pub(crate) async fn a_tenant_with_a_backlog_gets_an_equal_share_of_the_writes(site: Arc<TestSite>) {
+    let node = site.node("data").config("line: {limits: {group_events_max: 1}}").start().await;
+    let (busy, neighbour) = (Author::known_to(&node.api()).await, Author::known_to(&node.api()).await);
+    let share = |order: &str| order[..2 * LATE_REQUESTS].matches('L').count();
+    let order = write_order(&site, &node, [&busy, &neighbour]).await;
+    // Up to three writes of the backlog were already in progress.
+    assert!(share(&order) >= LATE_REQUESTS - 2, "the neighbour did not get half of the writes: {order}");
+    assert!(!order.contains("LLL"), "the backlog did not get half of the writes: {order}");
+
+    // The control: one tenant's streams share a FIFO queue, in which the late requests get nothing.
+    let order = write_order(&site, &node, [&busy, &busy.elsewhere()]).await;
+    assert_eq!(share(&order), 0, "{order}");
+}
+
+/// The order in which the first author's backlog (`.`) and the second's late requests (`L`) are written. The store is locked
+/// until all are queued, so the result does not depend on timing.
+async fn write_order(site: &TestSite, node: &Node, authors: [&Author; 2]) -> String {
+    let (root, mut clients) = (node.api(), Vec::new());
+    for (author, (count, mark)) in authors.into_iter().zip([(BACKLOG_REQUESTS, '.'), (LATE_REQUESTS, 'L')]) {
+        let api = key(&root, author, false).await;
+        author.grow(&api, 1).await;
+        clients.push((author, api, author.events(count as u64), mark));
+    }
+    let (lock, mut requests) = (site.block_appends("data").await, tokio::task::JoinSet::new());
+    for (author, api, events, mark) in clients {
+        for event in events {
+            let (author, api) = (author.clone(), api.clone());
+            requests.spawn(async move {
+                let receipt = Receipt::parse(author.ingest(&api, &[event]).await.receipts()[0]).unwrap();
+                (receipt.sequenced_at, mark)
+            });
+        }
+        let queued = format!("\nbowline_pending_events {}\n", requests.len());
+        until(async || root.get("/metrics").await.text.contains(&queued)).await;
+    }
+    drop(lock);
+    let mut writes = requests.join_all().await;
+    writes.sort_unstable();
+    writes.into_iter().map(|(_, mark)| mark).collect()
 }
 
 pub(crate) async fn a_list_of_more_streams_than_one_piece_is_whole(site: Arc<TestSite>) {

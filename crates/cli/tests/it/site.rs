@@ -169,6 +169,18 @@ impl TestSite {
         self.database.as_ref().unwrap().execute(sql).await;
     }
 
+    /// Makes the appends of the node with that folder wait until the result is dropped.
+    pub(crate) async fn block_appends(&self, node: &str) -> Box<dyn std::any::Any> {
+        let Some(database) = &self.database else {
+            let connection = rusqlite::Connection::open(self.path(node).join("bowline.db")).unwrap();
+            connection.execute_batch("BEGIN IMMEDIATE").unwrap();
+            return Box::new(connection);
+        };
+        let mut connection = database.connect().await;
+        sqlx::raw_sql("BEGIN; LOCK ves_events IN SHARE MODE").execute(&mut connection).await.unwrap();
+        Box::new(connection)
+    }
+
     /// Lets the leases of a process that was killed run out at once: on a server, the next process would wait for them.
     pub(crate) async fn leases_run_out(&self) {
         if self.database.is_some() {
