@@ -43,7 +43,18 @@ fn unpack_backup(site: &TestSite, release: &Path) -> PathBuf {
         fs::remove_dir_all(site.path("backup")).unwrap();
     }
     output_of(Command::new("tar").arg("xzf").arg(folder.join("backup.tar.gz")).current_dir(site.path("")));
+    if folder.join("archive.tar.gz").exists() {
+        output_of(
+            Command::new("tar").arg("xzf").arg(folder.join("archive.tar.gz")).current_dir(site.path("")),
+        );
+    }
     folder
+}
+
+/// The number of local and archived events in a store that has no fault.
+async fn event_count(site: &TestSite) -> u64 {
+    let report = site.verify_store("data").await.json(0);
+    report["events"].as_u64().unwrap() + report["archived_events"].as_u64().unwrap()
 }
 
 fn duplicate_keys(folder: &Path) -> u64 {
@@ -54,12 +65,14 @@ fn duplicate_keys(folder: &Path) -> u64 {
 }
 
 pub(crate) async fn every_released_backup_verifies_and_restores(site: Arc<TestSite>) {
+    site.write("archive.yaml", format!("archive: {{destination: {:?}}}", site.shared_folder("archive")));
     for release in releases() {
         let folder = unpack_backup(&site, &release);
-        let verified = operate(&site, "backup verify --destination backup").await.json(0);
+        let verified =
+            operate(&site, "backup verify --destination backup --config archive.yaml").await.json(0);
         assert_eq!(verified["store"]["warnings_total"], duplicate_keys(&folder), "{verified}");
         operate(&site, "backup restore --destination backup --data data --replace").await.must(0);
-        assert_eq!(site.verify_store("data").await.json(0)["events"], verified["backup"]["events"]);
+        assert_eq!(event_count(&site).await, verified["backup"]["events"]);
     }
 }
 
@@ -108,7 +121,7 @@ pub(crate) async fn a_rollback_restores_the_old_schema_and_can_be_upgraded_again
         assert!(restored["revocations"]["api_keys_revoked"].as_u64() > Some(0), "{restored}");
         assert_eq!((version().await, &restored["restored"]["id"]), (old, &created["id"]));
         operate(&site, "migrate --data data").await.must(0);
-        assert_eq!(site.verify_store("data").await.json(0)["events"], created["events"]);
+        assert_eq!(event_count(&site).await, created["events"]);
     }
 }
 

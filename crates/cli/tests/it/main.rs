@@ -122,6 +122,7 @@ mod rate_limits;
 mod receiver;
 mod redis;
 mod registry;
+mod released_cluster;
 mod released_data;
 mod released_interface;
 mod released_node;
@@ -183,6 +184,8 @@ mod archive;
 mod cluster_faults;
 mod erasure;
 mod external;
+mod feature_levels;
+mod mixed_releases;
 mod of_agents;
 mod of_backups;
 mod of_casper;
@@ -250,6 +253,7 @@ on_both! {
         a_client_goes_on_sending_through_a_rotation,
     }
     pressure {
+        a_tenant_with_a_backlog_gets_an_equal_share_of_the_writes,
         a_neighbour_is_served_while_a_tenant_attacks,
         a_list_of_more_streams_than_one_piece_is_whole,
         unread_answers_take_no_more_than_the_share_of_their_tenant,

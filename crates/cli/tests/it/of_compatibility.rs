@@ -34,5 +34,9 @@ mod external {
             every_release_resumes_its_work,
             released_events_survive_rotation_archival_and_erasure,
         }
+        released_cluster {
+            a_released_cluster_resumes_its_work,
+            the_backup_of_a_released_cluster_restores,
+        }
     }
 }

@@ -19,6 +19,10 @@ const ROLES_WITHOUT_WORKER: &str = "gateway,sidecar,chain,agents,indexer,trigger
 pub(crate) async fn every_release_opens_with_its_recorded_contents(site: Arc<TestSite>) {
     for release in releases() {
         let recording = Recording::unpack(&site, &release).await;
+        // A delivery shows its request only if the address is allowed. Without a worker, nothing is sent there.
+        let mut settings = read_json(&site.path("data.yaml"));
+        settings["triggers"]["delivery"]["allow"] = json!(["127.0.0.1"]);
+        site.write("data.yaml", settings.to_string());
         let node = recording.start(ROLES_WITHOUT_WORKER).await;
         until_empty(async || changed_responses(&site, &recording, &node).await).await;
         assert_routes(&recording, &node).await;
@@ -89,6 +93,10 @@ pub(crate) async fn every_release_resumes_its_work(site: Arc<TestSite>) {
                 async || api.post("/api/v1/agents/counter/invoke", r#"{"content":{"add":0}}"#).await;
             until(async || add_nothing().await.text.contains(r#""total":117"#)).await;
         }
+        if recording.context.get("stories").is_some() {
+            finish_stories(&site, &recording, &node).await;
+            resend_inbound_event(&recording, &node).await;
+        }
         // The OpenAPI documents do not list the members that subsystems add.
         for path in ["/status", "/health/detailed"] {
             let has_members = |status: Value| status.get("chains").and(status.get("deliveries")).is_some();
@@ -127,7 +135,7 @@ pub(crate) async fn released_events_survive_rotation_archival_and_erasure(site: 
             let before = api.get(&events).await;
             let policy = format!("archive policy --keep 0s {stream}");
             until(async || administrator.asks(&policy).await["ready_events"] == count).await;
-            assert_eq!(administrator.asks("archive run").await["events"], count);
+            assert_eq!(administrator.asks(&format!("archive run {stream}")).await["events"], count);
             assert_eq!((before.status, before.text), (200, api.get(&events).await.text));
 
             administrator.asks(&format!("events erase 1 --reason request --yes {stream}")).await;
@@ -138,6 +146,54 @@ pub(crate) async fn released_events_survive_rotation_archival_and_erasure(site: 
         }
         administrator.asks("archive verify").await;
         site.verify_store("data").await.must(0);
+    }
+}
+
+/// Each unfinished story ends with one contract call, and its new bundle verifies with the release's first key.
+async fn finish_stories(site: &TestSite, recording: &Recording, node: &Node) {
+    let (stories, administrator) = (&recording.context["stories"], recording.administrator(site, node));
+    let text = |pointer: &str| stories.pointer(pointer).unwrap().as_str().unwrap();
+    let (organization, url) = (text("/organization"), recording.url("APPROVALS_PORT"));
+    let api = node.api().with_key(recording.text("admin_key")).and("x-organization-id", organization);
+    administrator
+        .asks(&format!(
+            "approvals --approvals-url {url} --organization {organization} approve {}",
+            text("/undecided/approval")
+        ))
+        .await;
+    administrator.asks(&format!("agent --organization {organization} resume buyer")).await;
+    site.write("keys.json", administrator.asks("keys sequencer").await.to_string());
+    for event in ["/finished/event", "/undecided/event", "/queued/event"].map(text) {
+        let count = async |event_type: &str| {
+            let story = api.get(&format!("/api/v1/stories/{event}")).await.json();
+            items(&story["steps"]).filter(|step| step["event_type"] == event_type).count()
+        };
+        until(async || count("delivery.succeeded").await == 1).await;
+        assert_eq!(count("contract.called").await, 1);
+        administrator
+            .types(&format!("prove {event} --tenant {organization} --out {event}.json"))
+            .await
+            .must(0);
+        administrator
+            .asks(&format!(
+                "verify bundle {event}.json --successions keys.json --sequencer-key {}",
+                recording.text("sequencer_key")
+            ))
+            .await;
+    }
+}
+
+async fn resend_inbound_event(recording: &Recording, node: &Node) {
+    let text = |name: &str| recording.context["inbound"][name].as_str().unwrap();
+    let sender = node.api().with("authorization", &format!("Bearer {}", text("token")));
+    let sender = sender.and("ce-specversion", "1.0").and("ce-source", "/shop").and("ce-type", "scanned");
+    for (id, count) in [("1", 1), ("2", 2)] {
+        let response = sender.and("ce-id", id).post(text("path"), r#"{"parcel":"parcel-1"}"#).await;
+        assert!(response.status < 300, "{response:?}");
+        assert_eq!(
+            items(&recording.api(node, "API_PORT").get(text("events")).await.json()["events"]).count(),
+            count
+        );
     }
 }
 
@@ -229,7 +285,14 @@ async fn assert_formats(site: &TestSite, recording: &Recording, node: &Node) {
             ))
             .await
             .must(0);
-        files.push((proof("approval"), read_json(&site.path(&file)), "/format"));
+        // Every release reads anchors and further keys. A recording can have gained both after it saved the proof.
+        let (released, mut current) = (proof("approval"), read_json(&site.path(&file)));
+        current.as_object_mut().unwrap().retain(|name, _| name != "anchors" || released.get(name).is_some());
+        current["sequencer_keys"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|version, _| released["sequencer_keys"].get(version).is_some());
+        files.push((released, current, "/format"));
     }
     if recording.ports.contains_key("CHAIN_METRICS_PORT") {
         files.push((

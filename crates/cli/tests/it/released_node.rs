@@ -68,12 +68,7 @@ impl Recording {
             std::fs::remove_dir_all(site.path("data")).unwrap();
         }
         output_of(Command::new("tar").arg("xzf").arg(folder.join("data.tar.gz")).current_dir(site.path("")));
-        if let Some(url) = site.database_url() {
-            site.start_unmigrated().await;
-            let dump = site.write("dump.sql", portable(&read(&folder.join("dump.sql.gz"))));
-            let mut psql = Command::new(Path::new(&from_xtask("BOWLINE_TEST_PG_BINDIR")).join("psql"));
-            output_of(psql.args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", "-1", "--file"]).arg(dump).arg(url));
-        }
+        load_dump(site, &folder).await;
         let state = site.write("evm-state.json", read(&folder.join("evm-state.json.gz")));
         let anvil = Anvil::start(&["--load-state", state.to_str().unwrap()]);
         let receiver = Receiver::start().await;
@@ -130,6 +125,16 @@ impl Recording {
 
     pub(crate) fn administrator(&self, site: &TestSite, node: &Node) -> Person {
         Person::with_key(site, node, self.text("admin_key"))
+    }
+}
+
+/// Replaces the site's PostgreSQL database, if it has one, with the dump in a folder.
+pub(crate) async fn load_dump(site: &TestSite, folder: &Path) {
+    if let Some(url) = site.database_url() {
+        site.start_unmigrated().await;
+        let dump = site.write("dump.sql", portable(&read(&folder.join("dump.sql.gz"))));
+        let mut psql = Command::new(Path::new(&from_xtask("BOWLINE_TEST_PG_BINDIR")).join("psql"));
+        output_of(psql.args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", "-1", "--file"]).arg(dump).arg(url));
     }
 }
 

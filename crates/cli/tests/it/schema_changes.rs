@@ -33,7 +33,7 @@ pub(crate) async fn a_node_runs_on_the_expanded_schema_of_the_next_release(site:
     assert_eq!(Doctor::of(&site, &node, site.database_url()).finds("migrations").await["status"], "warn");
 }
 
-/// The rollback in `docs/upgrading.md` deletes the records of migrations 76 to 84 and leaves their tables.
+/// The manual rollback from version 0.3.0 deleted the records of migrations 76 to 84 and left their tables.
 pub(crate) async fn a_rolled_back_database_can_be_upgraded_again(site: Arc<TestSite>) {
     let mut node = site.node("data").start().await;
     let author = Author::known_to(&node.api()).await;

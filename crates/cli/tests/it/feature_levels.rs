@@ -1,0 +1,362 @@
+//! The feature gate through the API and the CLI: rejections during an upgrade, the status, and rollbacks.
+//!
+//! An old node is represented by what the database sees of it: a session that listens for events and reports no level. An old
+//! binary is represented by its schema. `mixed_releases` repeats the procedure with a real one.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use bowline_store::{LineStore, PostgresConfig, PostgresStore, SqliteConfig, SqliteStore, StoreError};
+use serde_json::{Value, json};
+use sqlx::{Connection, Executor as _, PgConnection};
+
+use crate::agents_node::{Team, module};
+use crate::approvals::{Office, decide, purchase};
+use crate::author::{Author, INGEST};
+use crate::backups::stop;
+use crate::client::{Answer, Api};
+use crate::cluster_nodes::TestCluster;
+use crate::commands::Person;
+use crate::erasure::flags;
+use crate::node::{ADMIN_KEY, Ended, bowline_in};
+use crate::released_node::{FIXTURES, Recording};
+use crate::site::{TestSite, until};
+
+on_both! {
+    feature_levels {
+        a_rollback_is_possible_until_a_feature_is_used,
+        a_finalized_database_rejects_the_previous_release_even_after_a_restore,
+        features_of_agents_and_the_chain_prevent_a_rollback,
+        a_cluster_is_finalized_only_with_every_member,
+    }
+}
+
+mod external {
+    tests! { Postgres:
+        feature_levels {
+            every_feature_is_rejected_while_an_old_node_is_connected,
+            nodes_of_other_database_roles_are_seen,
+        }
+    }
+
+    on_both! {
+        feature_levels {
+            released_data_keeps_the_level_of_its_release,
+        }
+    }
+}
+
+pub(crate) const STATUS: &str = "/api/v1/upgrade";
+pub(crate) const FINALIZE: &str = "/api/v1/upgrade/finalize";
+
+/// Runs a command on the database of the node with this data folder, without contacting a node.
+pub(crate) async fn offline(site: &TestSite, data: &str, line: &str) -> Ended {
+    let url = site.database_url();
+    let environment = Vec::from_iter(url.as_deref().map(|url| ("DATABASE_URL", url)));
+    let words: Vec<_> = line.split(' ').chain(["--data", data, "--output", "json"]).collect();
+    bowline_in(&site.path(""), &environment, &words, "").await
+}
+
+/// A trigger that matches if the field is `DE`.
+pub(crate) fn trigger(field: &str, action: Value) -> Value {
+    let condition = json!({"condition_type": "field_match", "field": field, "operator": "eq", "value": "DE"});
+    json!({"name": field, "registry": "line", "conditions": [condition], "actions": [action]})
+}
+
+pub(crate) fn append_action() -> Value {
+    json!({"action_type": "append_event", "config": {"event_type": "seen", "entity_type": "order", "entity_id": "1"}})
+}
+
+pub(crate) fn assert_gated(response: &Answer, node: &str) {
+    assert!(response.refused(503, "SERVICE_UNAVAILABLE").contains(node), "{}", response.text);
+    assert_eq!(response.body()["error"]["details"]["reason"], "upgrade_incomplete");
+}
+
+async fn old_node(site: &TestSite, name: &str) -> PgConnection {
+    let url = format!("{}&application_name={name}", site.database_url().unwrap());
+    let mut session = PgConnection::connect(&url).await.unwrap();
+    session.execute(r#"LISTEN "bowline_tail";LISTEN "bowline_changes";"#).await.unwrap();
+    session
+}
+
+/// Whether a binary with the schema of version 0.3.0 opens the store.
+async fn previous_release_opens(site: &TestSite) -> bool {
+    let schema = bowline_node::schema().up_to(84);
+    let opened: Result<Box<dyn LineStore>, _> = match site.database_url() {
+        Some(url) => PostgresStore::open(PostgresConfig { schema, ..PostgresConfig::at(url) })
+            .await
+            .map(|open| Box::new(open.0) as _),
+        None => SqliteStore::open(SqliteConfig { schema, ..SqliteConfig::at(site.path("data/bowline.db")) })
+            .await
+            .map(|open| Box::new(open.0) as _),
+    };
+    match opened {
+        Ok(store) => store.close().await,
+        Err(StoreError::NewerSchema { .. }) => return false,
+        Err(error) => panic!("{error}"),
+    }
+    true
+}
+
+async fn put_policy(api: &Api) -> Answer {
+    let author = Author::new();
+    let policy = json!({"tenantId": author.stream.tenant_id});
+    api.ask("PUT", &format!("/api/v1/agents/{}/policy", author.agent_id), policy.to_string()).await
+}
+
+fn possible(status: &Value) -> Vec<&str> {
+    let targets = status["rollback"].as_array().unwrap().iter().filter(|target| target["possible"] == true);
+    targets.map(|target| target["release"].as_str().unwrap()).collect()
+}
+
+/// A request for each way to use a feature through the main API: the feature, the path and the body.
+fn gated_requests(author: &Author) -> Vec<(&'static str, &'static str, Value)> {
+    let webhook = |name: &str, value: Value| json!({"action_type": "rest", "config": {"url": crate::site::closed_url(), name: value}});
+    let plain = webhook("method", json!("POST"));
+    let vectors: Value =
+        serde_json::from_str(include_str!("../../../../clients/stateset-vectors.json")).unwrap();
+    let version_2 = bowline_ves::sign_envelope_v2(author.draft("{}"), &author.key).unwrap().to_json();
+    let schema = json!({"tenantId": author.stream.tenant_id, "eventType": "long", "schemaJson": {"pattern": "^.{0,1000}$"}});
+    let code = base64::engine::general_purpose::STANDARD.encode(module("echo"));
+    vec![
+        ("nested_fields", "/api/v1/triggers", trigger("customer.country", plain.clone())),
+        ("nested_fields", "/api/v1/triggers", trigger("/customer/country", plain)),
+        ("native_actions", "/api/v1/triggers", trigger("a", append_action())),
+        ("native_actions", "/api/v1/triggers", trigger("b", webhook("record_outcome", json!(true)))),
+        (
+            "native_actions",
+            "/api/v1/agents",
+            json!({"name": "echo", "module": code, "manifest": {"events": ["order.*"]}}),
+        ),
+        (
+            "ordered_deliveries",
+            "/api/v1/triggers",
+            trigger("c", webhook("ordering_key_template", json!("{{ c }}"))),
+        ),
+        ("hybrid_keys", "/api/v1/agents/keys", vectors["registration"].clone()),
+        ("event_formats", INGEST, author.body(&[version_2]).parse().unwrap()),
+        ("large_patterns", "/api/v1/schemas", schema),
+    ]
+}
+
+/// The same for approvals, after the steps that every release reads.
+async fn gated_approval_requests(office: &Office) -> Vec<(&'static str, String, Value)> {
+    office.add("requester", "Requester", &["REQUESTER"]).await;
+    office.add("approver", "Approver", &["APPROVER"]).await;
+    let (requester, mut workflow) = (office.person("requester").await, purchase(1));
+    let published = office.admin().post("/api/v1/workflows", workflow.to_string()).await.body();
+    let request = json!({"templateId": published["data"]["id"], "title": "Desk", "data": {"amount": 5}});
+    let started = requester.post("/api/v1/workflow-instances", request.to_string()).await.body();
+    let id = started["data"]["id"].as_str().unwrap();
+    assert_eq!(decide(&requester, id, 1).await.0, 200);
+    (workflow["name"], workflow["distinctApprovers"]) = (json!("Strict"), json!(true));
+    [
+        ("/api/v1/workflows".to_owned(), workflow),
+        (
+            "/api/v1/users".to_owned(),
+            json!({"login": "clerk", "name": "Clerk", "roles": [], "department": "Finance"}),
+        ),
+        (format!("/api/v1/workflow-instances/{id}/cancel"), json!({"reason": "Duplicate"})),
+    ]
+    .map(|(path, body)| ("approval_extensions", path, body))
+    .into()
+}
+
+async fn every_feature_is_rejected_while_an_old_node_is_connected(site: Arc<TestSite>) {
+    let settings = json!({
+        "archive": {"destination": site.shared_folder("archive"), "interval_secs": 0}, "agents": {"enabled": true},
+        "approvals": {"address": "127.0.0.1:0"}, "triggers": {"delivery": {"allow": ["127.0.0.1"]}},
+    });
+    let old = old_node(&site, "old-gateway").await;
+    let node = site.node("data").config(&settings.to_string()).start().await;
+    let (author, person) = (Author::known_to(&node.api()).await, Person::with_key(&site, &node, ADMIN_KEY));
+    let (tenant, stream) = (author.stream.tenant_id, flags(&author));
+    let (api, office) =
+        (node.api().and("x-organization-id", &tenant.to_string()), Office::at(&node, tenant).await);
+    author.grow(&api, 3).await;
+    site.write("secret", "the-token-of-the-source");
+    let commands = [
+        ("archive", format!("archive policy --keep 0s {stream}")),
+        ("erasure", format!("holds place 1 --reason case {stream}")),
+        ("erasure", format!("events erase 2 --reason request --yes {stream}")),
+        ("key_rotation", "keys rotate-sequencer".to_owned()),
+        ("key_rotation", "keys rotate-secrets".to_owned()),
+        (
+            "inbound_sources",
+            format!("inbound set shop cloudevents --secret-file secret --organization {tenant}"),
+        ),
+    ];
+    let mut requests: Vec<_> = gated_requests(&author)
+        .into_iter()
+        .map(|(feature, path, body)| (api.clone(), (feature, path.to_owned(), body)))
+        .collect();
+    requests
+        .extend(gated_approval_requests(&office).await.into_iter().map(|request| (office.admin(), request)));
+
+    let names = |text: &str, feature: &str| {
+        text.contains(&format!("`{feature}`")) && text.contains("`old-gateway` at 127.0.0.1")
+    };
+    for (api, (feature, path, body)) in &requests {
+        let response = api.post(path, body.to_string()).await;
+        assert!(response.status == 503 && names(&response.text, feature), "{path}: {response:?}");
+    }
+    for (feature, command) in &commands {
+        let ended = person.types(command).await;
+        assert!(ended.code != Some(0) && names(&ended.stderr, feature), "{command}: {ended:?}");
+    }
+    assert_gated(&put_policy(&api).await, "old-gateway");
+    assert_gated(&api.post(FINALIZE, "").await, "old-gateway");
+    let status = person.asks("upgrade status").await;
+    assert_eq!((&status["features"], possible(&status)), (&json!([]), vec!["0.3.0", "612256ba"]));
+    assert_eq!(
+        (&status["nodes"][0]["level"], &status["nodes"][1]["level"]),
+        (&status["supported_level"], &Value::Null)
+    );
+    assert_eq!(author.head(&api).await["head_sequence"], 3);
+
+    old.close().await.unwrap();
+    for (api, (_, path, body)) in &requests {
+        let response = api.post(path, body.to_string()).await;
+        assert!(response.status < 300, "{path}: {response:?}");
+    }
+    for (_, command) in &commands {
+        person.asks(command).await;
+    }
+    let status = person.asks("upgrade status").await;
+    assert_eq!(
+        (status["features"].as_array().unwrap().len(), possible(&status)),
+        (11, vec!["0.3.0"]),
+        "{status}"
+    );
+}
+
+async fn nodes_of_other_database_roles_are_seen(site: Arc<TestSite>) {
+    let mut url = reqwest::Url::parse(&site.database_url().unwrap()).unwrap();
+    let role = format!("role_{}", &url.path()[1..]);
+    site.execute(&format!(
+        "CREATE ROLE {role} LOGIN PASSWORD 'test' IN ROLE pg_read_all_data, pg_write_all_data"
+    ))
+    .await;
+    url.set_username(&role).and(url.set_password(Some("test"))).unwrap();
+    let node = site.node("data").env("DATABASE_URL", url.as_str()).start().await;
+    let _upgraded = site.node("other").start().await;
+    let _unrelated = PgConnection::connect(&site.database_url().unwrap()).await.unwrap();
+    let old = old_node(&site, "action-workers").await;
+    assert_gated(&put_policy(&node.api()).await, "`action-workers` of the database role");
+    old.close().await.unwrap();
+    until(async || put_policy(&node.api()).await.status == 200).await;
+}
+
+async fn a_rollback_is_possible_until_a_feature_is_used(site: Arc<TestSite>) {
+    let roll_back =
+        async |arguments: &str| offline(&site, "data", &format!("upgrade rollback --to {arguments}")).await;
+    let spec = site.node("data");
+    let node = spec.start().await;
+    let author = Author::known_to(&node.api()).await;
+    author.grow(&node.api(), 2).await;
+    assert!(roll_back("612256ba").await.must(1).stderr.contains("NODES_CONNECTED"));
+    stop(node).await;
+    site.execute_past("data", "INSERT INTO chain_abandoned VALUES ('test', 1, 1, 1)").await;
+    until(async || roll_back("612256ba").await.must(1).stderr.contains("WORK_UNFINISHED")).await;
+    site.execute_past("data", "DELETE FROM chain_abandoned").await;
+    let later: Value = (76..=bowline_node::schema().version()).collect();
+    for (arguments, removed) in
+        [("612256ba --dry-run", &later), ("612256ba", &later), ("612256ba", &json!([]))]
+    {
+        assert_eq!(&roll_back(arguments).await.json(0)["removed_migrations"], removed);
+    }
+    // The backup before the next upgrade must not be confused by the tables that the rollback left.
+    assert_eq!(
+        offline(&site, "data", "backup create --destination backup").await.json(0)["schema_version"],
+        75
+    );
+    offline(&site, "data", "backup restore --replace --destination backup").await.must(0);
+    roll_back("612256ba").await.must(0);
+
+    let node = spec.start().await;
+    assert_eq!(author.read(&node.api(), 10).await.len(), 2);
+    assert_eq!(node.api().get(STATUS).await.json()["level"], 1);
+    put_policy(&node.api()).await.json();
+    stop(node).await;
+    assert_eq!(possible(&offline(&site, "data", "upgrade status").await.json(0)), ["0.3.0"]);
+    assert!(roll_back("612256ba").await.must(1).stderr.contains("agent_policies"));
+    until(async || roll_back("5031aad3").await.code == Some(0)).await;
+    assert!(previous_release_opens(&site).await);
+    assert!(roll_back("612256ba").await.must(1).stderr.contains("FEATURES_USED"));
+}
+
+async fn a_finalized_database_rejects_the_previous_release_even_after_a_restore(site: Arc<TestSite>) {
+    let spec = site.node("data");
+    stop(spec.start().await).await;
+    assert!(!previous_release_opens(&site).await, "it would use features without raising the level");
+    until(async || offline(&site, "data", "upgrade rollback --to 0.3.0").await.code == Some(0)).await;
+    stop(spec.start().await).await;
+    assert!(previous_release_opens(&site).await);
+    let node = spec.start().await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    person.types("upgrade finalize").await.must(2);
+    person.types("upgrade status --config missing.yaml").await.must(2);
+    let status = person.asks("upgrade finalize --yes").await;
+    assert_eq!((&status["level"], possible(&status).len()), (&status["supported_level"], 0));
+    stop(node).await;
+    for command in ["backup create --destination backup", "backup restore --replace --destination backup"] {
+        offline(&site, "data", command).await.must(0);
+        assert!(!previous_release_opens(&site).await);
+        assert!(
+            offline(&site, "data", "upgrade rollback --to 0.3.0").await.must(1).stderr.contains("finalized")
+        );
+    }
+    assert_eq!(spec.start().await.api().get("/ready").await.status, 200);
+}
+
+async fn features_of_agents_and_the_chain_prevent_a_rollback(site: Arc<TestSite>) {
+    let node = site.node("data").config("{agents: {enabled: true}, chain: {id: test}}").start().await;
+    let features = async || node.api().get(STATUS).await.json()["features"].take();
+    let team = Team::on(&node);
+    team.deploy("echo", "plain", json!({})).await;
+    until(async || features().await == json!(["chain_rules_2"])).await;
+    team.deploy("echo", "exposed", json!({"manifest": {"mcp": {"description": "Echoes"}}})).await;
+    assert_eq!(features().await, json!(["agent_extensions", "chain_rules_2"]));
+}
+
+async fn a_cluster_is_finalized_only_with_every_member(site: Arc<TestSite>) {
+    let mut cluster = TestCluster::of(&site, 3).await;
+    assert_eq!(possible(&cluster.api(1).get(STATUS).await.json()), ["0.3.0"]);
+    cluster.stop(3).await;
+    assert_gated(&cluster.api(2).post(FINALIZE, "").await, "node-3");
+    assert_eq!(cluster.api(2).get(STATUS).await.json()["level"], 2);
+    cluster.start(3, "").await;
+    cluster.until_healthy().await;
+    let status = cluster.api(2).post(FINALIZE, "").await.json();
+    assert_eq!(status["members"][2], json!({"name": "node-3", "level": status["supported_level"]}));
+    cluster.kill(3);
+    assert!(possible(&offline(&site, "node-3", "upgrade status").await.json(0)).is_empty());
+    let downgrade = cluster.api(1).post("/api/v1/cluster/upgrade", r#"{"version":"v0.3.0"}"#).await;
+    assert!(downgrade.refused(409, "AGENT_STATE_CONFLICT").contains("feature level"), "{downgrade:?}");
+}
+
+async fn released_data_keeps_the_level_of_its_release(site: Arc<TestSite>) {
+    for (release, level) in [("612256ba", 1), ("5031aad3", 2)] {
+        let recording = Recording::unpack(&site, &Path::new(FIXTURES).join(release)).await;
+        assert_eq!(offline(&site, "data", "upgrade status").await.json(0)["level"], level);
+        let old = if site.database_url().is_some() { Some(old_node(&site, "old").await) } else { None };
+        let node = recording.start("gateway,sidecar,chain,agents,indexer,triggers").await;
+        let api = recording.api(&node, "API_PORT");
+        let status = api.get(STATUS).await.json();
+        assert_eq!(
+            (&status["level"], status["features"].to_string().contains("unrecorded")),
+            (&json!(level), level == 2)
+        );
+        if old.is_some() {
+            // The features of the previous release stay available while its nodes are replaced.
+            assert_eq!(put_policy(&api).await.status, if level == 2 { 200 } else { 503 });
+            assert_gated(&api.post(FINALIZE, "").await, "`old`");
+        }
+        stop(node).await;
+        until(async || {
+            offline(&site, "data", &format!("upgrade rollback --to {release}")).await.code == Some(0)
+        })
+        .await;
+    }
+}
