@@ -17,6 +17,7 @@ import {
 import { hex, isSigned, sha256, unhex, utf8 } from "bowline-ves/signing";
 import { dayTime, zone } from "../ui/format";
 import { cut } from "../ui/layout";
+import { APPROVALS_STORE } from "./causation";
 import { keysFor } from "./keys";
 import { Replay, type StepRecord } from "./replay";
 import { bare, type Steps, type Trusted } from "./steps";
@@ -25,6 +26,25 @@ export const APPROVAL_PROOFS = ["bowline-approval-proof/1", "bowline-approval-pr
 
 /** Characters of a request's data that a step shows. */
 const DATA_CHARS_MAX = 500;
+
+/** The event type of each action, without the prefix `approval.`. */
+const EVENT_TYPES: Record<string, string> = {
+  start: "started",
+  transition: "transition",
+  withdraw: "withdrawn",
+  comment: "commented",
+  document: "document",
+  assign: "assigned",
+  assign_role: "assigned",
+  change: "changed",
+  resubmit: "resubmitted",
+  reassign: "reassigned",
+  cancel: "terminated",
+  breach: "breached",
+  escalate: "escalated",
+  send: "sent",
+  settle: "settled",
+};
 
 interface ProvenStep {
   event: SignedEvent & { payload: StepRecord; receipt: Receipt };
@@ -78,6 +98,11 @@ async function ofStep(proof: ApprovalProof, index: number, trusted: Trusted): Pr
   const { event, batch_id, leaf_index, path } = proof.events[index] as ProvenStep;
   const { payload, receipt } = event;
   await verifyEvent(event, unhex(payload.actor.key, 32));
+  // The sequencer signs receipts for any client's events, but no client can write to this store.
+  if (event.store_id !== APPROVALS_STORE || event.tenant_id !== proof.events[0]?.event.tenant_id)
+    throw new VerificationError("the event is not in the organization's store of approvals");
+  if (event.event_type !== `approval.${EVENT_TYPES[payload.action.type]}`)
+    throw new VerificationError("the event's type contradicts its payload");
   const isOfApproval = event.entity_type === "approval" && event.entity_id === proof.approval_id;
   if (!isOfApproval || event.source_agent_id !== payload.actor.id)
     throw new VerificationError("the event belongs to a different request or person");

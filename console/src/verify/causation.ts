@@ -10,7 +10,8 @@ import { PUBLIC_TENANT } from "../api/streams";
 import { bare } from "./steps";
 
 const reserved = (name: string) => `626f776c-696e-8000-8000-${hex(utf8(name))}`;
-const [JOURNAL_STORE, APPROVALS_STORE, AGENTS_STORE] = ["action", "approv", "agents"].map(reserved);
+export const APPROVALS_STORE = reserved("approv");
+const [JOURNAL_STORE, AGENTS_STORE] = ["action", "agents"].map(reserved);
 const [DERIVED_SIGNER, APPROVALS_SIGNER] = ["derive", "clock\0"].map(reserved);
 
 /** Whether the event must be signed with a sequencer key. */

@@ -35,10 +35,13 @@ const EXPORT_BEGIN = '{"bowline_export"';
 /** Bytes of an export that are checked at a time, and milliseconds of work after which the page is drawn. */
 const [PIECE_BYTES, DRAWN_EVERY_MS] = [32 * 1024, 100];
 const STATE_ROOT = "The commitment's state root is the hash of its other fields";
+const UNRECOGNIZED = "unrecognized file: expected an export, event, receipt, commitment or proof";
+const UNRELATED =
+  "These files cannot be verified together. Select one file, only exports, or one event with its receipt, proof and commitment.";
 
 export type ProvenEvent = SignedEvent & { sequence_number?: number; receipt?: Receipt };
 
-/** Checks files that belong together. */
+/** Checks files that belong together. The verdict covers all of them, so none may go unchecked. */
 export function checkFiles(files: File[], trusted: Trusted, show: Show): Promise<Step[]> {
   return Steps.of(show, async (steps) => {
     const documents: unknown[] = [];
@@ -53,7 +56,10 @@ export function checkFiles(files: File[], trusted: Trusted, show: Show): Promise
         );
     }
     noteAmbiguous(warnings, documents, steps);
-    if (documents.length > 0) await ofDocuments(documents.filter(isObject), trusted, steps);
+    if (documents.length === 0) return;
+    if (!documents.every(isObject)) throw new VerificationError(UNRECOGNIZED);
+    if (documents.length < files.length) throw new Unable(UNRELATED);
+    await ofDocuments(documents, trusted, steps);
   });
 }
 
@@ -171,8 +177,9 @@ async function ofDocuments(documents: Record<string, unknown>[], trusted: Truste
   if (bundle && documents.length > 1) throw new Unable("A bundle is verified on its own. Select only that file.");
   if (bundle) return ofBundle(bundle as unknown as Bundle, trusted, steps);
   const approval = documents.find((one) => APPROVAL_PROOFS.includes(String(one.format)));
-  if (approval) return ofApproval(approval as unknown as ApprovalProof, trusted, steps);
   const state = documents.find(hasStateProof);
+  if ((approval || state) && documents.length > 1) throw new Unable(UNRELATED);
+  if (approval) return ofApproval(approval as unknown as ApprovalProof, trusted, steps);
   if (state) return ofStateProof(state, trusted, steps);
   const [event, receipt, proof] = [
     having<ProvenEvent>("agent_signature"),
@@ -183,8 +190,11 @@ async function ofDocuments(documents: Record<string, unknown>[], trusted: Truste
   if (!event && (receipt || proof)) {
     throw new VerificationError("a receipt or proof can only be verified with its event: select both files");
   }
-  if (!event && !commitment)
-    throw new VerificationError("unrecognized file: expected an export, event, receipt, commitment or proof");
+  if (!event && !commitment) throw new VerificationError(UNRECOGNIZED);
+  // Only a proof ties a commitment to the event.
+  const checked: unknown[] = [event, receipt, proof, (proof || !event) && commitment];
+  if (documents.some((one) => !checked.includes(one))) throw new Unable(UNRELATED);
+  if (event?.receipt && receipt) await ofEvent(event, trusted, steps);
   if (event) await ofEvent(receipt ? { ...event, receipt } : event, trusted, steps);
   if (commitment) await steps.take(STATE_ROOT, () => verifyCommitment(commitment));
   if (event && proof) await ofProof(proof, event, (commitment ?? proof).merkle_root, trusted, steps);
