@@ -36,6 +36,9 @@ async fn one_process_works_and_another_one_takes_over() {
         let working = running.iter().position(|(one, _)| one.status().state != ChainState::Idle).unwrap();
         let (dead, seed) = running.remove(working);
         dead.kill().await;
+        // If it restarted at once, it could win the lease again in every round.
+        let has_taken_over = || running[0].0.status().state != ChainState::Idle;
+        bowline_neighbours::soon(|| async { has_taken_over().then_some(()) }).await;
         let store = if seed == 1 { &one } else { &two };
         running.push((start(&rig.config, store, seed), seed));
     }
