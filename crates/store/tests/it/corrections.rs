@@ -170,7 +170,7 @@ pub(crate) async fn commitments_from_before_corrections_keep_their_order(databas
     database.start_unmigrated().await;
     let mut files = migrations(database.engine());
     files.retain(|(name, _)| name.as_str() < corrections_migration(database.engine()).as_str());
-    database.execute("CREATE TABLE schema_migrations (version bigint PRIMARY KEY, name text NOT NULL, applied_at text)").await;
+    database.execute("CREATE TABLE schema_migrations (version bigint PRIMARY KEY, name text NOT NULL, applied_at timestamptz)").await;
     for (version, (name, sql)) in (1..).zip(&files) {
         database.execute(sql).await;
         database.execute(&format!("INSERT INTO schema_migrations VALUES ({version}, '{name}', NULL)")).await;
