@@ -23,6 +23,7 @@ pub const STORE_ID: StoreId = names::APPROVALS_STORE;
 
 /// The agent that signs the node's own events: deadlines, and actions of machines with an API key.
 pub const NODE_AGENT: AgentId = names::APPROVALS_SIGNER;
+const _: () = assert!(NODE_AGENT.uuid().as_u128() == bowline_workflow::NODE_AGENT.uuid().as_u128());
 
 /// The entity type of approvals.
 pub(crate) const APPROVAL: &str = names::APPROVAL;

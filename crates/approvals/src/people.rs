@@ -5,22 +5,19 @@
 
 use bowline_types::{AgentId, Timestamp};
 use bowline_ves::{AgentPublicKey, Hash};
+pub(crate) use bowline_workflow::{ADMIN, MACHINE};
 use serde::{Deserialize, Deserializer, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 use utoipa::ToSchema;
 
 use crate::definition::{Problem, is_role, problem_of_name};
-use crate::instance::Named;
+use crate::instance::{Candidate, Named};
 use crate::messages::Mailbox;
 use crate::record::{Absent, Affiliation, Roles};
 use crate::wallet::wallet_key;
 
-/// The role of an organization's administrators.
-pub(crate) const ADMIN: &str = "ADMIN";
 /// The role that may read every approval.
 pub(crate) const AUDITOR: &str = "AUDITOR";
-/// The role that API keys have in transitions.
-pub(crate) const MACHINE: &str = "MACHINE";
 
 const ROLES_MAX: usize = 32;
 const PASSWORD_CHARS_MIN: usize = 12;
@@ -131,6 +128,28 @@ impl Person {
     /// The person as the absent one of an event.
     pub(crate) fn absent(self) -> Absent {
         Absent { id: self.id, name: self.name, roles: self.roles }
+    }
+}
+
+impl Candidate for Person {
+    fn id(&self) -> AgentId {
+        self.id
+    }
+
+    fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    fn roles(&self) -> &Roles {
+        &self.roles
+    }
+
+    fn affiliation(&self) -> Affiliation {
+        self.affiliation()
+    }
+
+    fn has_wallet(&self) -> bool {
+        self.has_wallet()
     }
 }
 

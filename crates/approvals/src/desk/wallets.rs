@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_types::{TenantId, Timestamp};
-use casper_types::PublicKey;
 
 use super::{Desk, OrganizationFilter, SignedIn};
 use crate::entity::NODE_AGENT;
@@ -17,7 +16,7 @@ use crate::passwords::hash_of_token;
 use crate::record::Method;
 use crate::refusal::Refusal;
 use crate::tables;
-use crate::wallet::{is_signed, wallet_key};
+use crate::wallet::{WalletKey, is_signed, wallet_key};
 
 const GOOD_FOR_MICROS: i64 = 300_000_000;
 
@@ -48,12 +47,12 @@ fn message(tenant_id: Option<TenantId>, nonce: &str, until: Timestamp) -> String
     format!("Sign in to the approvals of {organization}.\nThis is good until {until}.\nNonce: {nonce}")
 }
 
-fn place(tenant_id: Option<TenantId>, key: &PublicKey) -> Vec<u8> {
+fn place(tenant_id: Option<TenantId>, key: &WalletKey) -> Vec<u8> {
     let tenant_id = tenant_id.map(|id| id.to_string()).unwrap_or_default();
     format!("{tenant_id}|{}|wallet", key.to_hex_string()).into_bytes()
 }
 
-fn key_of(text: &str) -> Result<PublicKey, Refusal> {
+fn key_of(text: &str) -> Result<WalletKey, Refusal> {
     wallet_key(text).map_err(|problem| Refusal::field("publicKey", problem))
 }
 
@@ -129,28 +128,5 @@ impl Desk {
         }
         self.0.attempts.refund(&name, address);
         self.open_session(tenant_id, person, Method::Wallet).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use casper_types::{AsymmetricType as _, SecretKey};
-
-    use super::*;
-
-    #[test]
-    fn wallets_of_both_algorithms_sign_the_text_and_no_other() {
-        for secret in [
-            SecretKey::ed25519_from_bytes([7; 32]).unwrap(),
-            SecretKey::secp256k1_from_bytes([7; 32]).unwrap(),
-        ] {
-            let key = PublicKey::from(&secret);
-            let signature = casper_types::sign("Casper Message:\nhello", &secret, &key).to_hex();
-            assert!(is_signed("hello", &signature, &key), "{key}");
-            // As wallets answer.
-            assert!(is_signed("hello", &signature[2..], &key), "{key}");
-            assert!(!is_signed("hullo", &signature, &key) && !is_signed("hello", "01", &key), "{key}");
-        }
-        assert!(key_of("00").is_err() && key_of("01zz").is_err());
     }
 }

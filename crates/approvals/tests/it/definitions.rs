@@ -118,8 +118,9 @@ fn yaml_keeps_text_as_text_and_bounds_aliases() {
         let rule = format!(
             "{{fromState: 0, toState: 1, name: Go, conditions: [{{field: /a, op: eq, value: {value}}}]}}"
         );
-        let parsed =
-            Definition::parse_yaml(&format!("\u{feff}name: A\r\nstates: []\r\ntransitions: [{rule}]\r\n"));
+        let parsed = bowline_approvals::parse_yaml(&format!(
+            "\u{feff}name: A\r\nstates: []\r\ntransitions: [{rule}]\r\n"
+        ));
         parsed.map(|definition| definition.transitions[0].conditions[0].value.clone())
     };
     for (text, value) in

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use bowline_approvals::responses::{Published, Verdict};
-use bowline_approvals::{Definition, EXAMPLE, normalized};
+use bowline_approvals::{EXAMPLE, normalized};
 use bowline_client::Call;
 use bowline_types::json_value;
 use clap::Args;
@@ -90,7 +90,7 @@ fn identify(file: &Path, template: &str) -> Result<(&'static str, String), Failu
         Err(error) if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json")) => {
             Err(invalid(error.to_string()))
         }
-        Err(_) => Ok(("application/yaml", Definition::parse_yaml(template).map_err(invalid)?.name)),
+        Err(_) => Ok(("application/yaml", bowline_approvals::parse_yaml(template).map_err(invalid)?.name)),
     }
 }
 

@@ -23,7 +23,7 @@ impl<S: Send + Sync> FromRequest<S> for Template {
         }
         let RawBody(body) = RawBody::from_request(request, state).await?;
         let parse = move || match std::str::from_utf8(&body) {
-            Ok(text) if !text.contains('\0') => Definition::parse_yaml(text),
+            Ok(text) if !text.contains('\0') => crate::parse_yaml(text),
             _ => Err("the template is not UTF-8 text; save it as UTF-8".to_owned()),
         };
         let parsed =

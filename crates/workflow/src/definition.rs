@@ -7,7 +7,6 @@ mod analysis;
 mod outcome;
 mod validation;
 mod warnings;
-mod yaml;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-pub(crate) use self::analysis::{Analysis, AnalysisCache};
+pub use self::analysis::Analysis;
+pub(crate) use self::analysis::AnalysisCache;
 pub use self::outcome::{InferredOutcome, Outcome};
 use crate::condition::Condition;
 use crate::fields::Field;
@@ -175,7 +175,7 @@ pub struct Definition {
 }
 
 /// The SHA-256 of a value's canonical JSON.
-pub(crate) fn hash_of(value: &impl Serialize) -> Hash {
+pub fn hash_of(value: &impl Serialize) -> Hash {
     // Neither fails for names, numbers and texts.
     let text = serde_json::to_string(value).unwrap_or_default();
     let canonical = canonicalize(&text).unwrap_or_else(|_| text.into_bytes());
@@ -193,20 +193,21 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn new(path: impl Into<String>, message: impl Into<String>) -> Self {
+    /// A problem at a path.
+    pub fn new(path: impl Into<String>, message: impl Into<String>) -> Self {
         Self { path: path.into(), message: message.into() }
     }
 }
 
 /// Why a text can't be a name, if that is so.
-pub(crate) fn problem_of_name(name: &str) -> Option<String> {
+pub fn problem_of_name(name: &str) -> Option<String> {
     let is_plain = !name.trim().is_empty() && !name.chars().any(char::is_control);
     (!is_plain || name.chars().count() > NAME_CHARS_MAX)
         .then(|| format!("must have 1 to {NAME_CHARS_MAX} characters, without control characters"))
 }
 
 /// Whether a text is a role: upper-case letters, digits and `_`, 32 at most.
-pub(crate) fn is_role(role: &str) -> bool {
+pub fn is_role(role: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
     (1..=32).contains(&role.len()) && role.bytes().all(is_allowed)
 }
@@ -240,7 +241,7 @@ impl Definition {
     }
 
     /// Whether it uses a feature that version 1 of the proof format does not have.
-    pub(crate) fn uses_extensions(&self) -> bool {
+    pub fn uses_extensions(&self) -> bool {
         let mut edges = BTreeSet::new();
         self.require_version
             || self.distinct_approvers
@@ -258,7 +259,7 @@ impl Definition {
     }
 
     /// Whether a transition depends on the requester's manager or department.
-    pub(crate) fn uses_affiliations(&self) -> bool {
+    pub fn uses_affiliations(&self) -> bool {
         self.transitions.iter().any(|rule| rule.approvers.is_some())
     }
 }

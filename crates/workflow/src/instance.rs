@@ -20,24 +20,26 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-pub(crate) use self::audience::{of_person, of_role};
+pub use self::audience::{of_person, of_role};
+pub use self::blocked::Candidate;
 pub use self::intent::Intent;
 pub use self::summary::SummaryLine;
 use self::votes::Tier;
 pub use self::votes::Vote;
-pub(crate) use self::votes::Voter;
+pub use self::votes::Voter;
+use crate::ADMIN;
 use crate::definition::{Analysis, AnalysisCache, Definition, Outcome, State, Transition, hash_of};
 use crate::objection::Objection;
-use crate::people::ADMIN;
 use crate::record::{Action, Affiliation, Method, Record, ReviewedState};
 use crate::registration::Registration;
 
 const DOCUMENTS_MAX: usize = 100;
-pub(crate) const ASSIGNEES_MAX: usize = 32;
+/// The maximum number of assignees, and of stand-ins.
+pub const ASSIGNEES_MAX: usize = 32;
 /// Events after which there are only steps: a proof has all of them.
 const EVENTS_MAX: u64 = 1_000;
 /// The version of the stored row. An earlier release drops the marker when it rewrites a row.
-pub(crate) const ROW_FORMAT: u32 = 2;
+pub const ROW_FORMAT: u32 = 2;
 
 /// An event's position in its approval and in the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +84,7 @@ pub struct Document {
 pub struct Instance {
     /// [`ROW_FORMAT`] in a current row. It must stay the first member, because queries match the start of the JSON.
     #[serde(default)]
-    pub(crate) row_format: u32,
+    pub row_format: u32,
     /// Its id.
     pub id: Uuid,
     /// The workflow that it began with.
@@ -222,7 +224,7 @@ impl Instance {
     }
 
     /// The state that the first event of an approval is signed for.
-    pub(crate) fn unseen(workflow: Hash) -> ReviewedState {
+    pub fn unseen(workflow: Hash) -> ReviewedState {
         ReviewedState {
             version: 0,
             visit: 0,
@@ -245,7 +247,8 @@ impl Instance {
         self.data_hash.unwrap_or_else(|| hash_of(&self.data))
     }
 
-    pub(crate) fn analysis(&self) -> &Analysis {
+    /// Facts derived from the workflow.
+    pub fn analysis(&self) -> &Analysis {
         self.analysis.get(&self.definition)
     }
 
@@ -266,7 +269,7 @@ impl Instance {
     }
 
     /// Whether a verifier of proof format 1 would reject or misread its history.
-    pub(crate) fn needs_proof_format_2(&self) -> bool {
+    pub fn needs_proof_format_2(&self) -> bool {
         self.uses_extensions || self.definition.uses_extensions() || self.is_status_corrected()
     }
 
@@ -305,7 +308,7 @@ impl Instance {
     }
 
     /// Decides whether an event's action is allowed now, before a wallet has signed it.
-    pub(crate) fn judge_action(&self, record: &Record) -> Result<(), Objection> {
+    pub fn judge_action(&self, record: &Record) -> Result<(), Objection> {
         let mut seen = self.seen();
         if record.is_legacy() && !self.definition.uses_extensions() {
             seen.data = None;
@@ -429,7 +432,7 @@ impl Instance {
     }
 
     /// Notes an event that changed nothing.
-    pub(crate) fn pass(&mut self, position: EventPosition) {
+    pub fn pass(&mut self, position: EventPosition) {
         (self.version, self.number, self.updated_at) = (position.version, position.number, position.at);
         self.bytes = self.bytes.saturating_add(position.bytes);
         self.head = self.head.map(|_| position.payload);

@@ -9,8 +9,8 @@ use bowline_types::AgentId;
 use serde::{Deserialize, Serialize};
 
 use super::{EventPosition, Instance};
+use crate::NODE_AGENT;
 use crate::definition::{Approvers, Outcome, Transition};
-use crate::entity::NODE_AGENT;
 use crate::objection::Objection;
 use crate::record::{Affiliation, Record, Roles};
 
@@ -42,27 +42,33 @@ pub(super) struct Tier {
 
 /// A person who votes, in their own name or as a delegate.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Voter<'v> {
-    pub(crate) actor: AgentId,
+pub struct Voter<'v> {
+    /// The person who acts.
+    pub actor: AgentId,
     /// The person whose rights count, and to whom the roles and the affiliation belong.
-    pub(crate) principal: AgentId,
-    pub(crate) roles: &'v Roles,
-    pub(crate) affiliation: Option<&'v Affiliation>,
+    pub principal: AgentId,
+    /// The principal's roles.
+    pub roles: &'v Roles,
+    /// The principal's manager and department.
+    pub affiliation: Option<&'v Affiliation>,
     /// Earlier releases did not reserve any transition for the requester.
     is_legacy: bool,
 }
 
 impl<'v> Voter<'v> {
-    pub(crate) fn new(id: AgentId, roles: &'v Roles, affiliation: Option<&'v Affiliation>) -> Self {
+    /// A person who votes in their own name.
+    pub fn new(id: AgentId, roles: &'v Roles, affiliation: Option<&'v Affiliation>) -> Self {
         Self { actor: id, principal: id, roles, affiliation, is_legacy: false }
     }
 
-    pub(crate) fn of(record: &'v Record) -> Self {
+    /// The voter of a record.
+    pub fn of(record: &'v Record) -> Self {
         let voter = Self::new(record.principal(), record.roles(), record.affiliation.as_ref());
         Self { is_legacy: record.is_legacy(), ..voter.represented_by(record.actor.id) }
     }
 
-    pub(crate) fn represented_by(self, actor: AgentId) -> Self {
+    /// The same principal, represented by a delegate.
+    pub fn represented_by(self, actor: AgentId) -> Self {
         Self { actor, ..self }
     }
 
@@ -77,11 +83,7 @@ impl<'v> Voter<'v> {
 
 impl Instance {
     /// The indexes of the rules toward which a vote would count; never empty.
-    pub(crate) fn matching_rules(
-        &self,
-        to_state: u8,
-        voter: Voter<'_>,
-    ) -> Result<BTreeSet<usize>, Objection> {
+    pub fn matching_rules(&self, to_state: u8, voter: Voter<'_>) -> Result<BTreeSet<usize>, Objection> {
         let (mut matching, mut objections) = (BTreeSet::new(), Vec::new());
         for (index, rule) in self.definition.transitions.iter().enumerate() {
             if (rule.from_state, rule.to_state) == (self.state, to_state) {
@@ -107,12 +109,12 @@ impl Instance {
     }
 
     /// The vote that counts for a person in this state.
-    pub(crate) fn vote_of(&self, person: AgentId) -> Option<&Vote> {
+    pub fn vote_of(&self, person: AgentId) -> Option<&Vote> {
         self.votes.iter().find(|vote| vote.people.contains(&person))
     }
 
     /// The people who passed each tier of an approved request; empty for any other request.
-    pub(crate) fn approver_names(&self) -> Vec<&str> {
+    pub fn approver_names(&self) -> Vec<&str> {
         let tiers = self.tiers.iter().filter(|_| self.outcome() == Some(Outcome::Approved));
         tiers.flat_map(|tier| &tier.names).map(String::as_str).collect()
     }

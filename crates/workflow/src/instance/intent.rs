@@ -35,7 +35,7 @@ pub enum Intent {
 
 impl Instance {
     /// The intent of each transition from the current state, by its index in the workflow.
-    pub(crate) fn intents(&self) -> BTreeMap<usize, Intent> {
+    pub fn intents(&self) -> BTreeMap<usize, Intent> {
         let rules = self.definition.transitions.iter();
         let onward = rules.clone().filter(|rule| rule.from_state != self.state && self.advances(rule));
         let backwards: Vec<(u8, u8)> = onward.map(|rule| (rule.to_state, rule.from_state)).collect();

@@ -27,7 +27,7 @@ impl Instance {
     }
 
     /// The effect of the next deadline.
-    pub(crate) fn next_of_time(&self) -> Option<Action> {
+    pub fn next_of_time(&self) -> Option<Action> {
         self.due_at()?;
         match (self.is_late, self.here()?.escalate_to) {
             (false, _) => Some(Action::Breach),

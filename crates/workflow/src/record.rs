@@ -45,7 +45,7 @@ pub enum Method {
 
 impl Method {
     /// Its word in files for people.
-    pub(crate) const fn word(self) -> &'static str {
+    pub const fn word(self) -> &'static str {
         match self {
             Self::Password => "password",
             Self::OwnKey => "own_key",
@@ -300,12 +300,12 @@ impl Record {
     }
 
     /// The person whose rights count: the absent person, or else the actor.
-    pub(crate) fn principal(&self) -> AgentId {
+    pub fn principal(&self) -> AgentId {
         self.on_behalf_of.as_ref().map_or(self.actor.id, |absent| absent.id)
     }
 
     /// Whether a record after the first was written by an earlier release, whose rules then apply to it.
-    pub(crate) fn is_legacy(&self) -> bool {
+    pub fn is_legacy(&self) -> bool {
         self.seen.data.is_none()
     }
 
@@ -335,11 +335,13 @@ pub struct Publication {
 /// A [`Publication`] with the outcomes that the node inferred, which are not part of the workflow's hash.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct AnnotatedPublication {
+pub struct AnnotatedPublication {
+    /// The publication.
     #[serde(flatten)]
-    pub(crate) publication: Publication,
+    pub publication: Publication,
+    /// The outcomes that the template did not declare.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) inferred_outcomes: Vec<InferredOutcome>,
+    pub inferred_outcomes: Vec<InferredOutcome>,
 }
 
 impl Publication {

@@ -98,7 +98,7 @@ impl Definition {
     }
 
     /// The states of a published workflow whose stored outcome is not trusted.
-    pub(crate) fn corrected_outcomes(&self) -> Vec<InferredOutcome> {
+    pub fn corrected_outcomes(&self) -> Vec<InferredOutcome> {
         let corrected = self.terminal_states().filter_map(|state| {
             let outcome = self.outcome_of(state.id).filter(|outcome| *outcome != state.outcome)?;
             Some(InferredOutcome::new(state, outcome, "an earlier release stored `approved` by default"))
@@ -107,7 +107,7 @@ impl Definition {
     }
 
     /// The states of a published workflow with the outcomes that are in effect.
-    pub(crate) fn effective_states(&self) -> Vec<State> {
+    pub fn effective_states(&self) -> Vec<State> {
         let effective = |state: &State| State {
             outcome: self.outcome_of(state.id).unwrap_or(state.outcome),
             ..state.clone()
@@ -121,7 +121,7 @@ impl Definition {
     }
 
     /// A valid template in the form in which it is stored. A template that earlier releases handled correctly keeps its hash.
-    pub(crate) fn with_resolved_outcomes(mut self) -> Self {
+    pub fn with_resolved_outcomes(mut self) -> Self {
         let inferred = self.inferred_outcomes();
         for state in self.states.iter_mut().filter(|state| state.outcome == Outcome::Undetermined) {
             if !state.is_terminal {

@@ -9,7 +9,7 @@ use crate::record::Record;
 
 impl Instance {
     /// Whether this is the first step that needs the extensions.
-    pub(crate) fn is_extended_by(&self, record: &Record) -> bool {
+    pub fn is_extended_by(&self, record: &Record) -> bool {
         if self.uses_extensions || self.definition.uses_extensions() {
             return false;
         }

@@ -5,19 +5,35 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use bowline_types::AgentId;
+
 use super::{Instance, Voter};
+use crate::NODE_AGENT;
 use crate::definition::{Approvers, Transition};
-use crate::entity::NODE_AGENT;
 use crate::objection::Objection;
-use crate::people::{ADMIN, MACHINE, Person};
-use crate::record::Roles;
+use crate::record::{Affiliation, Roles};
+use crate::{ADMIN, MACHINE};
 
 /// Obstacles that one reason names.
 const OBSTACLES_MAX: usize = 3;
 
+/// A member of the organization who might vote.
+pub trait Candidate {
+    /// The person's ID.
+    fn id(&self) -> AgentId;
+    /// Whether the person may sign in and act.
+    fn is_active(&self) -> bool;
+    /// The person's roles.
+    fn roles(&self) -> &Roles;
+    /// The person's manager and department.
+    fn affiliation(&self) -> Affiliation;
+    /// Whether the person can sign with a wallet.
+    fn has_wallet(&self) -> bool;
+}
+
 impl Instance {
     /// Why no sequence of decisions by these people approves the request; `None` if one does or the request has ended.
-    pub(crate) fn blocked_reason(&self, people: &[Person]) -> Option<String> {
+    pub fn blocked_reason(&self, people: &[impl Candidate]) -> Option<String> {
         if self.outcome().is_some() {
             return None;
         }
@@ -52,7 +68,7 @@ impl Instance {
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    fn obstacle(&self, index: usize, people: &[Person]) -> Option<String> {
+    fn obstacle(&self, index: usize, people: &[impl Candidate]) -> Option<String> {
         let rule = &self.definition.transitions[index];
         let step = format!("`{}` in state `{}`", rule.name, self.definition.state(rule.from_state)?.name);
         if let Err(objection) = self.check_conditions(rule) {
@@ -94,7 +110,11 @@ impl Instance {
     }
 
     /// Whether each candidate could vote for the rule. All API keys together are one candidate.
-    fn verdicts(&self, rule: &Transition, people: &[Person]) -> impl Iterator<Item = Result<(), Objection>> {
+    fn verdicts(
+        &self,
+        rule: &Transition,
+        people: &[impl Candidate],
+    ) -> impl Iterator<Item = Result<(), Objection>> {
         // A rule that names nobody is open to the participants, who are only known for the current state.
         let is_open = rule.required_roles.is_empty() && rule.approvers.is_none();
         let participants = (is_open && rule.from_state == self.state).then(|| self.readers());
@@ -102,15 +122,16 @@ impl Instance {
             rule.required_roles.contains(MACHINE) || (is_open && self.requester.id == NODE_AGENT);
         let machine = (is_for_machines && !rule.needs_wallet)
             .then(|| self.check_vote(rule, Voter::new(NODE_AGENT, &Roles::from([MACHINE.to_owned()]), None)));
-        let verdicts = people.iter().filter(|person| person.is_active).filter_map(move |person| {
-            let has_role = rule.required_roles.is_empty() || !person.roles.is_disjoint(&rule.required_roles);
-            if !has_role && self.reassigned_to.iter().all(|named| named.id != person.id) {
+        let verdicts = people.iter().filter(|person| person.is_active()).filter_map(move |person| {
+            let has_role =
+                rule.required_roles.is_empty() || !person.roles().is_disjoint(&rule.required_roles);
+            if !has_role && self.reassigned_to.iter().all(|named| named.id != person.id()) {
                 return None;
             }
             let affiliation = person.affiliation();
-            let voter = Voter::new(person.id, &person.roles, Some(&affiliation));
+            let voter = Voter::new(person.id(), person.roles(), Some(&affiliation));
             let takes_part = participants.as_ref().is_none_or(|keys| {
-                person.roles.contains(ADMIN) || voter.keys().iter().any(|key| keys.contains(key))
+                person.roles().contains(ADMIN) || voter.keys().iter().any(|key| keys.contains(key))
             });
             (takes_part && (!rule.needs_wallet || person.has_wallet())).then(|| self.check_vote(rule, voter))
         });

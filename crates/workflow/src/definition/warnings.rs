@@ -5,12 +5,12 @@
 use serde_json::Value;
 
 use super::{Analysis, Definition, Outcome, Problem, Transition};
+use crate::MACHINE;
 use crate::condition::{Condition, can_all_hold};
-use crate::people::MACHINE;
 
 impl Definition {
     /// The warnings for a workflow whose outcomes are resolved.
-    pub(crate) fn warnings(&self) -> Vec<Problem> {
+    pub fn warnings(&self) -> Vec<Problem> {
         let analysis = Analysis::of(self);
         let mut warnings = Vec::new();
         for (index, state) in self.states.iter().enumerate() {

@@ -127,7 +127,7 @@ fn is_date(text: &str) -> bool {
 
 impl Definition {
     /// Where a request's data does not match the fields.
-    pub(crate) fn data_problems(&self, data: &Value) -> Vec<Problem> {
+    pub fn data_problems(&self, data: &Value) -> Vec<Problem> {
         if !(self.fields.is_empty() || data.is_object() || data.is_null()) {
             return vec![Problem::new("data", "must be an object")];
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 use super::{Definition, Outcome, Transition};
-use crate::people::MACHINE;
+use crate::MACHINE;
 use crate::record::Roles;
 
 /// The standard role of people who start requests.
@@ -14,7 +14,7 @@ const REQUESTER: &str = "REQUESTER";
 
 /// Facts derived from a published workflow.
 #[derive(Debug, Clone)]
-pub(crate) struct Analysis {
+pub struct Analysis {
     initial: Option<u8>,
     outcomes: BTreeMap<u8, Outcome>,
     /// The roles that submit drafts.
@@ -66,11 +66,13 @@ impl Analysis {
         Self { initial, outcomes, submitters, non_deciders, machines_submit }
     }
 
-    pub(crate) fn outcome(&self, state: u8) -> Option<Outcome> {
+    /// The outcome of a state, if it is terminal.
+    pub fn outcome(&self, state: u8) -> Option<Outcome> {
         self.outcomes.get(&state).copied()
     }
 
-    pub(crate) fn is_cancellation(&self, rule: &Transition) -> bool {
+    /// Whether the rule cancels a request.
+    pub fn is_cancellation(&self, rule: &Transition) -> bool {
         self.outcome(rule.to_state) == Some(Outcome::Cancelled)
     }
 
@@ -80,7 +82,7 @@ impl Analysis {
     }
 
     /// Whether one of the rule's roles entitles only the requester. `role` is `None` for a rule without roles.
-    pub(crate) fn is_reserved(&self, rule: &Transition, role: Option<&str>) -> bool {
+    pub fn is_reserved(&self, rule: &Transition, role: Option<&str>) -> bool {
         if let Some(is_reserved) = rule.requester_only {
             return is_reserved;
         }

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use super::{Approvers, Definition, Problem, State, Transition, is_role, problem_of_name, reached};
+use crate::MACHINE;
 use crate::condition::Condition;
-use crate::people::MACHINE;
 use crate::record::Roles;
 
 const STATES_MAX: usize = 100;

@@ -120,7 +120,7 @@ pub struct ShownRegistration {
 
 impl Registration {
     /// The state as clients see it.
-    pub(crate) fn shown(&self) -> ShownRegistration {
+    pub fn shown(&self) -> ShownRegistration {
         let Sent { chain, transaction, fingerprint, .. } = &self.sent;
         let (status, block, number, problem) = match self.settled.as_ref().map(|(settled, _)| settled) {
             None => ("ONCHAIN_PENDING", None, None, None),
@@ -164,14 +164,14 @@ impl Instance {
     }
 
     /// The deploy that was sent and has no result yet.
-    pub(crate) fn on_its_way(&self) -> Option<&Sent> {
+    pub fn on_its_way(&self) -> Option<&Sent> {
         let registration = self.registration.as_ref().filter(|registration| registration.settled.is_none());
         registration.map(|registration| &registration.sent)
     }
 
     /// The registration that is to be looked for again, with the number that the contract gave. Without a number nothing can be
     /// looked for.
-    pub(crate) fn to_confirm(&self) -> Option<(&Registration, &str)> {
+    pub fn to_confirm(&self) -> Option<(&Registration, &str)> {
         let registration = self.registration.as_ref().filter(|registration| !registration.is_final)?;
         match &registration.settled {
             Some((Settled::Registered { number: Some(number), .. }, _)) => Some((registration, number)),
@@ -180,7 +180,7 @@ impl Instance {
     }
 
     /// The time from which the registration needs the node's next action; none if it needs none.
-    pub(crate) fn register_at(&self) -> Option<Timestamp> {
+    pub fn register_at(&self) -> Option<Timestamp> {
         self.next_registration_step().filter(|_| self.outcome() == Some(Outcome::Approved))
     }
 

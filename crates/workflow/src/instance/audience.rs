@@ -17,7 +17,7 @@ impl Instance {
     }
 
     /// The keys of its participants. Administrators, auditors and API keys can read it too.
-    pub(crate) fn readers(&self) -> BTreeSet<String> {
+    pub fn readers(&self) -> BTreeSet<String> {
         let mut readers: BTreeSet<String> = self.invited().collect();
         readers.extend(self.authors.iter().chain(&self.others).copied().map(of_person));
         readers.extend(self.definition.document_roles.iter().map(|role| of_role(role)));
@@ -33,7 +33,7 @@ impl Instance {
     }
 
     /// The keys of the people whose decision it waits for.
-    pub(crate) fn awaited(&self) -> BTreeSet<String> {
+    pub fn awaited(&self) -> BTreeSet<String> {
         if self.outcome().is_some() {
             return BTreeSet::new();
         }
@@ -61,7 +61,7 @@ impl Instance {
     }
 
     /// [`Self::awaited`] in words.
-    pub(crate) fn awaited_names(&self) -> Vec<String> {
+    pub fn awaited_names(&self) -> Vec<String> {
         let people = || self.assignees.iter().chain(&self.reassigned_to).chain([&self.requester]);
         let name = |key: String| match key.splitn(3, ':').collect::<Vec<_>>()[..] {
             ["role", role] => role.to_owned(),
@@ -75,7 +75,7 @@ impl Instance {
     }
 
     /// The transitions that the request waits for. It never waits for a cancellation.
-    pub(crate) fn decisions(&self) -> impl Iterator<Item = &Transition> {
+    pub fn decisions(&self) -> impl Iterator<Item = &Transition> {
         self.transitions().filter(|rule| !self.analysis().is_cancellation(rule))
     }
 
@@ -99,7 +99,7 @@ impl Instance {
 
 impl Voter<'_> {
     /// The principal's keys.
-    pub(crate) fn keys(self) -> Vec<String> {
+    pub fn keys(self) -> Vec<String> {
         let mut keys = vec![of_person(self.principal)];
         keys.extend(self.roles.iter().map(|role| of_role(role)));
         if let Some(department) = self.department() {
@@ -110,11 +110,13 @@ impl Voter<'_> {
     }
 }
 
-pub(crate) fn of_person(id: AgentId) -> String {
+/// A person's key in an audience.
+pub fn of_person(id: AgentId) -> String {
     format!("user:{id}")
 }
 
-pub(crate) fn of_role(role: &str) -> String {
+/// A role's key in an audience.
+pub fn of_role(role: &str) -> String {
     format!("role:{role}")
 }
 
