@@ -7,6 +7,7 @@ import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hook
 import { type Given, go } from "../frame/place";
 import { Store, useStore } from "../store";
 import { NARROW } from "./browser";
+import { inputText, readNumber } from "./numbers";
 import { type Children, Problem, Prose } from "./values";
 
 /** The filled fields of a form. */
@@ -24,6 +25,18 @@ export function valuesOf(form: HTMLFormElement): Values {
   // A password may begin and end with a blank.
   const trimmed = filled.map(([name, value]) => [name, name === "password" ? value : value.trim()]);
   return Object.fromEntries(trimmed.filter(([, value]) => value !== ""));
+}
+
+/** Throws the problem of the first invalid field, for a button outside its form. */
+export function requireValid(form: Element | null): void {
+  const field = form?.querySelector<HTMLInputElement>("label :invalid");
+  if (field) throw new Error(`${field.previousSibling?.textContent}: ${field.validationMessage}`);
+}
+
+/** Throws unless a value that has no revision is still the one that the page shows. */
+export function requireUnchanged(shown: unknown, current: unknown): void {
+  if (JSON.stringify(shown ?? null) !== JSON.stringify(current ?? null))
+    throw new Error("This was changed after you opened the page, so nothing was saved. Reload the page to see the change.");
 }
 
 /** Runs one piece of work at a time, and keeps its progress, its outcome or its error. */
@@ -144,13 +157,31 @@ interface FieldProps extends Attributes {
   suggestionsId?: string;
 }
 
+/** A text input stands in for the browser's number input, which silently drops separators: it reads 12,50 as 1250. */
+function numberInput({ min, max, step }: Attributes) {
+  const problemOf = (text: string) => {
+    const value = readNumber(text);
+    if (typeof value !== "number") return value.message;
+    if (step !== "any" && !Number.isInteger(value)) return "Enter a whole number.";
+    return value < Number(min) ? `The minimum is ${min}.` : value > Number(max) ? `The maximum is ${max}.` : "";
+  };
+  return {
+    // The decimal keypad of some phones has no minus sign.
+    inputMode: Number(min) >= 0 ? "decimal" : undefined,
+    onInput: ({ currentTarget: input }: { currentTarget: HTMLInputElement }) =>
+      input.setCustomValidity(input.value.trim() && problemOf(input.value)),
+  };
+}
+
+/** Read a field of the type `number` with `numberOf`. */
 export function Field({ label, value, type = "text", suggestions, suggestionsId, ...rest }: FieldProps) {
   const ownId = useId();
   const list = suggestions && (suggestionsId ?? ownId);
+  const kind: object = type === "number" ? numberInput(rest) : { type, list };
   return (
     <label>
       <span>{label}</span>
-      <input autoComplete="off" spellcheck={false} defaultValue={String(value ?? "")} {...({ type, list } as object)} {...rest} />
+      <input autoComplete="off" spellcheck={false} defaultValue={inputText(value)} {...kind} {...rest} />
       {suggestions && (
         <datalist id={list}>
           {suggestions.map((text) => (

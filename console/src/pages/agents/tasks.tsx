@@ -8,6 +8,7 @@ import { go } from "../../frame/place";
 import { count, shell } from "../../ui/format";
 import { Field, Form, Select, TextArea, type Values } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
+import { numberOf } from "../../ui/numbers";
 import { CommandLine, Folded, Heading, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { Party } from "./hops";
 import { OwnerField, ownerOf, WithOwners } from "./owner";
@@ -25,7 +26,7 @@ async function putOut(values: Values) {
     capability,
     choice: choice as Schema["AgentTaskChoice"],
     field,
-    deadline_ms: 1_000 * Number(secs),
+    deadline_ms: 1_000 * (numberOf(secs) ?? 0),
     content: verbatim(content),
   };
   go("task", { id: (await post("agent-tasks", {}, body, ownerOf(values))).task_id });

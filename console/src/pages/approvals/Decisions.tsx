@@ -1,4 +1,5 @@
-// The decisions and other steps that the node offers to the actor. Each decision carries the version that is on screen.
+// The decisions and other steps that the node offers to the actor. Each decision carries the version that is on screen,
+// after any edits of the data have been saved.
 
 import { useState } from "preact/hooks";
 import { post } from "../../api/client";
@@ -10,17 +11,26 @@ import { Empty, Folded } from "../../ui/values";
 import { hasWallet, SignElsewhere, signedByWallet } from "../wallet";
 import { type Actor, everyone, PersonSelect } from "./actor";
 
-type Props = { who: Actor; found: ApprovalSchema["Approval"]; needsReview: boolean };
+type Props = {
+  who: Actor;
+  found: ApprovalSchema["Approval"];
+  needsReview: boolean;
+  saveEdits: () => Promise<ApprovalSchema["Approval"]>;
+};
 
-export function Decisions({ who, found, needsReview }: Props) {
-  const { id, version, permissions, availableTransitions: transitions } = found;
+export function Decisions({ who, found, needsReview, saveEdits }: Props) {
+  const { id, permissions, availableTransitions: transitions } = found;
   const [toSign, setToSign] = useState<Parameters<typeof SignElsewhere>[0] | undefined>(undefined);
   const decide =
-    (transition: ApprovalSchema["AllowedTransition"]) =>
+    (chosen: ApprovalSchema["AllowedTransition"]) =>
     async ({ comment }: Values, _: unknown, form: HTMLFormElement) => {
+      const { version, availableTransitions } = await saveEdits();
+      const saved = version === found.version ? "" : "Your changes to the data were saved. ";
+      const transition = availableTransitions.find(({ toState, name }) => toState === chosen.toState && name === chosen.name);
+      if (!transition) return `${saved}“${chosen.name}” does not apply to the new data.`;
       const { toState, name, stateName, quorum } = transition;
       const take = async (walletSignature?: string) => {
-        const cost = `Next state: ${stateName}. The decision is signed in your name and stays on record.${quorum > 1 ? ` ${quorum} votes are required.` : ""}`;
+        const cost = `${saved}Next state: ${stateName}. The decision is signed in your name and stays on record.${quorum > 1 ? ` ${quorum} votes are required.` : ""}`;
         if (!(await confirmed(`${name}: ${found.title}?`, cost, name))) return;
         // After a refusal the page shows who was faster.
         await post(
@@ -68,7 +78,14 @@ export function Decisions({ who, found, needsReview }: Props) {
       {toSign && (
         <>
           <p>This step needs your wallet.</p>
-          <SignElsewhere {...toSign} />
+          {/* An edit makes the signed version stale, and the node then rejects the decision. */}
+          <SignElsewhere
+            {...toSign}
+            onSigned={async (signature) => {
+              await saveEdits();
+              return toSign.onSigned(signature);
+            }}
+          />
         </>
       )}
       <div class="actions">
@@ -76,11 +93,10 @@ export function Decisions({ who, found, needsReview }: Props) {
         {permissions.resubmit && (
           <Action
             text="Reopen as draft"
-            run={() =>
-              post("approvals/workflow-instances/{id}/resubmit", { id }, { version }, who)
-                .finally(reload)
-                .then(() => undefined)
-            }
+            run={async () => {
+              const { version } = await saveEdits();
+              await post("approvals/workflow-instances/{id}/resubmit", { id }, { version }, who).finally(reload);
+            }}
           />
         )}
       </div>

@@ -2,7 +2,7 @@
 
 import { get, put, remove } from "../../api/client";
 import { momentOf } from "../../ui/format";
-import { Action, Field, Form, type Values } from "../../ui/forms";
+import { Action, Field, Form, requireUnchanged, type Values } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
 import { Empty, Time } from "../../ui/values";
 import { type Actor, everyone, PersonSelect } from "./actor";
@@ -23,6 +23,10 @@ export function Delegation({ who, person: { id, name } }: { who: Actor; person: 
   return (
     <Loaded load={load}>
       {({ delegate, others }, again) => {
+        const change = async (write: () => Promise<unknown>) => {
+          requireUnchanged(delegate, (await load()).delegate);
+          await write().then(again);
+        };
         if (delegate && Date.parse(delegate.until) > Date.now()) {
           return (
             <div class="actions">
@@ -35,13 +39,13 @@ export function Delegation({ who, person: { id, name } }: { who: Actor; person: 
                 )}
                 until <Time at={delegate.until} />.
               </span>
-              <Action text="End the delegation" run={() => remove("approvals/users/{id}/delegate", { id }, who).then(again)} />
+              <Action text="End the delegation" run={() => change(() => remove("approvals/users/{id}/delegate", { id }, who))} />
             </div>
           );
         }
         if (others.length === 0) return <Empty>The organization has no other person.</Empty>;
         return (
-          <Form actions={{ Delegate: (values) => set(values).then(again) }}>
+          <Form actions={{ Delegate: (values) => change(() => set(values)) }}>
             <PersonSelect label={`Who decides for ${whom}`} people={others} />
             <Field label="From (optional)" name="from" type="datetime-local" />
             <Field label="Until" name="until" type="datetime-local" required />

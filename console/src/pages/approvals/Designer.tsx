@@ -5,6 +5,7 @@ import { parseExact, writeExact } from "../../api/json";
 import type { ApprovalSchema } from "../../api/types";
 import { Graph } from "../../ui/drawings";
 import { Checkbox, Field, Form, LiveForm, Select, TextArea, type Values } from "../../ui/forms";
+import { InvalidNumber, inputText, numberOf, readNumber } from "../../ui/numbers";
 import { rolesOf } from "./actor";
 
 export type Definition = ApprovalSchema["WorkflowDefinition"];
@@ -125,8 +126,8 @@ function StateForm({ state, ...props }: Props & { state: State }) {
       isTerminal: outcome !== undefined,
       outcome,
       escalateTo: late ? Number(late) : undefined,
-      slaHours: !kind && slaHours ? Number(slaHours) : undefined,
-      escalationHours: !kind && escalationHours ? Number(escalationHours) : undefined,
+      slaHours: kind ? undefined : numberOf(slaHours),
+      escalationHours: kind ? undefined : numberOf(escalationHours),
     };
     onChange({
       ...definition,
@@ -185,7 +186,7 @@ function TransitionForm({ transition, definition, onChange, onChoose, chosen }: 
     const changed = {
       ...transition,
       name,
-      quorum: Number(quorum),
+      quorum: numberOf(quorum),
       fourEyes: eyes === "on",
       needsWallet: wallet === "on",
       approvers: approvers as Transition["approvers"],
@@ -249,7 +250,8 @@ function TransitionForm({ transition, definition, onChange, onChoose, chosen }: 
 }
 
 function lineOf({ field, op, value }: Condition): string {
-  return op === "exists" ? `${field} exists` : `${field} ${op} ${writeExact(value)}`;
+  const text = typeof value === "number" || value instanceof InvalidNumber ? inputText(value) : writeExact(value);
+  return op === "exists" ? `${field} exists` : `${field} ${op} ${text}`;
 }
 
 /** A line as a condition; the node says what is wrong with one that is none. */
@@ -257,6 +259,7 @@ function conditionOf(line: string): Condition {
   const [, field = line.trim(), op = "exists", text = "null"] =
     /^(\S+)\s+(exists|eq|ne|lt|lte|gt|gte)(?:\s+(.*))?$/.exec(line.trim()) ?? [];
   const condition = { field, op: op as Condition["op"] };
+  if (/^[-+−]?[\d.,'’\s]+$/.test(text)) return { ...condition, value: readNumber(text) };
   try {
     return { ...condition, value: parseExact(text) };
   } catch {

@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import type { ApprovalSchema } from "../../api/types";
 import { Checkbox, Field, LiveForm, Select, TextArea, type Values } from "../../ui/forms";
+import { numberOf } from "../../ui/numbers";
 
 type Declared = ApprovalSchema["WorkflowField"];
 
@@ -11,7 +12,7 @@ const TYPES: Declared["type"][] = ["text", "number", "integer", "boolean", "date
 const isNumeric = (type?: string) => type === "number" || type === "integer";
 
 function fieldOf({ field: name = "", label, type, required, min, max, options }: Values): Declared {
-  const bound = (text?: string) => (text && isNumeric(type) ? Number(text) : undefined);
+  const bound = (text?: string) => (isNumeric(type) ? numberOf(text) : undefined);
   return {
     name,
     label,

@@ -8,16 +8,25 @@ import { confirmed, Field, Form, Select, type Values } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
 import { type Actor, everyone } from "./actor";
 
-export function Intervention({ who, found: { id, title, version } }: { who: Actor; found: ApprovalSchema["Approval"] }) {
+export function Intervention({ who, found: { id, title, version, seats } }: { who: Actor; found: ApprovalSchema["Approval"] }) {
   const [slots, setSlots] = useState(["Approver 1"]);
-  const reassign = async ({ reason = "", ...approvers }: Values) => {
+  const reassign = async ({ reason = "", rule, ...approvers }: Values) => {
     const userIds = [...new Set(Object.values(approvers).map(String))];
     if (userIds.length === 0) return "Choose at least one approver.";
     if (
-      !(await confirmed(`Reassign ${title}?`, "These people can then decide the current step. This stays on record.", "Reassign"))
+      !(await confirmed(
+        `Reassign ${title}?`,
+        "Each of these people then has one vote under one rule of the current step. This stays on record.",
+        "Reassign",
+      ))
     )
       return;
-    await post("approvals/workflow-instances/{id}/reassign", { id }, { userIds, reason, version }, who).finally(reload);
+    await post(
+      "approvals/workflow-instances/{id}/reassign",
+      { id },
+      { userIds, reason, version, rule: rule ? Number(rule) : undefined },
+      who,
+    ).finally(reload);
   };
   const cancel = async ({ reason }: Values) => {
     if (
@@ -35,6 +44,15 @@ export function Intervention({ who, found: { id, title, version } }: { who: Acto
       {(people) => (
         <Form stacked actions={{ "Reassign…": reassign, "Cancel the request…": cancel }}>
           <Field label="Reason" name="reason" required />
+          {seats && seats.length > 1 && (
+            <Select
+              key={version}
+              label="Rule under which they vote"
+              name="rule"
+              options={seats.map(({ rule, description }) => [String(rule), description.replaceAll("`", "")] as const)}
+              value={String(seats.find((seat) => seat.isDefault)?.rule)}
+            />
+          )}
           {slots.map((slot) => (
             <Select
               key={slot}

@@ -4,6 +4,7 @@
 import { isObject, verbatim, writeExact } from "../../api/json";
 import type { ApprovalSchema } from "../../api/types";
 import { Field, Select, TextArea, type Values } from "../../ui/forms";
+import { inputText, readNumber } from "../../ui/numbers";
 import { Empty, Folded, Json } from "../../ui/values";
 
 type Declared = ApprovalSchema["WorkflowField"];
@@ -21,7 +22,7 @@ export function DataInputs({ fields = [], data = {} }: { fields?: Declared[] | n
   return (
     <>
       {fields.map((field) => (
-        <Input key={field.name} field={field} value={String(members.get(field.name) ?? "")} />
+        <Input key={field.name} field={field} value={inputText(members.get(field.name))} />
       ))}
     </>
   );
@@ -36,8 +37,7 @@ function Input({ field: { name, label, type, required, min, max, options = [] },
     case "number":
       return <Field {...shared} type="number" step="any" min={min ?? undefined} max={max ?? undefined} />;
     case "integer":
-      // The browser counts steps from `min`.
-      return <Field {...shared} type="number" min={min == null ? undefined : Math.ceil(min)} max={max ?? undefined} />;
+      return <Field {...shared} type="number" min={min ?? undefined} max={max ?? undefined} />;
     default:
       // A single-line input would drop the line breaks.
       return value.includes("\n") ? <TextArea {...shared} /> : <Field {...shared} type={type} />;
@@ -55,10 +55,13 @@ export function dataOf(values: Values, fields?: Declared[] | null, previous?: un
   return Object.fromEntries(members);
 }
 
-function typed({ type, options }: Declared, text: string): unknown {
+function typed({ name, label, type, options }: Declared, text: string): unknown {
   if (type === "boolean") return text === "true";
-  // Number inputs allow "007" and ".5", which JSON does not. Parsing them as doubles could round them.
-  if (type === "number" || type === "integer") return verbatim(text.replace(/^(-?)\./, "$10.").replace(/^(-?)0+(?=\d)/, "$1"));
+  if (type === "number" || type === "integer") {
+    const value = readNumber(text);
+    if (typeof value !== "number") throw new Error(`${label ?? name}: ${value.message}`);
+    return value;
+  }
   return options?.find((option) => option.trim() === text) ?? text;
 }
 

@@ -1,14 +1,15 @@
 // One approval beside the person's queue: its data, documents and steps, the decisions that are open, and its proof.
 
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { address, get, getBytes, post } from "../../api/client";
+import { writeExact } from "../../api/json";
 import type { ApprovalSchema } from "../../api/types";
 import { reload } from "../../frame/page";
 import { place } from "../../frame/place";
 import { save } from "../../ui/browser";
 import { CheckHere } from "../../ui/Check";
 import { count, shell } from "../../ui/format";
-import { Action, Form, type Values } from "../../ui/forms";
+import { Action, Form, requireValid, valuesOf } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
 import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, Problem, Sentence, State, Time } from "../../ui/values";
 import { checkFiles } from "../../verify/evidence";
@@ -48,9 +49,11 @@ export const approval = actorPage({
     const [reviewed, setReviewed] = useState(found);
     const needsReview = hasChanged(reviewed, found);
     const onEdited: Editing["onEdited"] = ({ data }) => {
-      if (!needsReview) setReviewed(data);
+      // A later version includes a step of another person.
+      if (!needsReview && data.version === found.version + 1) setReviewed(data);
       return reload();
     };
+    const { editor, saveEdits } = useDataEditor({ who, found, onEdited });
     const proof = (
       <>
         <h2>Proof</h2>
@@ -115,12 +118,12 @@ export const approval = actorPage({
           {hasEnded(found) && proof}
           <h2>Data</h2>
           <Summary found={found} />
-          {found.permissions.edit && <DataEditor who={who} found={found} onEdited={onEdited} />}
+          {found.permissions.edit && editor}
           <h2>Documents</h2>
           <Documents who={who} found={found} onEdited={onEdited} />
           <h2>Decide</h2>
           {needsReview && <ContentChanges reviewed={reviewed} current={found} onReviewed={() => setReviewed(found)} />}
-          <Decisions who={who} found={found} needsReview={needsReview} />
+          <Decisions who={who} found={found} needsReview={needsReview} saveEdits={saveEdits} />
           {found.permissions.reassign && (
             <Folded summary="Reassign or cancel as an administrator">
               <Intervention who={who} found={found} />
@@ -150,19 +153,37 @@ export const approval = actorPage({
   },
 });
 
-function DataEditor({ who, found: { id, fields, data, dataHash, version }, onEdited }: Props & Editing) {
-  const change = (values: Values) =>
-    post("approvals/workflow-instances/{id}/update-data", { id }, { data: dataOf(values, fields, data), version }, who).then(
-      onEdited,
+/** The form for the data, and a function that saves what was typed into it and returns the resulting request. */
+function useDataEditor({ who, found, onEdited }: Props & Editing) {
+  const { id, fields, data, dataHash, version } = found;
+  // New data replaces the inputs, which leaves this one without a form.
+  const edited = useRef<HTMLInputElement | undefined>(undefined);
+  const saveEdits = async () => {
+    const form = edited.current?.form;
+    if (!form?.isConnected) return found;
+    requireValid(form);
+    const typed = dataOf(valuesOf(form), fields, data);
+    if (writeExact(typed, 2) === writeExact(data, 2)) return found;
+    const response = await post("approvals/workflow-instances/{id}/update-data", { id }, { data: typed, version }, who).catch(
       (error) => reload().then(() => Promise.reject(error)),
     );
-  return (
+    edited.current = undefined;
+    await onEdited(response);
+    return response.data;
+  };
+  const noteEdit = (event: Event) => {
+    edited.current = event.target as HTMLInputElement;
+  };
+  const editor = (
     <Folded summary="Edit the data">
-      <Form stacked actions={{ "Save the data": change }}>
-        <DataInputs key={dataHash} fields={fields} data={data} />
-      </Form>
+      <div onInput={noteEdit}>
+        <Form stacked actions={{ "Save the data": async () => void (await saveEdits()) }}>
+          <DataInputs key={dataHash} fields={fields} data={data} />
+        </Form>
+      </div>
     </Folded>
   );
+  return { editor, saveEdits };
 }
 
 function Documents({ who, found, onEdited }: Props & Editing) {

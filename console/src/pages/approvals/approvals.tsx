@@ -77,7 +77,9 @@ export const approvals = actorPage({
             </Link>
           ),
           State: (one) => <Status of={one} />,
-          ...(filter.blocked && { Reason: (one: ApprovalSchema["Approval"]) => <Sentence text={one.blockedReason ?? ""} /> }),
+          ...(list.data.some((one) => one.blockedReason) && {
+            Blocked: (one: ApprovalSchema["Approval"]) => <Sentence text={one.blockedReason ?? ""} />,
+          }),
           "Your actions": (one) => one.availableTransitions.map(({ name }) => name).join(", ") || "none",
           Requester: (one) => one.requester.name,
           Reviewers: (one) => [...one.assignees.map(({ name }) => name), ...one.assignedRoles].join(", ") || "none",

@@ -5,7 +5,7 @@ import { address, get, put, remove, session } from "../../api/client";
 import { verbatim, writeExact } from "../../api/json";
 import type { ApprovalSchema } from "../../api/types";
 import { reload } from "../../frame/page";
-import { Action, Checkbox, confirmed, Field, Form, Select, TextArea, type Values } from "../../ui/forms";
+import { Action, Checkbox, confirmed, Field, Form, requireUnchanged, Select, TextArea, type Values } from "../../ui/forms";
 import { CommandLine, Heading, Link, State } from "../../ui/values";
 import { TenantChoice } from "../tenant";
 import { type Actor, actorPage } from "./actor";
@@ -54,7 +54,7 @@ export const mailbox = actorPage({
           to receive notifications.
         </p>
       )}
-      {sender && <Sender who={who} sender={sender.data} />}
+      {sender && <Sender key={JSON.stringify(sender.data)} who={who} sender={sender.data} />}
       {session.isOpen && (
         <p>
           <Link to="deliveries">View notification deliveries</Link>
@@ -106,8 +106,10 @@ function Sender({ who, sender }: { who: Actor; sender: ApprovalSchema["MessageSe
   const [channel, setChannel] = useState(sender?.actionType ?? "email");
   const settings =
     channel === sender?.actionType ? sender.config : channel === "rest" ? { url: "https://hooks.example/approvals" } : {};
-  const set = ({ config = "{}" }: Values) =>
-    put("approvals/messages/sender", {}, { actionType: channel, config: verbatim(config) as never }, who).then(reload);
+  const set = async ({ config = "{}" }: Values) => {
+    requireUnchanged(sender, (await get("approvals/messages/sender", {}, who)).data);
+    await put("approvals/messages/sender", {}, { actionType: channel, config: verbatim(config) as never }, who).then(reload);
+  };
   const end = async () => {
     if (
       !(await confirmed(

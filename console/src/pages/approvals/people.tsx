@@ -117,11 +117,11 @@ export const profile = actorPage({
 function Management({ who, person, active }: { who: Actor; person: Details; active: Person[] }) {
   const { id } = person;
   const change = async (values: Values) => {
-    // Unchanged values are not sent, so that they cannot undo another administrator's change.
     const changes = Object.entries({ ...profileOf(values), isActive: values.isActive === "on" }).filter(
       ([name, value]) => JSON.stringify(value) !== JSON.stringify(person[name as keyof Details]),
     );
-    if (changes.length > 0) await patch("approvals/users/{id}", { id }, Object.fromEntries(changes), who).then(reload);
+    if (changes.length > 0)
+      await patch("approvals/users/{id}", { id }, { ...Object.fromEntries(changes), version: person.version }, who).then(reload);
   };
   const invite = async () => {
     const { invitation, until } = (await post("approvals/users/{id}/invite", { id }, undefined, who)).data;

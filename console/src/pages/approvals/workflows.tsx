@@ -6,6 +6,7 @@ import type { ApprovalSchema } from "../../api/types";
 import { go } from "../../frame/place";
 import { Action, Checkbox, confirmed, Field, LiveForm, type Values } from "../../ui/forms";
 import { Pages, Table } from "../../ui/lists";
+import { findInvalid, numberOf } from "../../ui/numbers";
 import { CommandLine, Empty, Folded, Heading, Json, Link, Problem, Sentence, State, Time } from "../../ui/values";
 import { TenantChoice } from "../tenant";
 import { type Actor, actorPage, rolesOf } from "./actor";
@@ -111,7 +112,9 @@ export const workflow = actorPage({
   load: async (who, { parameters: { id } }) => ({
     stored: id ? (await get("approvals/workflows/{id}", { id }, who)).data : undefined,
   }),
-  View({ data: { who, stored } }) {
+  View({ data: { who, stored: loaded } }) {
+    // A reload can bring another person's version, which must not pass for the one that was edited.
+    const [stored] = useState(loaded);
     const first = stored ?? SIMPLEST;
     const [definition, setDefinition] = useState(definitionOf(first));
     const [chosen, setChosen] = useState<Part>({ list: "states", index: 0 });
@@ -120,20 +123,24 @@ export const workflow = actorPage({
         ...definition,
         name,
         description,
-        slaDays: Number(slaDays),
-        escalationDays: Number(escalationDays),
+        slaDays: numberOf(slaDays) ?? 0,
+        escalationDays: numberOf(escalationDays) ?? 0,
         onChain: onChain === "on",
         requireVersion: rules.requireVersion === "on",
         distinctApprovers: rules.distinctApprovers === "on",
         documentRoles: rolesOf(rules.documentRoles),
       });
     const verb = stored ? `Publish version ${stored.version + 1}` : "Publish";
+    const ifUnchanged =
+      stored?.status === "PUBLISHED" ? { ...who, headers: { ...who.headers, "if-match": `"${stored.version}"` } } : who;
+    const invalid = findInvalid(definition);
     const publish = async () => {
+      if (invalid) throw invalid;
       const question = stored ? `Publish version ${stored.version + 1}?` : `Publish ${definition.name || "this workflow"}?`;
       if (!(await confirmed(question, "It is signed and stays on record. Existing requests keep their current version.", verb)))
         return;
       const { data } = await (stored
-        ? put("approvals/workflows/{id}", { id: stored.id }, definition, who)
+        ? put("approvals/workflows/{id}", { id: stored.id }, definition, ifUnchanged)
         : post("approvals/workflows", {}, definition, who));
       go("workflow", { ...who.kept, id: data.id });
     };
@@ -146,7 +153,7 @@ export const workflow = actorPage({
         ))
       )
         return;
-      await remove("approvals/workflows/{id}", { id: stored?.id }, who);
+      await remove("approvals/workflows/{id}", { id: stored?.id }, ifUnchanged);
       go("workflows", who.kept);
     };
     return (
@@ -169,7 +176,9 @@ export const workflow = actorPage({
         <FieldsEditor fields={definition.fields} onChange={(fields) => setDefinition({ ...definition, fields })} />
         <Designer definition={definition} onChange={setDefinition} chosen={chosen} onChoose={setChosen} />
         <div role="status">
-          {definition.name ? (
+          {invalid ? (
+            <Problem error={invalid} />
+          ) : definition.name ? (
             <Verdict who={who} id={stored?.id} definition={definition} onChoose={setChosen} />
           ) : (
             <Empty>Enter a name to validate and publish this workflow.</Empty>

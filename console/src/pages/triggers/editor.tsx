@@ -1,6 +1,6 @@
 // Writing a trigger: completion from the events that are there, and both trials before it is switched on.
 
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { address, get, type Options, post, put } from "../../api/client";
 import { isObject, parseExact, writeExact } from "../../api/json";
 import { allStreams, type LineEvent, streamOf, tenantsOf } from "../../api/streams";
@@ -8,6 +8,7 @@ import type { Schema } from "../../api/types";
 import { page } from "../../frame/page";
 import { go } from "../../frame/place";
 import { Action, Checkbox, DIGITS, Field, Form, LiveForm, Select, TextArea, type Values } from "../../ui/forms";
+import { inputText, readDecimal } from "../../ui/numbers";
 import { CommandLine, Folded, Heading, Link } from "../../ui/values";
 import { ActionForm } from "./ActionForm";
 import { ConditionItem, Trials } from "./trials";
@@ -82,7 +83,7 @@ export const editor = page({
       name,
       description,
       registry,
-      chain_id: chain_id ? Number(chain_id) : null,
+      chain_id: chain_id ? (literalOf(chain_id) as number) : null,
       enabled: basics.enabled === "on",
       ...parts,
     };
@@ -92,7 +93,16 @@ export const editor = page({
       headers,
       trigger: { ...written, name: name || "draft", enabled: true, conditions, actions: stored ? [] : parts.actions },
     };
+    const partsEditor = useRef<HTMLDivElement>(null);
     const save = async () => {
+      const fields = partsEditor.current?.querySelectorAll<HTMLInputElement>("input:not([name=field]), textarea") ?? [];
+      const pending = [...fields].find((field) => field.type !== "checkbox" && field.value !== field.defaultValue);
+      if (pending) {
+        const button = pending.form?.querySelector("button")?.value;
+        throw new Error(
+          `Nothing was saved. Press “${button}” first, or undo your entry in “${pending.previousSibling?.textContent}”.`,
+        );
+      }
       const saved = stored
         ? put("triggers/{id}", { id: stored.id }, written, { headers: { ...headers, "if-match": `"${stored.revision}"` } })
         : post("triggers", {}, written, { headers });
@@ -122,11 +132,14 @@ export const editor = page({
           <Field label="Chain" name="chain_id" value={stored?.chain_id} placeholder="any" {...DIGITS} />
           <Checkbox label="Enabled" name="enabled" checked={stored?.enabled} />
         </LiveForm>
-        <PartsEditor
-          parts={parts}
-          onChange={setParts}
-          samples={samples.filter(({ fields }) => (registry ? fields.registry === registry : fields.registry !== LINE))}
-        />
+        <div ref={partsEditor}>
+          <PartsEditor
+            parts={parts}
+            isOfLine={registry === LINE}
+            onChange={setParts}
+            samples={samples.filter(({ fields }) => (registry ? fields.registry === registry : fields.registry !== LINE))}
+          />
+        </div>
         <Trials
           subject={() => trial}
           eventId={parameters.event_id ?? samples[0]?.id}
@@ -149,19 +162,30 @@ export const editor = page({
 });
 
 /** Conditions and actions: added by forms that complete, removed by a button, and all of them as JSON. */
-function PartsEditor({ parts, samples, onChange }: { parts: Parts; samples: Sample[]; onChange: (parts: Parts) => void }) {
+function PartsEditor({
+  parts,
+  isOfLine,
+  samples,
+  onChange,
+}: {
+  parts: Parts;
+  isOfLine: boolean;
+  samples: Sample[];
+  onChange: (parts: Parts) => void;
+}) {
   const { conditions, actions } = parts;
   const removal = (told: string, rest: Partial<Parts>) => (
     <button type="button" aria-label={`Remove the ${told}`} onClick={() => onChange({ ...parts, ...rest })}>
       Remove
     </button>
   );
-  const take = ({ parts: text = "" }: Values) => {
+  const take = ({ parts: text = "" }: Values, _: unknown, form: HTMLFormElement) => {
     const given = parseExact(text) as Partial<Parts> | null;
     const lists = [given?.conditions, given?.actions];
     if (!lists.every((list) => Array.isArray(list) && list.every(isObject)))
       throw new Error("Expected an object with the arrays `conditions` and `actions`.");
     onChange({ conditions: given?.conditions ?? [], actions: given?.actions ?? [] });
+    form.reset();
     return "Applied.";
   };
   const text = writeExact(parts, 2);
@@ -177,6 +201,16 @@ function PartsEditor({ parts, samples, onChange }: { parts: Parts; samples: Samp
         ))}
       </ul>
       <ConditionForm samples={samples} onAdd={(one) => onChange({ conditions: [...conditions, one], actions })} />
+      {isOfLine && conditions.every((one) => one.condition_type !== "signed_by") && (
+        <p>
+          <button
+            type="button"
+            onClick={() => onChange({ conditions: [...conditions, { condition_type: "signed_by", value: "node" }], actions })}
+          >
+            Match only the node's own events
+          </button>
+        </p>
+      )}
       <h2>Actions</h2>
       <ul class="parts">
         {actions.map((one, at) => (
@@ -204,7 +238,12 @@ function ConditionForm({ samples, onAdd }: { samples: Sample[]; onAdd: (conditio
     .map(({ fields }) => fields[chosen])
     .filter((value) => ["string", "number", "boolean"].includes(typeof value));
   const add = ({ field, operator, value: text = "" }: Values, _: unknown, form: HTMLFormElement) => {
-    const typed = (word: string) => (known.some((one) => typeof one === "string") ? word : literalOf(word));
+    const isNumeric = /^[gl]t/.test(operator ?? "") || (known.length > 0 && known.every((one) => typeof one === "number"));
+    const typed = (word: string) => {
+      const literal = isNumeric ? readDecimal(word) : word;
+      if (typeof literal !== "string") throw literal;
+      return known.some((one) => typeof one === "string") ? literal : literalOf(literal);
+    };
     const value =
       operator === "exists" ? true : operator === "in" ? text.split(",").map((word) => typed(word.trim())) : typed(text);
     onAdd(
@@ -225,7 +264,7 @@ function ConditionForm({ samples, onAdd }: { samples: Sample[]; onAdd: (conditio
         onInput={(event) => setChosen(event.currentTarget.value.trim())}
       />
       <Select label="Comparison" name="operator" options={OPERATORS} value="eq" />
-      <Field label="Value" name="value" suggestions={suggested(known.map(String))} suggestionsId="known-values" />
+      <Field label="Value" name="value" suggestions={suggested(known.map(inputText))} suggestionsId="known-values" />
     </Form>
   );
 }

@@ -25,6 +25,10 @@ pub(crate) async fn a_person_does_the_tasks_of_the_console(site: Arc<TestSite>) 
     run(&site, "tasks").await;
 }
 
+pub(crate) async fn forms_of_the_console_send_what_is_on_the_screen(site: Arc<TestSite>) {
+    run(&site, "forms").await;
+}
+
 pub(crate) async fn a_tab_of_the_console_stays_open(site: Arc<TestSite>) {
     run(&site, "tab").await;
 }

@@ -86,6 +86,7 @@ tests! { Sqlite:
         narrow_and_light_screens_of_the_console_have_no_barrier,
         wide_and_dark_screens_of_the_console_have_no_barrier,
         a_person_does_the_tasks_of_the_console,
+        forms_of_the_console_send_what_is_on_the_screen,
         a_tab_of_the_console_stays_open,
     }
     console_sessions {
