@@ -41,21 +41,20 @@ triggers:
 
   - name: buy approved orders
     registry: line
+    signed_by: node # Any client can append an event of this type.
     conditions:
       - {condition_type: event_type_equals, value: approval.approved}
       - {condition_type: field_match, field: workflowName, operator: eq, value: Purchase}
-      # Any client can append an event of this type, so require the node as the signer.
-      - {condition_type: field_match, field: source_agent_id, operator: eq, value: 626f776c-696e-8000-8000-636c6f636b00}
     actions:
       - action_type: send_to_agent
         config: {agent: buyer, content: {tool: purchase, arguments: {args: {amount: 1}}}}
 
   - name: report purchases
     registry: line
+    signed_by: node
     conditions:
       - {condition_type: event_type_equals, value: contract.called}
       - {condition_type: field_match, field: contract, operator: eq, value: "acc://counter.acme"}
-      - {condition_type: field_match, field: source_agent_id, operator: eq, value: 626f776c-696e-8000-8000-616374696f6e}
     actions:
       - action_type: rest
         config: {url: "${WEBHOOK_URL}", signing_secrets: ["${WEBHOOK_SECRET}"], record_outcome: true}

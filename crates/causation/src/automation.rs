@@ -39,6 +39,8 @@ pub struct RegistryGuard(pub Automation);
 pub struct DeliveryStatus {
     /// The job's ID.
     pub id: Uuid,
+    /// Its event's stream. Event IDs are unique only within a stream.
+    pub stream: StreamId,
     /// Its action's type.
     pub action_type: String,
     /// Its state, such as `waiting`.
@@ -65,11 +67,13 @@ pub trait DeliveryIndex: fmt::Debug + Send + Sync {
 #[async_trait]
 pub trait Subscriptions: fmt::Debug + Send + Sync {
     /// Replaces the event type patterns of the agent with this ID and name; none ends the subscription. It MUST be idempotent.
+    /// `is_node_only` excludes the events of clients.
     async fn set(
         &self,
         tenant_id: TenantId,
         agent: (AgentId, &str),
         patterns: &[String],
+        is_node_only: bool,
     ) -> Result<(), String>;
 }
 

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use bowline_line::authorship::is_node_event;
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
 use bowline_runtime::OpaqueArc;
 use bowline_store::{AppendOutcome, EntityFilter, ReadQuery, StoreError, StoredEvent, VerifiedBatch};
@@ -169,6 +170,27 @@ impl Journal {
         event_id: EventId,
     ) -> Result<Option<StoredEvent>, StoreError> {
         self.line().store.event(Self::stream(tenant_id), event_id).await
+    }
+
+    /// Those of `streams` in which the node or one of its actions wrote the event with this ID. A client can use any ID in its
+    /// own stores.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn own_streams(
+        &self,
+        streams: &[StreamId],
+        event_id: EventId,
+    ) -> Result<Vec<StreamId>, StoreError> {
+        let mut own = Vec::new();
+        for stream in streams {
+            if let Some(StoredEvent { envelope, .. }) = self.line().store.event(*stream, event_id).await?
+                && (is_node_event(&envelope) || envelope.source_agent_id == names::DERIVED_SIGNER)
+            {
+                own.push(*stream);
+            }
+        }
+        Ok(own)
     }
 
     /// Up to `limit` events that are listed under a key, oldest first.

@@ -41,7 +41,9 @@ impl ChapterSource for DeliveryChapters {
             ..JobFilter::default()
         };
         let mut chapters = Vec::new();
-        for (index, job) in self.jobs.jobs(filter).await?.iter().rev().enumerate() {
+        let mut jobs = self.jobs.jobs(filter).await?;
+        jobs.retain(|record| record.job.stream == subject.event.envelope.stream);
+        for (index, job) in jobs.iter().rev().enumerate() {
             if index < JOBS_WITH_ATTEMPTS_MAX {
                 let attempts = self.jobs.attempts(job.job_id).await?;
                 chapters.extend(attempts.iter().map(attempted));
@@ -75,6 +77,7 @@ impl DeliveryIndex for DeliveryChapters {
             JobFilter { tenant_id, event_id, limit: JOBS_MAX, without_events: true, ..JobFilter::default() };
         let status = |record: JobRecord| DeliveryStatus {
             id: record.job.job_id,
+            stream: record.job.stream,
             action_type: record.job.action_type,
             state: record.state.as_str(),
             error: record.last_error.filter(|_| record.state != JobState::Succeeded),

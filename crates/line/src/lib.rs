@@ -5,6 +5,7 @@
 //! (crate `projection`). This crate knows no HTTP and no SQL, and only it assigns sequence numbers.
 
 mod appender;
+pub mod authorship;
 pub mod checks;
 mod commitment_json;
 mod commitments;

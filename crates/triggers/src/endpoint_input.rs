@@ -10,7 +10,8 @@ use serde_json::{Map, Value};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::input::{given, object, yes};
+use crate::input::{SignedBy, given, object, yes};
+use crate::rules::signer::SIGNED_BY;
 use crate::tables::{DisabledEndpoint, TriggerRecord};
 
 /// A complete endpoint definition.
@@ -26,6 +27,9 @@ pub struct EndpointInput {
     /// deliveries from triggers.
     #[serde(default)]
     pub event_types: Vec<String>,
+    /// Limits `event_types` to the events that the node wrote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed_by: Option<SignedBy>,
     /// Whether the endpoint is enabled.
     #[serde(default = "yes")]
     pub enabled: bool,
@@ -46,6 +50,10 @@ pub struct EndpointChanges {
     pub description: Option<Option<String>>,
     /// Replaces all event types.
     pub event_types: Option<Vec<String>>,
+    /// Limits `event_types` to the events that the node wrote; `null` removes the limit.
+    #[serde(deserialize_with = "given")]
+    #[schema(value_type = Option<SignedBy>)]
+    pub signed_by: Option<Option<SignedBy>>,
     /// Whether the endpoint is enabled.
     pub enabled: Option<bool>,
     /// Replaces all settings.
@@ -63,6 +71,9 @@ pub struct EndpointView {
     pub description: Option<String>,
     /// The organization's event types that it subscribes to.
     pub event_types: Vec<String>,
+    /// Limits `event_types` to the events that the node wrote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed_by: Option<SignedBy>,
     /// Whether the endpoint is enabled.
     pub enabled: bool,
     /// The settings.
@@ -121,6 +132,11 @@ impl EndpointInput {
             name: record.name.clone(),
             description: record.description.clone(),
             event_types: event_types(record),
+            signed_by: record
+                .conditions
+                .iter()
+                .any(|condition| condition.condition_type == SIGNED_BY)
+                .then_some(SignedBy::Node),
             enabled: record.enabled,
             config: record.actions.first().map(|action| object(actions.masked(action))).unwrap_or_default(),
         }
@@ -132,6 +148,7 @@ impl EndpointInput {
             name: changes.name.unwrap_or(self.name),
             description: changes.description.unwrap_or(self.description),
             event_types: changes.event_types.unwrap_or(self.event_types),
+            signed_by: changes.signed_by.unwrap_or(self.signed_by),
             enabled: changes.enabled.unwrap_or(self.enabled),
             config: changes.config.unwrap_or(self.config),
         }
@@ -145,13 +162,14 @@ impl EndpointView {
         disabled: Option<&DisabledEndpoint>,
         actions: &dyn ActionRules,
     ) -> Self {
-        let EndpointInput { name, description, event_types, enabled, config } =
+        let EndpointInput { name, description, event_types, signed_by, enabled, config } =
             EndpointInput::of(record, actions);
         Self {
             id: record.trigger_id,
             name,
             description,
             event_types,
+            signed_by,
             enabled,
             config,
             health: EndpointHealth::of(breaker),
@@ -192,7 +210,7 @@ impl EndpointHealth {
     }
 }
 
-/// The types that the endpoint's only condition names.
+/// The types that the endpoint's first condition names.
 fn event_types(record: &TriggerRecord) -> Vec<String> {
     let named = record.conditions.first().and_then(|condition| condition.value.as_deref());
     named.and_then(|types| serde_json::from_str(types).ok()).unwrap_or_default()

@@ -328,6 +328,7 @@ impl Handle {
             let bytes = bytes.map_err(TriggerError::Invalid)?;
             let mut used: Vec<_> = record.actions.iter().flat_map(|action| action.features()).collect();
             used.extend(rules::reads_nested_fields(&record).then_some(Feature::NESTED_FIELDS));
+            used.extend(rules::signer::is_tested(&record).then_some(Feature::SIGNED_BY));
             for feature in used {
                 features::require(&self.store().engine(), feature).await?;
             }

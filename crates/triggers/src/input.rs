@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::rules::signer::SIGNED_BY;
 use crate::tables::{ConditionRecord, TriggerRecord};
 
 /// A complete trigger definition.
@@ -30,6 +31,9 @@ pub struct TriggerInput {
     /// Whether the trigger is enabled.
     #[serde(default = "yes")]
     pub enabled: bool,
+    /// Shorthand for a `signed_by` condition, which is how responses show it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed_by: Option<SignedBy>,
     /// Conditions that must all hold; an empty list matches every event.
     #[serde(default)]
     pub conditions: Vec<ConditionInput>,
@@ -39,6 +43,14 @@ pub struct TriggerInput {
     /// Circuit breaker settings; defaults apply if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breaker: Option<BreakerInput>,
+}
+
+/// Who must have written an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SignedBy {
+    /// The node, and not a client, an inbound source or an `append_event` action.
+    Node,
 }
 
 /// A condition definition.
@@ -121,6 +133,8 @@ pub struct TriggerChanges {
     pub registry: Option<Option<String>>,
     /// Whether the trigger is enabled.
     pub enabled: Option<bool>,
+    /// Adds a `signed_by` condition unless there is one.
+    pub signed_by: Option<SignedBy>,
     /// Replaces all conditions.
     pub conditions: Option<Vec<ConditionInput>>,
     /// Replaces all actions.
@@ -162,6 +176,19 @@ pub struct TriggerView {
     pub revision: u64,
 }
 
+impl TriggerInput {
+    /// The same trigger with `signed_by` as a condition, as it is stored.
+    #[must_use]
+    pub fn expanded(mut self) -> Self {
+        if let Some(SignedBy::Node) = self.signed_by.take()
+            && self.conditions.iter().all(|condition| condition.condition_type != SIGNED_BY)
+        {
+            self.conditions.push(ConditionInput::new(SIGNED_BY, "node".into()));
+        }
+        self
+    }
+}
+
 impl TriggerView {
     pub(crate) fn of(record: &TriggerRecord, actions: &dyn ActionRules) -> Self {
         let shown = record.actions.iter().map(|action| ActionInput {
@@ -195,6 +222,7 @@ impl TriggerView {
             chain_id: self.chain_id,
             registry: self.registry,
             enabled: self.enabled,
+            signed_by: None,
             conditions: self.conditions,
             actions: self.actions,
             breaker: Some(self.breaker),

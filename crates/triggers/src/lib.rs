@@ -43,7 +43,9 @@ pub use handle::{
     Backtest, BacktestQuery, Bucket, Compared, ConditionExplanation, ConditionState, EndpointWithSecret,
     EventRef, EventSummary, Explanation, Fired, Handle, Rule, ScopeCheck, TriggerList,
 };
-pub use input::{ActionInput, BreakerInput, ConditionInput, TriggerChanges, TriggerInput, TriggerView};
+pub use input::{
+    ActionInput, BreakerInput, ConditionInput, SignedBy, TriggerChanges, TriggerInput, TriggerView,
+};
 pub use outages::{NOTICES, Outages};
 pub use owners::{TRIGGER, TriggerOwners, trigger_owner};
 pub use part::TriggerPart;

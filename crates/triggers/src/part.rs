@@ -25,7 +25,7 @@ use crate::erasure::ConditionEraser;
 use crate::figures::MatchingFigures;
 use crate::metrics::RULES;
 use crate::routes::{TriggerRoutes, pages, routes};
-use crate::rules::State;
+use crate::rules::{State, signer};
 use crate::tables::{MIGRATIONS, MatchingFacts, TriggerFilter, TriggerStore, outages};
 use crate::{Config, NOTICES, Outages, Service, TriggerChapters, TriggerOwners, audit, tables};
 
@@ -133,8 +133,13 @@ impl Part for TriggerPart {
             Ok(inspector) => outages::recent(inspector.as_ref()).await.map_err(|error| error.to_string()),
             Err(reason) => Err(reason.clone()),
         };
+        let unguarded = match look.inspector {
+            Ok(inspector) => unguarded(inspector.as_ref()).await.map_err(|error| error.to_string()),
+            Err(reason) => Err(reason.clone()),
+        };
         let store = look.store.clone();
-        let facts = TriggerFacts { store, matching, waiting_jobs, disabled_endpoints, now: look.now };
+        let facts =
+            TriggerFacts { store, matching, waiting_jobs, disabled_endpoints, unguarded, now: look.now };
         bowline_part::run(CHECKS, &facts, look)
     }
 
@@ -281,6 +286,25 @@ impl FactSource for QueueFigures {
     fn stopped(&self) -> Vec<String> {
         self.deliveries.stopped().map(|cause| format!("deliveries: {cause}")).into_iter().collect()
     }
+}
+
+/// The facts of [`TriggerFacts::unguarded`].
+async fn unguarded(inspector: &dyn Diagnostics) -> Result<Vec<(String, String)>, StoreError> {
+    const NAMED_MAX: usize = 10;
+    let prefixes = signer::NODE_TYPES.map(|(prefix, _)| prefix);
+    let (mut found, mut after) = (Vec::new(), uuid::Uuid::nil());
+    while found.len() < NAMED_MAX {
+        let page = tables::signers::page(inspector, &prefixes, after).await?;
+        let Some(last) = page.last() else { break };
+        after = last.trigger_id;
+        for record in page {
+            let noun = if record.is_endpoint() { "endpoint" } else { "trigger" };
+            let event_type = signer::unguarded_type(record.registry.as_deref(), &record.conditions);
+            found.extend(event_type.map(|event_type| (format!("{noun} {}", record.trigger_id), event_type)));
+        }
+    }
+    found.truncate(NAMED_MAX);
+    Ok(found)
 }
 
 #[cfg(test)]

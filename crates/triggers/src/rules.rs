@@ -28,6 +28,7 @@ mod paths;
 mod places;
 mod scopes;
 mod shape;
+pub(crate) mod signer;
 mod size;
 mod table;
 mod text_search;

@@ -9,7 +9,7 @@ use bowline_types::{AgentId, TenantId};
 use serde_json::{Map, json};
 use uuid::Uuid;
 
-use crate::input::{ActionInput, ConditionInput, TriggerChanges, TriggerInput};
+use crate::input::{ActionInput, ConditionInput, SignedBy, TriggerChanges, TriggerInput};
 use crate::{Handle, TriggerError};
 
 /// A deleted trigger's ID cannot be used again, so each agent has this many.
@@ -22,8 +22,9 @@ impl Subscriptions for Handle {
         tenant_id: TenantId,
         agent: (AgentId, &str),
         patterns: &[String],
+        is_node_only: bool,
     ) -> Result<(), String> {
-        self.subscribe(tenant_id, agent, patterns).await.map_err(|error| match error {
+        self.subscribe(tenant_id, agent, patterns, is_node_only).await.map_err(|error| match error {
             TriggerError::Absent(_) => {
                 format!("its trigger was deleted {IDS_MAX} times; remove the agent and deploy it again")
             }
@@ -38,22 +39,23 @@ impl Handle {
         tenant_id: TenantId,
         (agent_id, name): (AgentId, &str),
         patterns: &[String],
+        is_node_only: bool,
     ) -> Result<(), TriggerError> {
-        let (condition, mut result) = (ConditionInput::new("event_type_matches", json!(patterns)), Ok(()));
+        let (input, mut result) = (trigger(name, patterns, is_node_only).expanded(), Ok(()));
+        let is_current = |stored: &[ConditionInput]| {
+            stored.len() == input.conditions.len()
+                && stored.iter().zip(&input.conditions).all(|(old, new)| old.says_the_same(new))
+        };
         for id in (0..IDS_MAX).map(|number| Uuid::new_v5(&agent_id.uuid(), &[b'e', number])) {
             result = match (self.get(tenant_id, id).await, patterns) {
                 (Err(TriggerError::Absent(_)), []) => continue,
-                (Err(TriggerError::Absent(_)), _) => {
-                    self.create_with_id(tenant_id, id, trigger(name, condition.clone())).await
-                }
+                (Err(TriggerError::Absent(_)), _) => self.create_with_id(tenant_id, id, input.clone()).await,
                 (Err(error), _) => Err(error),
                 (Ok(_), []) => self.delete(tenant_id, id).await,
-                (Ok(stored), _) if matches!(stored.conditions.as_slice(), [only] if only.says_the_same(&condition)) => {
-                    Ok(())
-                }
+                (Ok(stored), _) if is_current(&stored.conditions) => Ok(()),
                 (Ok(_), _) => {
                     let changes = TriggerChanges {
-                        conditions: Some(vec![condition.clone()]),
+                        conditions: Some(input.conditions.clone()),
                         ..TriggerChanges::default()
                     };
                     self.change(tenant_id, id, changes, None).await.map(drop)
@@ -67,7 +69,7 @@ impl Handle {
     }
 }
 
-fn trigger(agent: &str, condition: ConditionInput) -> TriggerInput {
+fn trigger(agent: &str, patterns: &[String], is_node_only: bool) -> TriggerInput {
     let (action_type, config) =
         (ActionKind::SendToAgent.as_str().to_owned(), Map::from_iter([("agent".to_owned(), json!(agent))]));
     TriggerInput {
@@ -76,7 +78,8 @@ fn trigger(agent: &str, condition: ConditionInput) -> TriggerInput {
         chain_id: None,
         registry: Some("line".to_owned()),
         enabled: true,
-        conditions: vec![condition],
+        signed_by: is_node_only.then_some(SignedBy::Node),
+        conditions: vec![ConditionInput::new("event_type_matches", json!(patterns))],
         actions: vec![ActionInput { id: None, action_type, priority: 0, config }],
         breaker: None,
     }

@@ -17,6 +17,9 @@ pub(super) async fn require(
     if !manifest.actions.is_empty() || !manifest.events.is_empty() {
         features::require(engine, Feature::NATIVE_ACTIONS).await?;
     }
+    if manifest.signed_by.is_some() {
+        features::require(engine, Feature::SIGNED_BY).await?;
+    }
     if !module.is_metered() || manifest.mcp.is_some() || manifest.tools.values().any(is_extended) {
         features::record(engine, Feature::AGENT_EXTENSIONS).await?;
     }

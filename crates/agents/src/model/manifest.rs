@@ -59,6 +59,9 @@ pub struct Manifest {
     /// Types of the organization's events that the agent receives as messages; `*` is a wildcard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<String>,
+    /// `node` limits `events` to those that the node wrote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signed_by: Option<String>,
     /// How failures are handled.
     pub supervision: Supervision,
     /// The number of instances, each with its own mailbox.
@@ -222,6 +225,11 @@ impl Manifest {
                 self.events.len() <= EVENT_PATTERNS_MAX && self.events.iter().all(is_pattern),
                 "events",
                 "must have at most 32 event types of 1 to 128 bytes",
+            ),
+            (
+                self.signed_by.as_deref().is_none_or(|signer| signer == "node" && !self.events.is_empty()),
+                "signed_by",
+                "must be `node`, and requires `events`",
             ),
             ((1..=INSTANCES_MAX).contains(&self.scaling.instances), "scaling.instances", "expected 1 to 100"),
             ((1..=FAILURES_MAX).contains(&failures_max), "supervision.failures_max", "expected 1 to 1,000"),

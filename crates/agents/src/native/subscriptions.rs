@@ -20,7 +20,13 @@ const INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct Subscriber {
     automation: OnceLock<Automation>,
-    applied: Mutex<HashMap<AgentId, (TenantId, Vec<String>)>>,
+    applied: Mutex<HashMap<AgentId, (TenantId, Selection)>>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct Selection {
+    patterns: Vec<String>,
+    is_node_only: bool,
 }
 
 impl Subscriber {
@@ -43,11 +49,13 @@ impl Subscriber {
     pub(crate) async fn reconcile(&self, host: &Host, agent: &Agent) -> Result<(), String> {
         let mut applied = self.applied.lock().await;
         let (tenant_id, id, manifest) = (agent.tenant_id(), agent.id(), agent.manifest());
-        if applied.get(&id).map_or(&[][..], |(_, patterns)| patterns) != manifest.events
+        let selection =
+            Selection { patterns: manifest.events.clone(), is_node_only: manifest.signed_by.is_some() };
+        if applied.get(&id).map_or(!selection.patterns.is_empty(), |(_, known)| *known != selection)
             && first_of(host.agents(), agent).is_none()
         {
-            self.set(tenant_id, (id, agent.name().as_str()), &manifest.events).await?;
-            applied.insert(id, (tenant_id, manifest.events.clone()));
+            self.set(tenant_id, (id, agent.name().as_str()), &selection).await?;
+            applied.insert(id, (tenant_id, selection));
         }
         Ok(())
     }
@@ -63,10 +71,10 @@ impl Subscriber {
     pub(crate) async fn unsubscribe_removed(&self, host: &Host) {
         let mut applied = self.applied.lock().await;
         let removed: Vec<_> = applied.extract_if(|id, _| host.agents().get(*id).is_none()).collect();
-        for (id, (tenant_id, patterns)) in removed {
-            if let Err(problem) = self.set(tenant_id, (id, ""), &[]).await {
+        for (id, (tenant_id, selection)) in removed {
+            if let Err(problem) = self.set(tenant_id, (id, ""), &Selection::default()).await {
                 report(id, &problem);
-                applied.insert(id, (tenant_id, patterns));
+                applied.insert(id, (tenant_id, selection));
             }
         }
     }
@@ -75,10 +83,13 @@ impl Subscriber {
         &self,
         tenant_id: TenantId,
         agent: (AgentId, &str),
-        patterns: &[String],
+        selection: &Selection,
     ) -> Result<(), String> {
         let provider = self.automation.get().and_then(Automation::subscriptions);
-        provider.ok_or("this build has no triggers")?.set(tenant_id, agent, patterns).await
+        provider
+            .ok_or("this build has no triggers")?
+            .set(tenant_id, agent, &selection.patterns, selection.is_node_only)
+            .await
     }
 }
 

@@ -17,7 +17,7 @@ use super::file::{Kind, Resource};
 use crate::terminal::exit::Failure;
 use crate::terminal::response;
 
-const ENDPOINT_MEMBERS: &[&str] = &["name", "description", "event_types", "enabled", "config"];
+const ENDPOINT_MEMBERS: &[&str] = &["name", "description", "event_types", "signed_by", "enabled", "config"];
 const TRIGGER_MEMBERS: &[&str] =
     &["name", "description", "chain_id", "registry", "enabled", "conditions", "actions", "breaker"];
 
@@ -33,23 +33,40 @@ pub(super) async fn plan_endpoint(api: &Api, resource: &Resource) -> Result<Plan
     // The node stores an endpoint as this trigger.
     let condition = (!input.event_types.is_empty())
         .then(|| json!({ "condition_type": "event_type_matches", "value": input.event_types }));
-    let trigger = json!({
+    let mut trigger = json!({
         "name": input.name, "description": input.description, "registry": "line", "conditions": condition.as_slice(),
         "actions": [{ "action_type": "rest", "config": input.config }],
     });
-    validate(api, &trigger).await.map_err(|failure| Failure {
+    if let Some(signer) = input.signed_by {
+        if condition.is_none() {
+            return Err(Failure::usage("signed_by: requires `event_types`"));
+        }
+        trigger["signed_by"] = json!(signer);
+    }
+    let warnings = validate(api, &trigger).await.map_err(|failure| Failure {
         cause: failure.cause.replace("actions[0].", "").replace("conditions[0].value", "event_types"),
         ..failure
     })?;
-    let body = select(&json!(input), ENDPOINT_MEMBERS);
+    let mut body = select(&json!(input), ENDPOINT_MEMBERS);
     let has_secrets = mask_secrets(&mut input.config);
     let desired = select(&json!(input), ENDPOINT_MEMBERS);
     let stored = api.find(Kind::Endpoint, &resource.name).await?;
-    Ok(Plan { has_secrets, ..Plan::new(stored, body, &desired, |stored| select(stored, ENDPOINT_MEMBERS)) })
+    // Earlier releases reject the member, so it is sent only to set or clear it.
+    if input.signed_by.is_none()
+        && stored.as_ref().is_none_or(|stored| stored["signed_by"].is_null())
+        && let Some(members) = body.as_object_mut()
+    {
+        members.remove("signed_by");
+    }
+    Ok(Plan {
+        has_secrets,
+        warnings,
+        ..Plan::new(stored, body, &desired, |stored| select(stored, ENDPOINT_MEMBERS))
+    })
 }
 
 pub(super) async fn plan_trigger(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
-    let input: TriggerInput = resource.parse()?;
+    let input = resource.parse::<TriggerInput>()?.expanded();
     let mut body = without_ids(&json!(input));
     let mut desired = body.clone();
     resolve_endpoints(api, &mut desired).await?;

@@ -97,6 +97,9 @@ pub(crate) struct CreateOptions {
     /// An event type to subscribe to, such as order.paid or 'order.*'; may be repeated
     #[arg(long = "event", value_name = "TYPE", conflicts_with = "file")]
     events: Vec<String>,
+    /// Subscribe only to the events that the node wrote, and not to clients' events of the same types
+    #[arg(long, value_name = "SIGNER", value_parser = ["node"], requires = "events", conflicts_with = "file")]
+    signed_by: Option<String>,
     /// A JSON or YAML file with the whole endpoint; - for standard input
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -241,7 +244,11 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
         Some(file) => with_file(file, |body| Call::post(&PATH, body))?,
         None => {
             let config = json!({ "url": options.to });
-            let written = json!({ "name": options.name, "event_types": options.events, "config": config });
+            let mut written =
+                json!({ "name": options.name, "event_types": options.events, "config": config });
+            if let Some(signer) = &options.signed_by {
+                written["signed_by"] = json!(signer);
+            }
             Call::post(&PATH, &written)?
         }
     };
@@ -394,5 +401,6 @@ fn outage_of(outage: &EndpointOutage) -> String {
 /// The event types of an endpoint in a cell.
 fn types_of(endpoint: &EndpointView) -> String {
     let types = &endpoint.event_types;
-    if types.is_empty() { "from triggers".to_owned() } else { types.join(", ") }
+    let signer = if endpoint.signed_by.is_some() { " (signed by the node)" } else { "" };
+    if types.is_empty() { "from triggers".to_owned() } else { types.join(", ") + signer }
 }

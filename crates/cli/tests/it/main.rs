@@ -112,6 +112,7 @@ mod line;
 mod load;
 mod native_actions;
 mod node;
+mod node_events;
 mod offline;
 mod operations;
 mod outage;
@@ -153,6 +154,7 @@ mod triggers_queue;
 mod triggers_reorgs;
 mod two_nodes;
 mod verify_anchor;
+mod verify_corpus;
 mod wire;
 
 macro_rules! tests {
@@ -212,6 +214,10 @@ on_both! {
         loops_invalid_events_and_overspending_become_dead_letters,
         agents_receive_events_and_act_within_their_grants,
         the_outcome_of_an_endpoint_names_the_endpoint,
+    }
+    node_events {
+        clients_cannot_use_the_nodes_stores_and_signers,
+        only_the_nodes_events_are_signed_by_the_node,
     }
     stories {
         stories_happen_exactly_once_across_kills,
@@ -282,6 +288,9 @@ on_both! {
         the_end_of_a_request_is_announced_once,
         a_blocked_request_is_reported_and_an_administrator_resolves_it,
         the_documented_template_routes_by_manager_department_and_amount,
+        a_stand_in_fills_one_seat_of_one_rule,
+        an_api_key_changes_only_its_own_requests,
+        a_stale_edit_undoes_nothing,
     }
     approvals_permissions {
         each_role_and_relation_permits_only_its_actions,
@@ -303,6 +312,7 @@ on_both! {
     }
     approvals_upgrade {
         legacy_outcomes_are_corrected,
+        doubtful_results_are_kept_and_flagged,
     }
     approvals_messages {
         a_killed_node_tells_each_person_once,

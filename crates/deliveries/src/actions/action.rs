@@ -5,8 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_line::authorship::{is_node_agent, is_node_store};
 use bowline_runtime::TraceContext;
-use bowline_types::{JSON_TREE_BYTES_MAX, LiteralValue, TenantId, Timestamp, json_tree_bytes, json_value};
+use bowline_types::{
+    AgentId, JSON_TREE_BYTES_MAX, LiteralValue, TenantId, Timestamp, json_tree_bytes, json_value,
+    public_tenant,
+};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -150,6 +154,8 @@ pub(crate) struct AttemptInput {
     pub(crate) job_id: Uuid,
     pub(crate) owner: JobOwner,
     pub(crate) event_id: String,
+    /// Whether the node wrote the event; never for a test.
+    pub(crate) is_node_event: bool,
     /// The attempt's number, from 1.
     pub(crate) attempt: u32,
     pub(crate) source: Arc<EventSource>,
@@ -267,6 +273,7 @@ impl AttemptInput {
             job_id: job.job_id,
             owner,
             event_id,
+            is_node_event: is_of_node(job),
             attempt: record.attempts,
             source: Arc::new(EventSource::new(job, owner, owner_name)),
             signed_event: None,
@@ -274,6 +281,17 @@ impl AttemptInput {
             now,
         })
     }
+}
+
+fn is_of_node(job: &NewJob) -> bool {
+    /// On an organization's stream, matching copies this member from the envelope.
+    #[derive(Deserialize)]
+    struct Signer {
+        source_agent_id: AgentId,
+    }
+    let has_node_signer =
+        || serde_json::from_str(&job.event).is_ok_and(|signer: Signer| is_node_agent(signer.source_agent_id));
+    job.stream.tenant_id != public_tenant() && (is_node_store(job.stream.store_id) || has_node_signer())
 }
 
 #[cfg(test)]

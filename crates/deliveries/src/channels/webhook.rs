@@ -219,6 +219,9 @@ impl WebhookAction {
             set("traceparent", trace.to_string());
         }
         set("x-bowline-event-id", input.event_id.clone());
+        if input.is_node_event {
+            set("x-bowline-signed-by", "node".to_owned());
+        }
         set(&format!("x-bowline-{}-id", input.owner.kind), input.owner.id.to_string());
         set("x-bowline-attempt", input.attempt.to_string());
     }

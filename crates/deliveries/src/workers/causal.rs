@@ -97,8 +97,10 @@ impl CausalAttempt<'_> {
         if *attempts_before == 0 {
             return Ok(false);
         }
-        let streams = automation.journal().line().store.streams_of_event(EventId::new(job.job_id)).await?;
-        Ok(streams.iter().any(|stream| stream.tenant_id == job.tenant_id))
+        let (journal, event_id) = (automation.journal(), EventId::new(job.job_id));
+        let mut streams = journal.line().store.streams_of_event(event_id).await?;
+        streams.retain(|stream| stream.tenant_id == job.tenant_id);
+        Ok(!journal.own_streams(&streams, event_id).await?.is_empty())
     }
 
     /// The event has no URL path, response or error text, since those may contain secrets and events are permanent.

@@ -34,8 +34,11 @@ impl NewKey<'_> {
     /// The public key, with its proof checked if there is one or must be one.
     ///
     /// # Errors
-    /// `INVALID_PUBLIC_KEY`, `INVALID_SIGNATURE`, or `MISSING_REQUIRED_FIELD`.
+    /// `INVALID_PUBLIC_KEY`, `INVALID_SIGNATURE`, `MISSING_REQUIRED_FIELD`, or `INVALID_FIELD_VALUE` for one of the node's agents.
     pub(super) fn proven(self, api: &Api) -> Result<AgentPublicKey, ApiError> {
+        if bowline_line::authorship::is_node_agent(self.agent_id) {
+            return Err(ApiError::field("agentId", "is reserved for the node's own events"));
+        }
         let key = AgentPublicKey::parse_hex(self.public_key)
             .map_err(|error| ApiError::new(Code::InvalidPublicKey, format!("publicKey: {error}")))?;
         let is_required = api.config.require_proof_of_possession;

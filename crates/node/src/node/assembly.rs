@@ -259,15 +259,17 @@ impl PayloadCheck for ClientCheck {
         events: Vec<VerifiedEvent>,
     ) -> Result<Vec<Result<VerifiedEvent, Box<Rejected>>>, StoreError> {
         let judged = self.schemas.judge(events).await?;
-        let is_reserved = |event: &VerifiedEvent| self.reserved.contains(&event.envelope.stream.store_id);
-        let refuse = |event: VerifiedEvent| {
-            let problem = "only the node itself can write events to this store".to_owned();
-            let rejection = Rejection::MalformedEvent { field: "store_id", problem };
+        let judged = judged.into_iter().map(|one| {
+            let event = one?;
+            let rejection = match bowline_line::authorship::check_unreserved(&event.envelope) {
+                Err(rejection) => rejection,
+                Ok(()) if self.reserved.contains(&event.envelope.stream.store_id) => {
+                    let problem = "only the node itself can write events to this store".to_owned();
+                    Rejection::MalformedEvent { field: "store_id", problem }
+                }
+                Ok(()) => return Ok(event),
+            };
             Err(Box::new(Rejected { envelope: event.envelope, rejection }))
-        };
-        let judged = judged.into_iter().map(|one| match one {
-            Ok(event) if is_reserved(&event) => refuse(event),
-            one => one,
         });
         Ok(judged.collect())
     }

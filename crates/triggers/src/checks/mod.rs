@@ -7,6 +7,7 @@
 mod endpoints;
 mod matching;
 mod servers;
+mod signers;
 
 use bowline_runtime::{Check, Fact, Finding};
 use bowline_store::StoreFacts;
@@ -25,6 +26,8 @@ pub struct TriggerFacts {
     pub waiting_jobs: Fact<u64>,
     /// Endpoints that the node has disabled in the last week, since their receivers fail.
     pub disabled_endpoints: Fact<Vec<DisabledEndpoint>>,
+    /// The first triggers that select one of the node's event types from any signer, each with that type.
+    pub unguarded: Fact<Vec<(String, String)>>,
     /// The present time on this machine.
     pub now: Timestamp,
 }
@@ -37,6 +40,11 @@ pub const CHECKS: &[Check<TriggerFacts>] = &[
         name: "endpoints",
         about: "no endpoint was disabled for receiver failures",
         judge: endpoints::endpoints,
+    },
+    Check {
+        name: "signed_by",
+        about: "no trigger takes a client's event for the node's",
+        judge: signers::signers,
     },
     Check { name: "db_active", about: "few statements are running concurrently", judge: servers::active },
 ];

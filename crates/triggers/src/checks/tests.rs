@@ -39,7 +39,14 @@ fn healthy() -> TriggerFacts {
     let matching =
         MatchingFacts { triggers: 2, behind_events: 999, last_at: Some(ago(89)), matched: 40, set_aside: 0 };
     let (waiting_jobs, disabled_endpoints) = (Ok(10_000), Ok(Vec::new()));
-    TriggerFacts { store: Ok(store), matching: Ok(matching), waiting_jobs, disabled_endpoints, now: ago(0) }
+    TriggerFacts {
+        store: Ok(store),
+        matching: Ok(matching),
+        waiting_jobs,
+        disabled_endpoints,
+        unguarded: Ok(Vec::new()),
+        now: ago(0),
+    }
 }
 
 fn disabled(reason: OutageReason) -> TriggerFacts {
@@ -91,6 +98,7 @@ fn each_trouble_is_found_by_its_check_alone() {
         (matching(|m| m.set_aside = 1), "set_aside", Status::Warn),
         (disabled(OutageReason::Gone), "endpoints", Status::Warn),
         (disabled(OutageReason::Failing), "endpoints", Status::Warn),
+        (with(|facts| facts.unguarded = Ok(vec![Default::default()])), "signed_by", Status::Warn),
         (active(50), "db_active", Status::Warn),
         (active(100), "db_active", Status::Fail),
     ];
@@ -114,6 +122,7 @@ fn what_could_not_be_looked_at_is_skipped_with_the_reason() {
         store: Err("no connection".to_owned()),
         matching: Err("no connection".to_owned()),
         waiting_jobs: Err("no connection".to_owned()),
+        unguarded: Err("no connection".to_owned()),
         disabled_endpoints: Err("no connection".to_owned()),
         now: ago(0),
     };

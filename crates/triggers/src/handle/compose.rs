@@ -61,6 +61,7 @@ pub(super) fn next_record(
     rules: &dyn ActionRules,
     now: Timestamp,
 ) -> Result<TriggerRecord, TriggerError> {
+    let input = input.expanded();
     let mut problems = problems(&input);
     let same_registry = input.registry == before.registry;
     if same_registry && input.chain_id == before.chain_id {
@@ -195,6 +196,7 @@ pub(super) fn changed(input: TriggerInput, changes: TriggerChanges) -> TriggerIn
         chain_id: changes.chain_id.unwrap_or(input.chain_id),
         registry: changes.registry.unwrap_or(input.registry),
         enabled: changes.enabled.unwrap_or(input.enabled),
+        signed_by: changes.signed_by,
         conditions: changes.conditions.unwrap_or(input.conditions),
         actions: changes.actions.unwrap_or(input.actions),
         breaker: changes.breaker.or(input.breaker),

@@ -123,7 +123,10 @@ impl Handle {
             }
             EventRef::Stored { stream, event_id } => (stream, event_id),
         };
-        for head in streams_of(self.store(), tenant_id).await? {
+        let mut heads = streams_of(self.store(), tenant_id).await?;
+        // A client can reuse the ID of one of the node's events.
+        heads.sort_by_key(|head| !bowline_line::authorship::is_node_store(head.stream.store_id));
+        for head in heads {
             if wanted.is_some_and(|stream| stream != head.stream) {
                 continue;
             }

@@ -284,7 +284,10 @@ fn next(
     rules: &dyn ActionRules,
     now: Timestamp,
 ) -> Result<TriggerRecord, TriggerError> {
-    let EndpointInput { name, description, event_types, enabled, config } = input;
+    let EndpointInput { name, description, event_types, signed_by, enabled, config } = input;
+    if signed_by.is_some() && event_types.is_empty() {
+        return Err(TriggerError::field("signed_by", "requires `event_types`"));
+    }
     if config.contains_key("enabled") {
         let problem = "is not an endpoint setting: set `enabled` outside `config`";
         return Err(TriggerError::field("config.enabled", problem));
@@ -301,6 +304,7 @@ fn next(
         chain_id: None,
         registry: Some(LINE.to_owned()),
         enabled,
+        signed_by,
         conditions,
         actions: vec![action],
         breaker: None,

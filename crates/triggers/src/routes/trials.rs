@@ -165,6 +165,7 @@ pub(super) async fn dry_run_given(
     let trigger = wanted.trigger.take().ok_or_else(|| missing("trigger"))?;
     let event = wanted.event(&member)?;
     let _turn = access.turn(Work::Computes, organization).await?;
+    let trigger = Box::new(trigger.expanded());
     let warnings = warnings(trigger.registry.as_deref(), &trigger.conditions);
     let explanation = state.triggers.dry_run(organization, Rule::Given(trigger), event).await?;
     Ok(data(DryRunResult { explanation, warnings }))

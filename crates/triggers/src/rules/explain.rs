@@ -103,6 +103,10 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
     fn test(&self, condition_type: String, test: &Test) -> ConditionExplanation {
         let (name, asked) = (FieldName::of(&test.field), Asked::from(&test.expected));
         let holds = self.fields.read(&name, |field| asked.accepts(test.operator, field)).unwrap_or(false);
+        if test.field == super::signer::FIELD {
+            let verb = if holds { "wrote" } else { "did not write" };
+            return plain(condition_type, holds, format!("the node {verb} the event"));
+        }
         let actual = self.facts.get(&test.field).map(shortened);
         let told = match (&actual, test.operator) {
             (None, _) => format!("the event has no {}", test.field),

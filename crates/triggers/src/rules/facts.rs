@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bowline_causation::is_bookkeeping;
+use bowline_line::authorship::is_node_event;
 use bowline_store::StoredEvent;
 use bowline_types::{
     FieldPath, JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, json_value,
@@ -17,7 +18,7 @@ use uuid::Uuid;
 
 use super::decimal::Decimal;
 use super::outline::{LazyPayload, outline};
-use super::{CASPER, CHAIN, LINE, is_of_evm};
+use super::{CASPER, CHAIN, LINE, is_of_evm, signer};
 
 /// The type, on the envelope, of an event that says that the chain took another one back.
 pub(crate) const RETRACTED: &str = "Retracted";
@@ -58,6 +59,8 @@ pub(crate) struct Facts {
     pub(crate) occurrence: Uuid,
     /// Whether it takes what happened back.
     pub(crate) retracts: bool,
+    /// Whether the node wrote it for an organization.
+    pub(crate) is_node_event: bool,
     /// Bytes of memory that all values of the payload take, about; 0 for an example.
     pub(crate) tree_bytes: usize,
     /// The nested values, if the fields are only an outline.
@@ -125,7 +128,7 @@ impl Facts {
             fields.insert(name.to_owned(), value);
         }
         let facts = Self::of_line(fields, envelope.stream.tenant_id, happened_at, envelope.event_id.uuid());
-        Ok(Self { tree_bytes, lazy, ..facts })
+        Ok(Self { is_node_event: is_node_event(envelope), tree_bytes, lazy, ..facts })
     }
 
     /// The facts of a payload that a user made up, for an organization.
@@ -142,7 +145,11 @@ impl Facts {
         if fields.get("registry").and_then(Value::as_str) == Some(LINE) {
             let seconds = fields.get("timestamp").and_then(Value::as_i64);
             let happened_at = seconds.unwrap_or_else(|| now.micros().div_euclid(1_000_000));
-            return Ok(Self::of_line(fields, tenant_id, happened_at, Uuid::new_v4()));
+            let is_node_event = fields.get(signer::SIGNED_BY).is_some_and(|signer| signer == "node");
+            return Ok(Self {
+                is_node_event,
+                ..Self::of_line(fields, tenant_id, happened_at, Uuid::new_v4())
+            });
         }
         if fields.get("registry").and_then(Value::as_str) == Some(CASPER) {
             let Some(event_type) = fields.get("event_type").and_then(spelled) else {
@@ -183,6 +190,7 @@ impl Facts {
             happened_at: happened_at.micros().div_euclid(1_000_000),
             occurrence: event.envelope.event_id.uuid(),
             retracts: false,
+            is_node_event: false,
             tree_bytes: 0,
             lazy: None,
         }
@@ -203,6 +211,7 @@ impl Facts {
             happened_at: fields.get("timestamp").and_then(seconds).ok_or("the payload has no timestamp")?,
             occurrence: occurrence.ok_or("the payload's occurrence is not a UUID")?,
             retracts,
+            is_node_event: false,
             tree_bytes: 0,
             lazy: None,
             fields,
@@ -226,6 +235,7 @@ impl Facts {
             happened_at: sequenced_at.micros().div_euclid(1_000_000),
             occurrence,
             retracts: false,
+            is_node_event: false,
             tree_bytes: 0,
             lazy: None,
             fields,
@@ -242,6 +252,7 @@ impl Facts {
             happened_at,
             occurrence,
             retracts: false,
+            is_node_event: false,
             tree_bytes: 0,
             lazy: None,
             fields,
@@ -261,6 +272,9 @@ impl Facts {
 
     /// The top-level field of that name, or else the value at that path; none if it is absent or null.
     pub(crate) fn get(&self, name: &str) -> Option<&Value> {
+        if name == signer::FIELD {
+            return self.is_node_event.then_some(&signer::TRUE);
+        }
         let own = self.fields.get(name).filter(|value| !value.is_null());
         own.or_else(|| match name {
             // Old registries had whole scores; new ones have decimals, of which the score is the nearest number.

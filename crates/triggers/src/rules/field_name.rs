@@ -20,6 +20,7 @@ const KNOWN: &[&str] = &[
     "source_agent_id",
     "entity_type",
     "entity_id",
+    super::signer::FIELD,
     "block_number",
     "block_hash",
     "transaction_hash",
@@ -88,6 +89,7 @@ pub(super) const OCCURRENCE: u8 = 9;
 pub(super) const SOURCE_AGENT_ID: u8 = 10;
 pub(super) const ENTITY_TYPE: u8 = 11;
 pub(super) const ENTITY_ID: u8 = 12;
+pub(super) const SIGNED_BY_NODE: u8 = 13;
 
 /// How many names are known.
 pub(super) const KNOWN_COUNT: usize = KNOWN.len();
@@ -211,6 +213,7 @@ mod tests {
             (SOURCE_AGENT_ID, "source_agent_id"),
             (ENTITY_TYPE, "entity_type"),
             (ENTITY_ID, "entity_id"),
+            (SIGNED_BY_NODE, crate::rules::signer::FIELD),
         ];
         for (number, name) in asked_for {
             assert_eq!(text_of(number), name);

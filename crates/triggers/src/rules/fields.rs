@@ -170,6 +170,7 @@ pub(super) fn selectivity(name: &str) -> u8 {
         "owner" | "client_address" | "responder" | "validator_address" | "updated_by" | "from" | "to"
         | "operator" | "account" | "public_key" | "sender" => 7,
         "event_type" | "registry" | "chain_id" | "address" | "approved" | "entity_type" => 1,
+        super::signer::FIELD => 1,
         "metadata_key" => 3,
         _ => 5,
     }

@@ -14,6 +14,7 @@ use super::field_name::FieldName;
 use super::fields::{self, Kind};
 use super::following::NOT_FOLLOWED_BY;
 use super::node::{AverageTest, Expected, MemoryName, Node, Operator, RateTest, Test};
+use super::signer::{self, SIGNED_BY};
 use super::size::conditions_bytes;
 use crate::FieldProblem;
 use crate::input::ConditionInput;
@@ -45,7 +46,7 @@ pub(crate) const EVENT_TYPE_MATCHES: &str = "event_type_matches";
 
 const TYPES: &str = "`agent_id_equals`, `score_threshold`, `tag_equals`, `event_type_equals`, `event_type_matches`, \
      `ema_threshold`, `rate_limit`, `response_threshold`, `validator_whitelist`, `file_uri_exists`, `owner_equals`, \
-     `field_match`, `comparison`, `not_followed_by`, `and`, `or` or `not`";
+     `field_match`, `comparison`, `signed_by`, `not_followed_by`, `and`, `or` or `not`";
 
 /// All conditions of a trigger for that registry, as one node, but for the one on what must not follow.
 ///
@@ -130,6 +131,8 @@ impl Compiler<'_> {
             "agent_id_equals" => self.fixed(input, path, "agent_id"),
             "event_type_equals" => self.fixed(input, path, "event_type"),
             EVENT_TYPE_MATCHES => self.patterns(input, path),
+            SIGNED_BY => signer::compile(input, self.registry)
+                .map_or_else(|(field, problem)| self.problem(path, field, problem), Some),
             "owner_equals" => self.fixed(input, path, "owner"),
             "tag_equals" => {
                 let field = input.field.as_deref().unwrap_or("tag1");

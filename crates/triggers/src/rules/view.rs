@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::{fmt, ptr};
 
+use bowline_line::authorship::is_node_event;
 use bowline_store::StoredEvent;
 use bowline_types::{FieldPath, TenantId, public_tenant};
 use bowline_ves::Payload;
@@ -17,10 +18,10 @@ use uuid::Uuid;
 use super::facts::{COMPLETES, Facts, MESSAGES, RETRACTED, is_hidden};
 use super::field_name::{
     AGENT_ID, CHAIN_ID, ENTITY_ID, ENTITY_TYPE, EVENT_TYPE, FieldName, KNOWN_COUNT, OCCURRENCE, OWNER,
-    REGISTRY, SCORE, SOURCE_AGENT_ID, TIMESTAMP, TO, VALUE, known,
+    REGISTRY, SCORE, SIGNED_BY_NODE, SOURCE_AGENT_ID, TIMESTAMP, TO, VALUE, known,
 };
 use super::given::{Field, Given, MemberName};
-use super::{CASPER, LINE};
+use super::{CASPER, LINE, signer};
 
 /// Bytes of a payload that is read without a look at how much memory its values take: no text of this size has too many.
 const TEXT_BYTES_MAX: usize = 32 << 10;
@@ -80,6 +81,7 @@ impl<'e> EventView<'e> {
             fields.set(ENTITY_TYPE, Field::of_text(&envelope.entity_type));
             fields.set(ENTITY_ID, Field::of_text(&envelope.entity_id));
             fields.set(REGISTRY, Field::of_text(LINE));
+            fields.set_signer(is_node_event(envelope));
             return Some(Self { tenant_id: Some(envelope.stream.tenant_id), ..Self::of_chain(fields) });
         }
         if fields.text(REGISTRY) == Some(CASPER) {
@@ -144,6 +146,7 @@ impl<'e> Fields<'e> {
         for (name, value) in &facts.fields {
             fields.put(Cow::Borrowed(name), Field::from(value));
         }
+        fields.set_signer(facts.is_node_event);
         fields.sort();
         fields
     }
@@ -246,6 +249,15 @@ impl<'e> Fields<'e> {
                 // There are no more values than known names.
                 *place = u8::try_from(self.values.len()).unwrap_or(0);
             }
+        }
+    }
+
+    /// Overrides a payload's member of that name.
+    fn set_signer(&mut self, is_node_event: bool) {
+        if is_node_event {
+            self.set(SIGNED_BY_NODE, Field::from(&signer::TRUE));
+        } else {
+            self.places[usize::from(SIGNED_BY_NODE)] = 0;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Warnings about valid conditions that can never match.
+//! Warnings about valid conditions that can never match, or that take a client's event for the node's.
 //!
 //! They never reject a trigger, because earlier releases accepted these conditions. The analysis is incomplete: it checks each path,
 //! and pairs of comparisons that must hold together.
@@ -15,7 +15,7 @@ use super::following::follow_up;
 use super::given::Field;
 use super::node::{Expected, Node, Operator, Test};
 use super::parse::NODES_MAX;
-use super::{LINE, compile_conditions};
+use super::{LINE, compile_conditions, signer};
 use crate::ConditionInput;
 
 /// The fields of a `line` event that come from its envelope.
@@ -40,6 +40,9 @@ pub(crate) fn warnings(registry: Option<&str>, conditions: &[ConditionInput]) ->
             analysis.check_path(&field);
         }
     }
+    analysis.warnings.extend(signer::unguarded_type(registry, &records).map(|event_type| {
+        format!("any client can append an event of the type `{event_type}`; add `signed_by: node` to match only the node's")
+    }));
     analysis.warnings.into_iter().collect()
 }
 
@@ -72,6 +75,7 @@ impl Analysis<'_> {
         self.check_path(field);
         let mut others = required.iter().filter(|(other, _)| other.field == *field);
         if others.any(|other| excludes(*other, new) || excludes(new, *other)) {
+            let field = if field == signer::FIELD { signer::SIGNED_BY } else { &**field };
             self.warnings.insert(format!(
                 "the conditions on `{field}` contradict each other, so they can never match together"
             ));
@@ -128,6 +132,6 @@ fn excludes((test, holds): Requirement<'_>, (other, other_holds): Requirement<'_
     }
 }
 
-fn values(expected: &Expected) -> &[Expected] {
+pub(super) fn values(expected: &Expected) -> &[Expected] {
     if let Expected::List(list) = expected { list } else { slice::from_ref(expected) }
 }

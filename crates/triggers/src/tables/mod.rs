@@ -12,6 +12,7 @@ pub(crate) mod postgres;
 mod records;
 mod removal;
 pub(crate) mod sealed;
+pub(crate) mod signers;
 mod sizes;
 pub(crate) mod sqlite;
 pub(crate) mod watches;

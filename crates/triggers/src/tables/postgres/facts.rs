@@ -6,9 +6,11 @@ use bowline_types::Timestamp;
 use chrono::{DateTime, Utc};
 use sqlx::{AssertSqlSafe, postgres::PgRow};
 use sqlx::{PgConnection, Row};
+use uuid::Uuid;
 
-use crate::tables::FOLLOWER;
+use super::{COLUMNS, PARTS, record};
 use crate::tables::facts::{COUNTED_MAX, MATCHED_MINUTES, MatchingFacts};
+use crate::tables::{FOLLOWER, TriggerRecord};
 
 pub(crate) async fn matched_events(connection: &mut PgConnection) -> sqlx::Result<u64> {
     let sql = "SELECT coalesce(sum(sequence_number), 0)::bigint AS matched FROM follower_cursors WHERE follower = $1";
@@ -63,4 +65,14 @@ pub(crate) async fn matching(connection: &mut PgConnection) -> sqlx::Result<Matc
 
 fn at(row: &PgRow, column: &str) -> sqlx::Result<Option<Timestamp>> {
     Ok(row.try_get::<Option<DateTime<Utc>>, _>(column)?.map(Timestamp::from_chrono))
+}
+
+/// `rest` has further conditions on `t`, the order and the limit.
+pub(crate) async fn triggers_after(
+    connection: &mut PgConnection,
+    after: Uuid,
+    rest: &str,
+) -> sqlx::Result<Vec<TriggerRecord>> {
+    let sql = format!("SELECT {COLUMNS} FROM triggers t {PARTS} WHERE t.trigger_id > $1 AND {rest}");
+    sqlx::query(AssertSqlSafe(sql)).bind(after).fetch_all(connection).await?.iter().map(record).collect()
 }

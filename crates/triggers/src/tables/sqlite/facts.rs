@@ -4,9 +4,11 @@
 use bowline_store::tables::sqlite::{database_time, unsigned};
 use bowline_types::Timestamp;
 use rusqlite::{Connection, Row, params};
+use uuid::Uuid;
 
-use crate::tables::FOLLOWER;
+use super::{COLUMNS, Failure, bare, complete};
 use crate::tables::facts::{COUNTED_MAX, MATCHED_MINUTES, MatchingFacts};
+use crate::tables::{FOLLOWER, TriggerRecord};
 
 /// Microseconds of a minute.
 const MINUTE: i64 = 60 * 1_000_000;
@@ -58,4 +60,21 @@ pub(crate) fn matching(connection: &Connection) -> rusqlite::Result<MatchingFact
 
 fn at(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<Timestamp>> {
     Ok(row.get::<_, Option<i64>>(column)?.map(Timestamp::from_micros))
+}
+
+/// `rest` has further conditions on `t`, the order and the limit.
+pub(crate) fn triggers_after(
+    connection: &Connection,
+    after: Uuid,
+    rest: &str,
+) -> Result<Vec<TriggerRecord>, Failure> {
+    let mut statement = connection
+        .prepare(&format!("SELECT {COLUMNS} FROM triggers t WHERE t.trigger_id > ?1 AND {rest}"))?;
+    let mut records = Vec::new();
+    for row in statement.query_map([after.as_bytes()], bare)? {
+        let (mut record, _) = row?;
+        complete(connection, &mut record)?;
+        records.push(record);
+    }
+    Ok(records)
 }

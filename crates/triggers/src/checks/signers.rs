@@ -1,0 +1,23 @@
+//! Whether a trigger, endpoint or agent subscription would take a client's event for the node's.
+//!
+//! It only warns, because an organization may use a type such as `delivery.failed` for events of its own.
+
+use bowline_runtime::Finding;
+
+use super::TriggerFacts;
+
+pub(super) fn signers(facts: &TriggerFacts) -> Finding {
+    match &facts.unguarded {
+        Err(reason) => Finding::skipped(format!("no store: {reason}")),
+        Ok(found) if found.is_empty() => Finding::ok("triggers on the node's event types check the signer"),
+        Ok(found) => {
+            let finding = Finding::warn(
+                "triggers on the node's event types also match events that any client can append",
+                "add `signed_by: node` to the trigger, the endpoint or the agent's manifest",
+            );
+            found
+                .iter()
+                .fold(finding, |finding, (owner, event_type)| finding.with(owner.clone(), event_type.clone()))
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The `signed_by` condition, and the search for triggers that need it.
+//!
+//! It compiles to a test of a field that is computed from the envelope. No other condition can name that field, and no payload
+//! can set it, so a payload's own `signed_by` member remains ordinary data.
+
+use super::compare::Asked;
+use super::following::follow_up;
+use super::given::Field;
+use super::node::{Expected, Node, Operator, Test};
+use super::warnings::values;
+use super::{LINE, compile_conditions};
+use crate::ConditionInput;
+use crate::tables::{ConditionRecord, TriggerRecord};
+
+/// The condition's type.
+pub(crate) const SIGNED_BY: &str = "signed_by";
+
+/// True for the node's events, and absent otherwise. Field names in conditions cannot contain a NUL.
+pub(super) const FIELD: &str = "\0signed_by_node";
+
+/// The value of [`FIELD`].
+pub(super) static TRUE: serde_json::Value = serde_json::Value::Bool(true);
+
+/// The types that the node writes and that clients can also use: each prefix with its endings.
+pub(crate) const NODE_TYPES: [(&str, &str); 9] = [
+    (
+        "approval",
+        "approved rejected cancelled expired undetermined started transition assigned reassigned breached escalated \
+         changed commented document rerouted resubmitted sent settled terminated withdrawn",
+    ),
+    ("workflow", "published retired"),
+    ("person", "added back changed delegated invited joined set_sender signed_in"),
+    ("contract", "called failed"),
+    ("delivery", "succeeded failed"),
+    ("endpoint", "disabled"),
+    (
+        "agent",
+        "message_issued message deployed deployment_began deployment_ended failed removed restarted resumed rolled_back \
+         state_lost stopped suspended",
+    ),
+    ("breaker", "activated reset"),
+    ("bowline", "document_erased"),
+];
+
+/// Compiles the condition, or returns the invalid member and its problem.
+pub(super) fn compile(
+    input: &ConditionInput,
+    registry: Option<&str>,
+) -> Result<Node, (&'static str, &'static str)> {
+    if registry != Some(LINE) {
+        return Err(("condition_type", "`signed_by` requires the registry `line`"));
+    }
+    if input.field.is_some() || input.operator.is_some() || input.config.iter().flatten().next().is_some() {
+        return Err(("condition_type", "`signed_by` accepts only `value`"));
+    }
+    if input.value.as_ref().is_none_or(|value| value != "node") {
+        return Err(("value", "must be `node`"));
+    }
+    Ok(Node::Test(Test { field: FIELD.into(), operator: Operator::Eq, expected: Expected::Flag(true) }))
+}
+
+/// Whether a trigger has the condition at any depth.
+pub(crate) fn is_tested(record: &TriggerRecord) -> bool {
+    fn has(node: &Node) -> bool {
+        match node {
+            Node::All(nodes) | Node::Any(nodes) => nodes.iter().any(has),
+            Node::Not(inner) => has(inner),
+            Node::Test(test) => test.field == FIELD,
+            Node::Average(_) | Node::Rate(_) => false,
+        }
+    }
+    roots(record.registry.as_deref(), &record.conditions).iter().any(has)
+}
+
+/// One of the node's event types that the conditions select without regard to the signer.
+pub(crate) fn unguarded_type(registry: Option<&str>, conditions: &[ConditionRecord]) -> Option<String> {
+    roots(registry, conditions).iter().find_map(unguarded)
+}
+
+/// The conditions on the event, and those of `not_followed_by`.
+fn roots(registry: Option<&str>, conditions: &[ConditionRecord]) -> Vec<Node> {
+    if registry != Some(LINE) {
+        return Vec::new();
+    }
+    let second = follow_up(registry, conditions).map(|(node, _)| node);
+    compile_conditions(registry, conditions).into_iter().chain(second).collect()
+}
+
+fn unguarded(node: &Node) -> Option<String> {
+    match node {
+        Node::All(nodes) | Node::Any(nodes) if !fixes_signer(node) => nodes.iter().find_map(unguarded),
+        Node::Test(test) if test.field == "event_type" => selected_type(test),
+        Node::All(_) | Node::Any(_) | Node::Not(_) | Node::Test(_) | Node::Average(_) | Node::Rate(_) => None,
+    }
+}
+
+fn fixes_signer(node: &Node) -> bool {
+    match node {
+        Node::All(nodes) => nodes.iter().any(fixes_signer),
+        Node::Any(nodes) => nodes.iter().all(fixes_signer),
+        Node::Not(inner) => matches!(&**inner, Node::Test(test) if test.field == FIELD),
+        Node::Test(Test { field, operator, .. }) => {
+            (field == FIELD || field == "source_agent_id") && matches!(operator, Operator::Eq | Operator::In)
+        }
+        Node::Average(_) | Node::Rate(_) => false,
+    }
+}
+
+/// A pattern counts only if it spells out the prefix: `*` is not aimed at the node's events.
+fn selected_type(Test { operator, expected, .. }: &Test) -> Option<String> {
+    let is_named = |prefix: &str| {
+        *operator != Operator::Ne
+            && values(expected)
+                .iter()
+                .any(|value| matches!(value, Expected::Text(text) if text.starts_with(prefix)))
+    };
+    NODE_TYPES
+        .iter()
+        .filter(|(prefix, _)| is_named(prefix))
+        .flat_map(|(prefix, endings)| endings.split(' ').map(move |ending| format!("{prefix}.{ending}")))
+        .find(|event_type| Asked::from(expected).accepts(*operator, &Field::of_text(event_type)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::super::warnings;
+    use super::*;
+
+    #[test]
+    fn a_node_type_without_a_fixed_signer_gets_a_warning() {
+        let of = |pattern: &str| json!({"condition_type": "event_type_matches", "value": [pattern]});
+        let group =
+            |kind: &str, inner: Value| json!({"condition_type": kind, "config": {"conditions": inner}});
+        let field = |name: &str| json!({"condition_type": "field_match", "field": name, "value": "node"});
+        let (called, node) = (of("contract.called"), json!({"condition_type": "signed_by", "value": "node"}));
+        let awaited = json!({"condition_type": "not_followed_by", "config": {"time_window": "5m", "conditions": [called]}});
+        for (conditions, count) in [
+            (json!([called]), 1),
+            (json!([of("approval.*")]), 1),
+            (json!([called, field("signed_by")]), 1),
+            (json!([called, field("agent_id")]), 1),
+            (json!([called, group("or", json!([node, field("a")]))]), 1),
+            (json!([called, node, awaited]), 1),
+            (json!([called, node]), 0),
+            (json!([called, field("source_agent_id")]), 0),
+            (json!([called, group("not", json!([node]))]), 0),
+            (json!([group("or", json!([of("order.paid"), group("and", json!([called, node]))]))]), 0),
+            (json!([of("*")]), 0),
+            (json!([of("delivery.scheduled")]), 0),
+        ] {
+            let inputs: Vec<ConditionInput> = serde_json::from_value(conditions.clone()).unwrap();
+            assert_eq!(warnings(Some(LINE), &inputs).len(), count, "{conditions}");
+        }
+    }
+
+    #[test]
+    fn only_the_node_on_the_line_can_be_required() {
+        let is_valid =
+            |value: &str, registry| compile(&ConditionInput::new(SIGNED_BY, json!(value)), registry).is_ok();
+        assert!(is_valid("node", Some(LINE)) && !is_valid("alice", Some(LINE)) && !is_valid("node", None));
+    }
+}

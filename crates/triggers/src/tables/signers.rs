@@ -1,0 +1,35 @@
+//! Reads the enabled triggers that may select one of the node's event types, for `doctor`.
+//!
+//! The database only narrows the search by text; the rules decide. Triggers are read in pages, on a read-only connection.
+
+use bowline_store::tables::postgres::refuse;
+use bowline_store::{Diagnostics, Reader, StoreError};
+use uuid::Uuid;
+
+use super::{TriggerRecord, postgres, sqlite};
+
+const PAGE_TRIGGERS: usize = 64;
+
+/// The next triggers, by ID, that have a string with one of these constant prefixes in a condition.
+pub(crate) async fn page(
+    inspector: &dyn Diagnostics,
+    prefixes: &[&'static str],
+    after: Uuid,
+) -> Result<Vec<TriggerRecord>, StoreError> {
+    let tests: Vec<_> =
+        prefixes.iter().map(|prefix| format!("coalesce(n.value, n.config) LIKE '%\"{prefix}%'")).collect();
+    let rest = format!(
+        "t.enabled AND t.deleted_at IS NULL AND t.registry = 'line'
+         AND EXISTS (SELECT 1 FROM trigger_conditions n WHERE n.trigger_id = t.trigger_id AND ({}))
+         ORDER BY t.trigger_id LIMIT {PAGE_TRIGGERS}",
+        tests.join(" OR ")
+    );
+    match inspector.reader().await? {
+        Reader::Sqlite(file) => {
+            file.run(move |connection| sqlite::facts::triggers_after(connection, after, &rest)).await
+        }
+        Reader::Postgres(mut connection) => postgres::facts::triggers_after(&mut connection, after, &rest)
+            .await
+            .map_err(|error| refuse(&error)),
+    }
+}
