@@ -30,6 +30,7 @@ macro_rules! uuid_id {
             }
 
             /// A fresh random id (UUID version 4).
+            #[cfg(not(target_os = "unknown"))]
             pub fn random() -> Self {
                 Self(Uuid::new_v4())
             }

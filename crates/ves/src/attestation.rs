@@ -1,7 +1,7 @@
 //! The sequencer's attestation of an event's time, which the receipts of one commit share.
 //!
 //! Receipts that are sealed together are leaves of a small tree. One signature covers the root, and each receipt has the
-//! path from its own hash to there. A receipt that is sealed alone has no path: that is an attestation of version 2. A
+//! path from its own hash to there. An attestation without a path has version 2. A
 //! node is the hash of its two children in ascending order, so a path needs no sides.
 
 use std::ops::Range;
@@ -77,4 +77,12 @@ pub(crate) fn tree(leaves: &[Hash]) -> (Hash, Vec<Vec<Hash>>) {
         nodes = nodes.chunks(2).map(parent).collect();
     }
     (nodes.first().map_or(Hash::ZERO, |(root, _)| *root), paths)
+}
+
+/// [`tree`], but a single leaf gets a zero hash as its sibling. The path proves that the first release did not accept the event.
+pub(crate) fn tree_with_paths(leaves: &[Hash]) -> (Hash, Vec<Vec<Hash>>) {
+    match leaves {
+        [leaf] => (attestation_node_hash(leaf, &Hash::ZERO), vec![vec![Hash::ZERO]]),
+        _ => tree(leaves),
+    }
 }

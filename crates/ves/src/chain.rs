@@ -5,14 +5,14 @@
 //! its range with the right root. Wrong commitments without a correction are reported at the end of the file. A
 //! commitment out of its position is an error at once, since no correction can make the file's ranges fit.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 use bowline_types::BatchId;
 
 use crate::commitment::Commitment;
 use crate::export_error::ExportError;
 use crate::hash::Hash;
-use crate::merkle;
+use crate::pending_leaves::PendingLeaves;
 
 /// A commitment of an export that a later one of the same export corrects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,17 +64,27 @@ pub(crate) struct Chain {
     pub(crate) committed_event_count: u64,
     pub(crate) correction_count: u64,
     pub(crate) corrected: Vec<Corrected>,
-    /// Commitments and corrections in the file's order.
-    pub(crate) all: Vec<Commitment>,
+    /// The correct commitments in `by_id`, oldest first.
+    recent: VecDeque<BatchId>,
+    recent_max: usize,
 }
 
 impl Chain {
+    /// Remembers the last `recent_max` correct commitments, and as many wrong ones and corrections.
+    pub(crate) fn new(recent_max: usize) -> Self {
+        Self { recent_max, ..Self::default() }
+    }
+
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.corrected.len().max(self.by_id.len() - self.recent.len()) > self.recent_max
+    }
+
     /// Takes an ordinary commitment; `leaves` are those of the events before `position.next` that no commitment
     /// covers.
     pub(crate) fn extend(
         &mut self,
         new: Commitment,
-        leaves: &[Hash],
+        leaves: PendingLeaves,
         position: ReadPosition,
     ) -> Result<(), ExportError> {
         let refuse = |problem: String| Err(bad(&new, position.line, problem));
@@ -87,19 +97,22 @@ impl Chain {
         if new.sequence_end.checked_add(1) != Some(position.next) {
             return refuse(format!("it appears after event {}", position.next - 1));
         }
-        let count =
-            position.next.checked_sub(new.sequence_start).and_then(|count| usize::try_from(count).ok());
-        let skipped = count.filter(|count| *count > 0).and_then(|count| leaves.len().checked_sub(count));
-        let Some(leaves) = skipped.and_then(|skipped| leaves.get(skipped..)) else {
+        let count = position.next.checked_sub(new.sequence_start);
+        let Some(count) = count.filter(|count| (1..=leaves.count()).contains(count)) else {
             return refuse("it covers events that are not in the file".to_owned());
         };
         if self.by_id.contains_key(&new.batch_id) {
             return refuse("its id appears in the file twice".to_owned());
         }
-        let root = merkle::root(leaves);
+        let Some(root) = leaves.root_of_last(count) else {
+            return refuse(format!(
+                "it is too large to verify unless the export starts at {}",
+                new.sequence_start
+            ));
+        };
         let problem = self.problem(&new, Some(root));
         self.commitment_count += 1;
-        self.committed_event_count += leaves.len() as u64;
+        self.committed_event_count += count;
         self.committed_end = Some(new.sequence_end);
         self.keep(&new, Some(root), problem, position.line);
         self.last = Some(new);
@@ -174,7 +187,11 @@ impl Chain {
         }
         let Some(wrong) = self.by_id.get_mut(&corrects) else {
             if new.sequence_start >= position.first {
-                return Err(format!("it corrects commitment {corrects}, which is not in the file"));
+                let scope = match self.recent.len() < self.recent_max {
+                    true => "in the file".to_owned(),
+                    false => format!("among the {} commitments before it", self.recent_max),
+                };
+                return Err(format!("it corrects commitment {corrects}, which is not {scope}"));
             }
             return Ok(None);
         };
@@ -239,8 +256,15 @@ impl Chain {
             problem,
             corrected_by: None,
         };
+        if commitment.problem.is_none() {
+            if self.recent.len() >= self.recent_max
+                && let Some(oldest) = self.recent.pop_front()
+            {
+                self.by_id.remove(&oldest);
+            }
+            self.recent.push_back(new.batch_id);
+        }
         self.by_id.insert(new.batch_id, commitment);
-        self.all.push(new.clone());
     }
 }
 

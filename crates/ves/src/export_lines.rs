@@ -1,77 +1,194 @@
-//! Reads an export line by line, and hashes what was read.
+//! Feeds the lines of an export to its verifier, and hashes what was read.
 //!
-//! A line that does not end, is too long, or is no UTF-8 is refused here; what it says is for the verifier.
+//! A line that is too long, is not UTF-8 or follows the end line is rejected here. An unterminated line means that the
+//! file is truncated.
 
-use std::io::{self, BufRead};
+use std::io::{BufRead, Read};
 
 use sha2::{Digest, Sha256};
 
+use crate::commitment::Commitment;
+use crate::erasure::Erasure;
+use crate::export::{ExportedKey, SequencerKeyRecord};
 use crate::export_error::ExportError;
+use crate::export_report::ExportReport;
 use crate::format::NewerFormat;
-use crate::verify_export::EXPORT_LINE_BYTES_MAX;
+use crate::hash::Hash;
+use crate::trust::TrustedKeys;
+use crate::verify_export::{Line, LineKind, Retention, Verifier};
 
-/// Reads whole lines and hashes them.
-pub(crate) struct Lines<R> {
+/// Bytes that one line of an export may have; a longer one is an error.
+pub const EXPORT_LINE_BYTES_MAX: usize = 64 << 20;
+
+/// Verifies a whole export. `progress` is called after every event with its sequence number.
+///
+/// The successors that the file proves for a pinned sequencer key are trusted too.
+pub fn verify_export<R: BufRead>(
     reader: R,
-    pub(crate) buffer: Vec<u8>,
-    /// Whole lines read so far.
-    pub(crate) number: u64,
-    pub(crate) content: Sha256,
+    pinned: &TrustedKeys,
+    progress: impl FnMut(u64),
+) -> Result<ExportReport, ExportError> {
+    verify_export_with_erasures(reader, pinned, true, without_erasures(progress))
+}
+
+/// [`verify_export`] that trusts only the pinned keys themselves. Use it if one of them has leaked.
+pub fn verify_export_without_successions<R: BufRead>(
+    reader: R,
+    pinned: &TrustedKeys,
+    progress: impl FnMut(u64),
+) -> Result<ExportReport, ExportError> {
+    verify_export_with_erasures(reader, pinned, false, without_erasures(progress))
+}
+
+/// [`verify_export`] that also passes each erased event's verified erasure to `progress`.
+pub fn verify_export_with_erasures<R: BufRead>(
+    mut reader: R,
+    pinned: &TrustedKeys,
+    trusts_successors: bool,
+    mut progress: impl FnMut(u64, Option<Erasure>),
+) -> Result<ExportReport, ExportError> {
+    // The report lists every commitment, so memory grows with the file anyway.
+    let retention = Retention { leaves_max: usize::MAX, commitments_max: usize::MAX };
+    let mut verifier = ExportVerifier { retention, ..ExportVerifier::new(pinned.clone(), trusts_successors) };
+    let (mut buffer, mut commitments) = (Vec::new(), Vec::new());
+    loop {
+        buffer.clear();
+        let read = Read::take(&mut reader, EXPORT_LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut buffer);
+        read.map_err(|source| ExportError::Io { line: verifier.line_count + 1, source })?;
+        match verifier.push_line(&buffer)? {
+            Some(ExportItem::Event(sequence_number, erasure)) => progress(sequence_number, erasure),
+            Some(ExportItem::Commitment(commitment)) => commitments.push(*commitment),
+            _ => {}
+        }
+        if !buffer.ends_with(b"\n") {
+            return verifier.finish().map(|report| ExportReport { commitments, ..report });
+        }
+    }
+}
+
+fn without_erasures(mut progress: impl FnMut(u64)) -> impl FnMut(u64, Option<Erasure>) {
+    move |sequence_number, _| progress(sequence_number)
+}
+
+/// Verifies an export of any size in bounded memory, one line at a time.
+pub struct ExportVerifier {
+    pinned: TrustedKeys,
+    trusts_successors: bool,
+    retention: Retention,
+    /// Present after the header.
+    verifier: Option<Verifier>,
+    /// Present after the end line.
+    report: Option<ExportReport>,
+    line_count: u64,
+    /// The first line that was rejected or truncated.
+    broken_line: Option<u64>,
+    content: Sha256,
     /// The first commitment in a newer format, with its line. A commitment fails later, once no correction can follow.
     newer_commitment: Option<(u64, NewerFormat)>,
 }
 
-/// A whole line without its end, and its number.
-#[derive(Clone, Copy)]
-pub(crate) struct Line<'a> {
-    pub(crate) text: &'a str,
-    pub(crate) number: u64,
+/// The content of a line. It is proven only once [`ExportVerifier::finish`] has succeeded.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ExportItem {
+    /// The header's sequencer keys, without those that the pins exclude.
+    SequencerKeys(Vec<SequencerKeyRecord>),
+    /// An agent's key.
+    AgentKey(Box<ExportedKey>),
+    /// An event's sequence number, and the erasure of its payload.
+    Event(u64, Option<Erasure>),
+    /// A commitment or a correction.
+    Commitment(Box<Commitment>),
 }
 
-impl<R: BufRead> Lines<R> {
-    pub(crate) fn new(reader: R) -> Self {
-        Self { reader, buffer: Vec::new(), number: 0, content: Sha256::new(), newer_commitment: None }
+impl ExportVerifier {
+    /// With `trusts_successors`, the successors that the file proves for a pinned sequencer key are trusted too.
+    pub fn new(pinned: TrustedKeys, trusts_successors: bool) -> Self {
+        Self {
+            pinned,
+            trusts_successors,
+            // 32 MiB of leaves, the largest commitment that a node makes by default.
+            retention: Retention { leaves_max: 1 << 20, commitments_max: 200_000 },
+            verifier: None,
+            report: None,
+            line_count: 0,
+            broken_line: None,
+            content: Sha256::new(),
+            newer_commitment: None,
+        }
+    }
+
+    /// Verifies the next line, which includes its line feed. After an error, the export can no longer pass.
+    pub fn push_line(&mut self, bytes: &[u8]) -> Result<Option<ExportItem>, ExportError> {
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        let line = self.line_count + 1;
+        let result = self.verify_line(line, bytes).map_err(|error| self.classify(error, bytes));
+        if result.is_err() || !bytes.ends_with(b"\n") {
+            self.broken_line.get_or_insert(line);
+            self.report = None;
+        }
+        result
+    }
+
+    /// Checks that the export is complete. The report's `commitments` are empty, because `push_line` returned them.
+    pub fn finish(mut self) -> Result<ExportReport, ExportError> {
+        let error = match (self.report.take(), &mut self.verifier) {
+            (Some(report), _) => return Ok(report),
+            (None, Some(verifier)) => verifier.truncated(self.line_count),
+            (None, None) => ExportError::BadHeader { problem: "the file has no complete line".to_owned() },
+        };
+        Err(self.classify(error, &[]))
+    }
+
+    fn verify_line(&mut self, number: u64, bytes: &[u8]) -> Result<Option<ExportItem>, ExportError> {
+        let invalid = |problem: String| ExportError::BadLine { line: number, problem };
+        if let Some(broken) = self.broken_line {
+            return Err(invalid(format!("line {broken} is invalid")));
+        }
+        if self.report.is_some() {
+            return Err(invalid("the file continues after its end line".to_owned()));
+        }
+        let text = bytes.strip_suffix(b"\n");
+        if text.unwrap_or(bytes).len() > EXPORT_LINE_BYTES_MAX {
+            return Err(invalid(format!("the line has more than {EXPORT_LINE_BYTES_MAX} bytes")));
+        }
+        let Some(text) = text else { return Ok(None) };
+        self.line_count = number;
+        let text = str::from_utf8(text).map_err(|error| invalid(format!("not UTF-8: {error}")))?;
+        if self.newer_commitment.is_none() && text.starts_with("{\"commitment\"") {
+            self.newer_commitment = NewerFormat::find(text).map(|newer| (number, newer));
+        }
+        let item = match &mut self.verifier {
+            None => {
+                let verifier =
+                    Verifier::open(text, self.pinned.clone(), self.trusts_successors, self.retention)?;
+                Some(ExportItem::SequencerKeys(self.verifier.insert(verifier).trusted_keys()))
+            }
+            Some(verifier) => match verifier.line(Line { text, number })? {
+                LineKind::Item(item) => Some(item),
+                LineKind::Erasure => None,
+                LineKind::End(end) => {
+                    // The content hash excludes the end line.
+                    let content_hash = Hash::new(self.content.clone().finalize().into());
+                    self.report = Some(verifier.close(&end, content_hash, number)?);
+                    None
+                }
+            },
+        };
+        self.content.update(bytes);
+        Ok(item)
     }
 
     /// Replaces the error if the line that caused it is in a newer format.
-    pub(crate) fn classify(&self, error: ExportError) -> ExportError {
+    fn classify(&self, error: ExportError, bytes: &[u8]) -> ExportError {
         let newer = match &error {
             ExportError::BadCommitment { line, .. } => {
                 self.newer_commitment.filter(|(newer, _)| newer == line)
             }
-            _ => std::str::from_utf8(&self.buffer)
-                .ok()
-                .and_then(NewerFormat::find)
-                .map(|newer| (self.number, newer)),
+            _ => str::from_utf8(bytes).ok().and_then(NewerFormat::find).map(|newer| (self.line_count, newer)),
         };
         newer.map_or(error, |(line, newer)| ExportError::NewerFormat { line, newer })
-    }
-
-    /// The next whole line; nothing at the end of the file or where it breaks off within a line.
-    pub(crate) fn next(&mut self) -> Result<Option<Line<'_>>, ExportError> {
-        let line = self.number + 1;
-        self.buffer.clear();
-        let limit = EXPORT_LINE_BYTES_MAX as u64 + 1;
-        io::Read::take(&mut self.reader, limit)
-            .read_until(b'\n', &mut self.buffer)
-            .map_err(|source| ExportError::Io { line, source })?;
-        self.content.update(&self.buffer);
-        let Some(text) = self.buffer.strip_suffix(b"\n") else {
-            if self.buffer.len() > EXPORT_LINE_BYTES_MAX {
-                let problem = format!("the line has more than {EXPORT_LINE_BYTES_MAX} bytes");
-                return Err(ExportError::BadLine { line, problem });
-            }
-            return Ok(None);
-        };
-        self.number = line;
-        match std::str::from_utf8(text) {
-            Ok(text) => {
-                if self.newer_commitment.is_none() && text.starts_with("{\"commitment\"") {
-                    self.newer_commitment = NewerFormat::find(text).map(|newer| (line, newer));
-                }
-                Ok(Some(Line { text, number: line }))
-            }
-            Err(e) => Err(ExportError::BadLine { line, problem: format!("not UTF-8: {e}") }),
-        }
     }
 }

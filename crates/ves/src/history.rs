@@ -1,8 +1,10 @@
 //! Validates a stored event by the rules under which it was accepted.
 //!
 //! The first release accepted duplicate keys, fractions with more digits than a double has, and unknown members in an
-//! encrypted payload. Such an event stays valid, with a warning, because its hash does not bind all of its text. That
-//! release never issued an attestation with a path, so an event that has one must satisfy the current rules.
+//! encrypted payload. Such an event stays valid, with a warning, because its hash does not bind all of its text. An event
+//! whose signed members show that it is newer must satisfy the current rules.
+
+use bowline_types::public_tenant;
 
 use crate::attestation::Attestation;
 use crate::canonical::Rules;
@@ -18,8 +20,14 @@ pub fn check_stored_hashes(
     attestation: Option<&Attestation>,
 ) -> Result<Option<Rejection>, Rejection> {
     let Err(rejection) = check_hashes(envelope) else { return Ok(None) };
-    if attestation.is_some_and(|attestation| !attestation.path.is_empty()) {
+    // The node writes the public streams itself, and never wrote such payloads.
+    if is_after_first_release(envelope, attestation) || envelope.stream.tenant_id == public_tenant() {
         return Err(rejection);
     }
     check_hashes_by(envelope, Rules::Legacy).map(|()| Some(rejection))
+}
+
+/// The first release had neither signing version 2 nor attestations with a path. Signatures cover both.
+pub(crate) fn is_after_first_release(envelope: &Envelope, attestation: Option<&Attestation>) -> bool {
+    envelope.signs_controls() || attestation.is_some_and(|attestation| !attestation.path.is_empty())
 }

@@ -116,6 +116,7 @@ impl SecretKey {
     }
 
     /// A fresh key from the operating system's randomness.
+    #[cfg(not(target_os = "unknown"))]
     pub fn random() -> Result<Self, KeyError> {
         let mut seed = [0_u8; 32];
         getrandom::fill(&mut seed).map_err(|e| KeyError::NoRandomness(e.to_string()))?;

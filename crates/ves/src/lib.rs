@@ -29,6 +29,7 @@ mod hybrid;
 mod keys;
 mod literal;
 mod merkle;
+mod pending_leaves;
 mod preimage;
 mod prepared;
 mod proof;
@@ -61,6 +62,10 @@ pub use export::{
     AgentKeyRecord, EXPORT_VERSION, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord,
 };
 pub use export_error::ExportError;
+pub use export_lines::{
+    EXPORT_LINE_BYTES_MAX, ExportItem, ExportVerifier, verify_export, verify_export_with_erasures,
+    verify_export_without_successions,
+};
 pub use export_report::{AMBIGUOUS_PAYLOAD, ERASED_PAYLOAD, ExportReport, UNPROVEN};
 pub use format::NewerFormat;
 pub use hash::{Hash, HexError, Signature};
@@ -82,6 +87,3 @@ pub use sign::{Draft, sign_envelope, sign_envelope_v2, sign_events, sign_objects
 pub use succession::{KEY_SUCCESSIONS_MAX, KeySuccession, SuccessionError, follow_successions};
 pub use tiled::TiledTree;
 pub use trust::{AGENT_KEYS_MAX, TrustedKeys};
-pub use verify_export::{
-    EXPORT_LINE_BYTES_MAX, verify_export, verify_export_with_erasures, verify_export_without_successions,
-};

@@ -120,7 +120,8 @@ impl SequencerSigner {
             attestation_hash(hash, p.sequenced_at, self.sequencer_id, self.key_version)
         };
         let leaves: Vec<Hash> = hashes.iter().zip(placements).map(attested).collect();
-        let trees: Vec<(Hash, Vec<Vec<Hash>>)> = leaves.chunks(together).map(attestation::tree).collect();
+        let tree = if together > 1 { attestation::tree_with_paths } else { attestation::tree };
+        let trees: Vec<(Hash, Vec<Vec<Hash>>)> = leaves.chunks(together).map(tree).collect();
         let messages: Vec<&[u8; 32]> =
             hashes.iter().chain(trees.iter().map(|(root, _)| root)).map(Hash::as_bytes).collect();
         let signatures = self.key.sign_all(&messages);

@@ -108,8 +108,8 @@ impl crate::check::VerifyKey for AgentKey {
 }
 
 /// The agents' keys known so far.
-pub(crate) struct AgentKeys<'p> {
-    pinned: &'p TrustedKeys,
+pub(crate) struct AgentKeys {
+    pinned: TrustedKeys,
     known: HashMap<(AgentId, u32), AgentKey>,
     tables: usize,
     /// Keys of the file that no pin confirms.
@@ -118,8 +118,8 @@ pub(crate) struct AgentKeys<'p> {
     pub(crate) from_pins: u64,
 }
 
-impl<'p> AgentKeys<'p> {
-    pub(crate) fn new(pinned: &'p TrustedKeys) -> Self {
+impl AgentKeys {
+    pub(crate) fn new(pinned: TrustedKeys) -> Self {
         Self { pinned, known: HashMap::new(), tables: 0, from_file: 0, from_pins: 0 }
     }
 

@@ -1,108 +1,60 @@
 //! Verifies an export offline: every hash, signature, receipt, number, commitment and the file as a whole.
 //!
-//! It reads line by line and holds 32 bytes per event that no commitment has covered yet, plus the keys. The
+//! It reads line by line and holds only the keys and what [`Retention`] allows. The
 //! first thing that is wrong is what it reports, by line and by sequence number where there is one, so that
 //! the damage is named even though the content hash would also fail. It refuses to trust the file's own claim
 //! of who signed: the report says which keys were pinned and which the file brought. It takes no member that the format
 //! does not have, and names those of the format that nothing in the file proves.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io::BufRead;
+use std::{fmt, mem};
 
 use bowline_types::StreamId;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use sha2::Digest;
 
 use crate::chain::{Chain, ReadPosition, bad};
 use crate::commitment::{Commitment, MEMBERS};
 use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, UNPROVEN_MEMBERS};
 use crate::erasure::{self, Erasure};
 use crate::export::{
-    EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, ExportedKey, HYBRID_EXPORT_VERSION, WireEnd, WireHeader,
+    EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, ExportedKey, HYBRID_EXPORT_VERSION, SequencerKeyRecord,
+    WireEnd, WireHeader,
 };
 use crate::export_error::ExportError;
-use crate::export_lines::{Line, Lines};
+use crate::export_lines::ExportItem;
 use crate::export_report::{AMBIGUOUS_PAYLOAD, ERASED_PAYLOAD, ExportReport};
 use crate::fields::{shown, unknown_members};
 use crate::hash::Hash;
-use crate::history::check_stored_hashes;
+use crate::history::{check_stored_hashes, is_after_first_release};
 use crate::hybrid::BUNDLE_MEMBER;
+use crate::pending_leaves::PendingLeaves;
 use crate::preimage::{event_signing_hash, leaf_hash};
 use crate::receipt::{LastAttestation, Receipt};
 use crate::rejection::{KeyObjection, Rejection};
 use crate::succession::{KeySuccession, follow_successions};
 use crate::trust::{AgentKeys, SequencerKeys, TrustedKeys};
 
-/// Bytes that one line of an export may have; a longer one is an error.
-pub const EXPORT_LINE_BYTES_MAX: usize = 64 << 20;
-
-/// Verifies a whole export. `progress` is called after every event with its sequence number.
-///
-/// The successors that the file proves for a pinned sequencer key are trusted too.
-pub fn verify_export<R: BufRead>(
-    reader: R,
-    pinned: &TrustedKeys,
-    progress: impl FnMut(u64),
-) -> Result<ExportReport, ExportError> {
-    verify_export_with_erasures(reader, pinned, true, without_erasures(progress))
+/// A whole line without its end, and its number.
+#[derive(Clone, Copy)]
+pub(crate) struct Line<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) number: u64,
 }
 
-/// [`verify_export`] that trusts only the pinned keys themselves. Use it if one of them has leaked.
-pub fn verify_export_without_successions<R: BufRead>(
-    reader: R,
-    pinned: &TrustedKeys,
-    progress: impl FnMut(u64),
-) -> Result<ExportReport, ExportError> {
-    verify_export_with_erasures(reader, pinned, false, without_erasures(progress))
-}
-
-/// [`verify_export`] that also passes each erased event's verified erasure to `progress`.
-pub fn verify_export_with_erasures<R: BufRead>(
-    reader: R,
-    pinned: &TrustedKeys,
-    trusts_successors: bool,
-    progress: impl FnMut(u64, Option<Erasure>),
-) -> Result<ExportReport, ExportError> {
-    let mut lines = Lines::new(reader);
-    verify_lines(&mut lines, pinned, trusts_successors, progress).map_err(|error| lines.classify(error))
-}
-
-fn without_erasures(mut progress: impl FnMut(u64)) -> impl FnMut(u64, Option<Erasure>) {
-    move |sequence_number, _| progress(sequence_number)
-}
-
-fn verify_lines<R: BufRead>(
-    lines: &mut Lines<R>,
-    pinned: &TrustedKeys,
-    trusts_successors: bool,
-    mut progress: impl FnMut(u64, Option<Erasure>),
-) -> Result<ExportReport, ExportError> {
-    let mut verifier = Verifier::open(lines, pinned, trusts_successors)?;
-    loop {
-        // The content hash excludes the end line.
-        let content = lines.content.clone();
-        let Some(text) = lines.next()? else {
-            // A wrong commitment is the more useful report than the missing rest.
-            verifier.chain.finish(false)?;
-            return Err(verifier.truncated(lines.number));
-        };
-        match verifier.line(text)? {
-            LineKind::Event(sequence_number, erasure) => progress(sequence_number, erasure),
-            LineKind::Other => {}
-            LineKind::End(end) => {
-                let computed = Hash::new(content.finalize().into());
-                return verifier.close(&end, computed, lines);
-            }
-        }
-    }
+/// How much of the file is remembered.
+#[derive(Clone, Copy)]
+pub(crate) struct Retention {
+    /// Leaves before the first commitment.
+    pub(crate) leaves_max: usize,
+    /// Commitments that a correction may name.
+    pub(crate) commitments_max: usize,
 }
 
 /// The kind of a line.
-enum LineKind {
-    Event(u64, Option<Erasure>),
-    Other,
+pub(crate) enum LineKind {
+    Item(ExportItem),
+    Erasure,
     End(WireEnd),
 }
 
@@ -128,16 +80,17 @@ struct WireSequenced {
 }
 
 /// The state between two lines.
-struct Verifier<'p> {
+pub(crate) struct Verifier {
     header: ExportHeader,
     version: u32,
     sequencer_keys: SequencerKeys,
-    pinned: &'p TrustedKeys,
-    agents: AgentKeys<'p>,
+    is_pinned: bool,
+    agents: AgentKeys,
+    /// Whether an earlier event is newer than the first release. Its nodes never run together with later ones.
+    is_after_first_release: bool,
     /// The number that the next event must have.
     next: u64,
-    /// Leaves of the events from `next - leaves.len()` on, which no commitment has covered.
-    leaves: Vec<Hash>,
+    leaves: PendingLeaves,
     chain: Chain,
     unproven: BTreeMap<&'static str, u64>,
     attested: LastAttestation,
@@ -145,16 +98,16 @@ struct Verifier<'p> {
     pending_erasure: Option<String>,
 }
 
-impl<'p> Verifier<'p> {
-    fn open<R: BufRead>(
-        lines: &mut Lines<R>,
-        pinned: &'p TrustedKeys,
+impl Verifier {
+    pub(crate) fn open(
+        header: &str,
+        pinned: TrustedKeys,
         trusts_successors: bool,
+        retention: Retention,
     ) -> Result<Self, ExportError> {
-        let bad = |problem: String| ExportError::BadHeader { problem };
-        let line = lines.next()?.ok_or_else(|| bad("the file has no complete line".to_owned()))?;
-        let (version, header, successions) = parse_header(line.text).map_err(bad)?;
-        let bad_key = |problem: String| ExportError::BadKey { line: line.number, problem };
+        let (version, header, successions) =
+            parse_header(header).map_err(|problem| ExportError::BadHeader { problem })?;
+        let bad_key = |problem: String| ExportError::BadKey { line: 1, problem };
         let followed = follow_successions(&pinned.sequencer_keys, &successions)
             .map_err(|error| bad_key(error.to_string()))?;
         let trusted = if trusts_successors { &followed } else { &pinned.sequencer_keys };
@@ -162,37 +115,42 @@ impl<'p> Verifier<'p> {
             .map_err(bad_key)?;
         Ok(Self {
             sequencer_keys,
-            pinned,
+            is_pinned: !pinned.sequencer_keys.is_empty(),
+            is_after_first_release: false,
             agents: AgentKeys::new(pinned),
             next: header.sequence_start,
             header,
             version,
-            leaves: Vec::new(),
-            chain: Chain::default(),
+            leaves: PendingLeaves::new(retention.leaves_max),
+            chain: Chain::new(retention.commitments_max),
             unproven: BTreeMap::from([("header.exported_at", 1), ("end.head_sequence", 1)]),
             attested: LastAttestation::default(),
             pending_erasure: None,
         })
     }
 
-    fn line(&mut self, line: Line<'_>) -> Result<LineKind, ExportError> {
+    pub(crate) fn trusted_keys(&self) -> Vec<SequencerKeyRecord> {
+        let mut keys = self.header.sequencer_keys.clone();
+        keys.retain(|key| self.sequencer_keys.get(key.sequencer_id, key.key_version).is_ok());
+        keys
+    }
+
+    pub(crate) fn line(&mut self, line: Line<'_>) -> Result<LineKind, ExportError> {
         if line.text.trim().is_empty() {
             return Err(ExportError::BadLine { line: line.number, problem: "the line is empty".to_owned() });
         }
         let wire: WireLine<'_> =
             serde_json::from_str(line.text).map_err(|problem| self.unreadable(line, &in_line(problem)))?;
         match (wire.agent_key, wire.event, wire.receipt, wire.commitment, wire.end, wire.erasure) {
-            (Some(key), None, None, None, None, None) => {
-                self.agent_key(line.number, key).map(|()| LineKind::Other)
-            }
+            (Some(key), None, None, None, None, None) => self.agent_key(line.number, key).map(LineKind::Item),
             (None, Some(event), Some(receipt), None, None, None) => {
                 self.event(line.number, event.get(), receipt.get())
             }
             (None, None, None, Some(commitment), None, None) => {
-                self.commitment(line.number, commitment.get()).map(|()| LineKind::Other)
+                self.commitment(line.number, commitment.get()).map(LineKind::Item)
             }
             (None, None, None, None, None, Some(record)) => {
-                self.erasure(line.number, record).map(|()| LineKind::Other)
+                self.erasure(line.number, record).map(|()| LineKind::Erasure)
             }
             (None, None, None, None, Some(end), None) => serde_json::from_str(end.get())
                 .map(LineKind::End)
@@ -211,7 +169,7 @@ impl<'p> Verifier<'p> {
         ExportError::BadLine { line: line.number, problem }
     }
 
-    fn agent_key(&mut self, line: u64, key: &RawValue) -> Result<(), ExportError> {
+    fn agent_key(&mut self, line: u64, key: &RawValue) -> Result<ExportItem, ExportError> {
         let record: ExportedKey = serde_json::from_str(key.get())
             .map_err(|e| ExportError::BadLine { line, problem: in_line(e) })?;
         if record.ml_dsa_65_public_key.is_some() {
@@ -223,7 +181,8 @@ impl<'p> Verifier<'p> {
             }
             *self.unproven.entry("agent_key.ml_dsa_65_public_key").or_default() += 1;
         }
-        self.agents.accept(&record, line).map_err(|problem| ExportError::BadKey { line, problem })
+        self.agents.accept(&record, line).map_err(|problem| ExportError::BadKey { line, problem })?;
+        Ok(ExportItem::AgentKey(Box::new(record)))
     }
 
     fn erasure(&mut self, line: u64, record: &RawValue) -> Result<(), ExportError> {
@@ -251,7 +210,7 @@ impl<'p> Verifier<'p> {
             .map_err(|problem| self.bad_event(due, line, problem))?;
         self.leaves.push(leaf);
         self.next += 1;
-        Ok(LineKind::Event(due, erasure))
+        Ok(LineKind::Item(ExportItem::Event(due, erasure)))
     }
 
     fn out_of_order(&self, line: u64, found: u64) -> ExportError {
@@ -283,11 +242,14 @@ impl<'p> Verifier<'p> {
         let erasure =
             record.map(|record| erasure::verify(&record, &envelope, number, self.sequencer_keys.trusted()));
         let erasure = erasure.transpose().map_err(in_line)?;
+        self.is_after_first_release |= is_after_first_release(&envelope, Some(&receipt.attestation));
         if erasure.is_none()
-            && check_stored_hashes(&envelope, Some(&receipt.attestation))
-                .map_err(|e| e.to_string())?
-                .is_some()
+            && let Some(warning) =
+                check_stored_hashes(&envelope, Some(&receipt.attestation)).map_err(|e| e.to_string())?
         {
+            if self.is_after_first_release {
+                return Err(warning.to_string());
+            }
             *self.unproven.entry(AMBIGUOUS_PAYLOAD).or_default() += 1;
         }
         let signing_hash = event_signing_hash(&envelope);
@@ -333,7 +295,7 @@ impl<'p> Verifier<'p> {
         Ok(())
     }
 
-    fn commitment(&mut self, line: u64, text: &str) -> Result<(), ExportError> {
+    fn commitment(&mut self, line: u64, text: &str) -> Result<ExportItem, ExportError> {
         let commitment =
             Commitment::from_json(text).map_err(|e| ExportError::BadLine { line, problem: in_line(e) })?;
         if let Some(name) = unknown_members(text, &MEMBERS).unwrap_or_default().first() {
@@ -358,23 +320,29 @@ impl<'p> Verifier<'p> {
         let (first, next) = (self.header.sequence_start, self.next);
         let position = ReadPosition { line, first, next, all_read: next > self.header.sequence_end };
         match commitment.corrects {
-            Some(corrects) => self.chain.correct(commitment, corrects, position),
+            Some(corrects) => self.chain.correct(commitment.clone(), corrects, position)?,
             None => {
-                self.chain.extend(commitment, &self.leaves, position)?;
-                self.leaves.clear();
-                Ok(())
+                let leaves = mem::replace(&mut self.leaves, PendingLeaves::new(1));
+                self.chain.extend(commitment.clone(), leaves, position)?;
             }
         }
+        if self.chain.is_over_limit() {
+            return Err(bad(
+                &commitment,
+                line,
+                "the file has too many wrong or corrected commitments".to_owned(),
+            ));
+        }
+        Ok(ExportItem::Commitment(Box::new(commitment)))
     }
 
-    /// Checks the end line, and that nothing follows it.
-    fn close<R: BufRead>(
-        mut self,
+    /// Checks the end line.
+    pub(crate) fn close(
+        &mut self,
         end: &WireEnd,
         content_hash: Hash,
-        lines: &mut Lines<R>,
+        line: u64,
     ) -> Result<ExportReport, ExportError> {
-        let line = lines.number;
         if self.next <= self.header.sequence_end {
             return Err(self.bad_event(self.next, line, "is missing; the end line follows".to_owned()));
         }
@@ -394,10 +362,6 @@ impl<'p> Verifier<'p> {
         if end.content_hash != content_hash {
             return Err(ExportError::ContentHash { computed: content_hash, expected: end.content_hash });
         }
-        if lines.next()?.is_some() || !lines.buffer.is_empty() {
-            let problem = "the file continues after its end line".to_owned();
-            return Err(ExportError::BadLine { line: line + 1, problem });
-        }
         Ok(ExportReport {
             stream: self.header.stream,
             event_count,
@@ -408,13 +372,13 @@ impl<'p> Verifier<'p> {
             committed_event_count: self.chain.committed_event_count,
             last_state_root: self.chain.state_root(),
             correction_count: self.chain.correction_count,
-            corrected: self.chain.corrected,
-            commitments: self.chain.all,
-            sequencer_keys_pinned: !self.pinned.sequencer_keys.is_empty(),
+            corrected: mem::take(&mut self.chain.corrected),
+            commitments: Vec::new(),
+            sequencer_keys_pinned: self.is_pinned,
             agent_keys_pinned: self.agents.from_pins,
             agent_keys_from_file: self.agents.from_file,
             content_hash,
-            unproven: self.unproven,
+            unproven: mem::take(&mut self.unproven),
         })
     }
 
@@ -422,7 +386,11 @@ impl<'p> Verifier<'p> {
         ExportError::BadEvent { sequence_number, line, problem }
     }
 
-    fn truncated(&self, line: u64) -> ExportError {
+    pub(crate) fn truncated(&mut self, line: u64) -> ExportError {
+        // A wrong commitment is the more useful report than the missing rest.
+        if let Err(error) = self.chain.finish(false) {
+            return error;
+        }
         let last_sequence = self.next - 1;
         ExportError::Truncated { line, last_sequence, sequence_end: self.header.sequence_end }
     }
