@@ -9,12 +9,10 @@ mod automation;
 mod eraser;
 mod journal;
 mod lineage;
-mod link;
-pub mod names;
 
 pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_arguments};
 pub use automation::{Automation, DeliveryIndex, DeliveryStatus, RegistryGuard, Subscriptions};
+pub use bowline_records::{CausedBy, EventRef, Initiator, Link, is_bookkeeping, names};
 pub use eraser::CopyEraser;
 pub use journal::{Journal, NewEvent};
 pub use lineage::Provenance;
-pub use link::{CausedBy, EventRef, Initiator, Link, is_bookkeeping};

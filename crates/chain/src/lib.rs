@@ -48,9 +48,10 @@ mod tables;
 mod unique;
 mod watchdog;
 
-pub use accounts::{AccountsConfig, verify_call};
+pub use accounts::AccountsConfig;
 pub use activation::Activation;
 pub use block_clock::ClockConfig;
+pub use bowline_records::chain::verify_call;
 pub use config::{
     Config, ExecutionConfig, GenesisAccount, Mode, PoolConfig, ReservedNamespace, Rules, SnapshotConfig,
     StateConfig, WasmConfig,

@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, CausedBy, Journal, NewEvent, names, parse_arguments,
 };
+use bowline_records::chain::CallResult;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::TenantId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::evidence::CallResult;
 use super::{Accounts, Order, Signed};
 use crate::answers::FoundReceipt;
 use crate::rpc::Refusal;

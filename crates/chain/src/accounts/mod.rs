@@ -24,7 +24,6 @@ use tokio::sync::OwnedMutexGuard;
 use self::call::Call;
 pub use self::deploy::Change;
 pub(crate) use self::deploy::Deployment;
-pub use self::evidence::verify_call;
 use crate::execution::{self, AccountState, cost_max};
 use crate::rpc::Refusal;
 use crate::service::Chain;

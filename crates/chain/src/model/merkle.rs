@@ -1,102 +1,20 @@
-//! The two roots of a header: over a block's transactions and over its receipts, in block order.
+//! The root over a block's transactions, in block order.
 //!
-//! A leaf is SHA-256 of 0x00 and the content's hash, a node SHA-256 of 0x01 and its children, so no leaf passes for a node. A last node
-//! without a sibling moves up unchanged, and no leaf at all gives 32 zero bytes. This file refuses to sort: the order is the block's.
+//! The tree is the same as that of the receipts.
 
+use bowline_records::chain::merkle::root_of_contents;
 use bowline_ves::Hash;
-use sha2::{Digest, Sha256};
 
-use super::receipt::Receipt;
 use super::transaction::SignedTransaction;
-
-/// SHA-256 of 0x00 and two hashes: a leaf of the state's tree.
-pub(crate) fn leaf_of(key_hash: &Hash, value_hash: &Hash) -> Hash {
-    tagged(0, &[key_hash, value_hash])
-}
-
-/// SHA-256 of 0x01 and the two hashes below.
-pub(crate) fn node_of(left: &Hash, right: &Hash) -> Hash {
-    tagged(1, &[left, right])
-}
 
 /// The root over a block's transactions, with every byte of them.
 pub fn transactions_root(transactions: &[SignedTransaction]) -> Hash {
-    root(transactions.iter().map(|signed| tagged(0, &[&signed.encoding_hash()])).collect())
-}
-
-/// The root over a block's receipts.
-pub fn receipts_root(receipts: &[Receipt]) -> Hash {
-    root(receipts.iter().map(|receipt| tagged(0, &[&receipt.hash()])).collect())
-}
-
-fn root(mut nodes: Vec<Hash>) -> Hash {
-    while nodes.len() > 1 {
-        nodes = parents(&nodes);
-    }
-    nodes.first().copied().unwrap_or(Hash::ZERO)
-}
-
-fn parents(nodes: &[Hash]) -> Vec<Hash> {
-    let parent = |pair: &[Hash]| match pair {
-        [left, right] => node_of(left, right),
-        [single, ..] => *single,
-        [] => Hash::ZERO,
-    };
-    nodes.chunks(2).map(parent).collect()
-}
-
-/// The siblings between one of these content hashes and their root.
-pub(crate) fn merkle_path(contents: &[Hash], mut index: usize) -> Vec<Hash> {
-    let (mut nodes, mut path): (Vec<_>, _) =
-        (contents.iter().map(|content| tagged(0, &[content])).collect(), Vec::new());
-    while nodes.len() > 1 {
-        path.extend(nodes.get(index ^ 1));
-        (nodes, index) = (parents(&nodes), index / 2);
-    }
-    path
-}
-
-/// The root to which a path leads from the content at `index` of `count`; `None` if the path does not fit that position.
-pub(crate) fn root_of_path(
-    content: &Hash,
-    (mut index, mut count): (u32, u32),
-    path: &[Hash],
-) -> Option<Hash> {
-    let (mut node, mut siblings) = ((index < count).then(|| tagged(0, &[content]))?, path.iter());
-    while count > 1 {
-        if index % 2 == 1 {
-            node = node_of(siblings.next()?, &node);
-        } else if index + 1 < count {
-            node = node_of(&node, siblings.next()?);
-        }
-        (index, count) = (index / 2, count.div_ceil(2));
-    }
-    siblings.next().is_none().then_some(node)
-}
-
-fn tagged(tag: u8, hashes: &[&Hash]) -> Hash {
-    let digest =
-        hashes.iter().fold(Sha256::new_with_prefix([tag]), |all, one| all.chain_update(one.as_bytes()));
-    Hash::new(digest.finalize().into())
+    root_of_contents(transactions.iter().map(SignedTransaction::encoding_hash))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_path_proves_its_own_position_and_no_other() {
-        for count in 1..=17_u8 {
-            let contents: Vec<_> = (0..count).map(|byte| Hash::new([byte; 32])).collect();
-            let expected = Some(root(contents.iter().map(|content| tagged(0, &[content])).collect()));
-            for (index, content) in contents.iter().enumerate() {
-                let path = merkle_path(&contents, index);
-                let proven = (0..=count)
-                    .filter(|at| root_of_path(content, ((*at).into(), count.into()), &path) == expected);
-                assert_eq!(proven.map(usize::from).collect::<Vec<_>>(), [index]);
-            }
-        }
-    }
     use crate::model::{Account, Action, Transaction};
 
     #[test]

@@ -6,31 +6,44 @@
 mod action;
 mod binding;
 mod block;
-mod code;
-mod encoding;
-mod header;
-pub mod limits;
 mod merkle;
-mod names;
 mod original;
-mod receipt;
 mod transaction;
 mod verification;
 
 pub use action::Action;
 pub use binding::{Binding, Pattern, Scope, SendTokensRule, UpdateAuthRule, WriteDataRule};
 pub use block::Block;
+pub use bowline_records::chain::limits;
+pub use bowline_records::chain::merkle::receipts_root;
+pub(crate) use bowline_records::chain::merkle::{leaf_of, merkle_path, node_of};
+use bowline_records::chain::{code, encoding, header, names, receipt};
 pub use code::ChainCode;
 pub use encoding::DecodeError;
 pub(crate) use encoding::{Reader, Writer};
 pub(crate) use header::SIGNED_HEADER_BYTES;
-#[cfg(test)]
-pub(crate) use header::tests::header as test_header;
 pub use header::{Header, SignedHeader};
-pub(crate) use merkle::{leaf_of, merkle_path, node_of, root_of_path};
-pub use merkle::{receipts_root, transactions_root};
+pub use merkle::transactions_root;
 pub use names::{Account, Address, ChainId, Height, NameError, Namespace, TxId};
 pub use original::decode_original;
 pub use receipt::{BridgeOperation, ContractEvent, Failure, Receipt};
 pub use transaction::{SignatureError, SignedTransaction, Transaction};
 pub(crate) use verification::{first_forged, first_forged_here};
+
+#[cfg(test)]
+pub(crate) fn test_header(height: Height) -> Header {
+    Header {
+        chain: "test".parse().unwrap(),
+        height,
+        previous: bowline_ves::Hash::new([1; 32]),
+        transactions_root: bowline_ves::Hash::ZERO,
+        receipts_root: bowline_ves::Hash::ZERO,
+        state_root: bowline_ves::Hash::new([4; 32]),
+        schedule: 1,
+        time_ns: -5,
+        epoch: 2,
+        sequencer: Account([0; 32]),
+        transactions: 0,
+        gas_used: 0,
+    }
+}

@@ -6,7 +6,6 @@
 mod error;
 mod history;
 pub mod keys;
-mod proof;
 mod receipts;
 mod snapshot;
 mod store;
@@ -19,8 +18,8 @@ use std::sync::Arc;
 
 use bowline_ves::Hash;
 
+pub use bowline_records::chain::{ProofError, StateProof};
 pub use error::StateError;
-pub use proof::{ProofError, StateProof};
 pub use receipts::{RECEIPT_PAGE_MAX, ReceiptPage, ReceiptPosition, ReceiptQuery, StateFigures};
 pub use snapshot::{Chunk, Incoming, Manifest, SnapshotError, Snapshots, StateAudit};
 pub use store::{State, StateSettings};

@@ -13,7 +13,7 @@ use bowline_ves::Hash;
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 use sha2::{Digest, Sha256};
 
-use super::proof::StateProof;
+use super::StateProof;
 use super::tables::{BLOCKS, BlockRecord, ENTRIES, INDEX, META, PAGES, RECEIPTS, TRANSACTIONS};
 use super::tree::{self, Change, Page, PageSource};
 use super::{Entry, Pending, StateError, Writes};
@@ -111,7 +111,8 @@ impl View {
         if in_tree != value.as_deref().map(sha256) {
             return Err(StateError::Damaged(format!("entry {} does not match the tree", hex::encode(key))));
         }
-        Ok(StateProof::new(key, value.map(|value| value.to_vec()), path))
+        let end = path.end.map(|leaf| (leaf.key_hash, leaf.value_hash));
+        Ok(StateProof::new(key, value.map(|value| value.to_vec()), path.siblings, end))
     }
 
     /// Copies this moment into a new state file. Commits continue concurrently.

@@ -58,6 +58,12 @@ pub struct StoredEvent {
     pub receipt: StoredReceipt,
 }
 
+impl AsRef<Envelope> for StoredEvent {
+    fn as_ref(&self) -> &Envelope {
+        &self.envelope
+    }
+}
+
 /// Only events of one entity type, or of one entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntityFilter {

@@ -82,6 +82,10 @@ impl Feature {
     pub const AGENT_EXTENSIONS: Self = Self { name: "agent_extensions", since: LEVEL_2 };
     /// Blocks with version 2 of the execution rules.
     pub const CHAIN_RULES_2: Self = Self { name: "chain_rules_2", since: LEVEL_2 };
+    /// Approval steps that 0.3.0 would count differently.
+    pub const APPROVAL_SEATS: Self = Self { name: "approval_seats", since: Release::CURRENT };
+    /// Filters on who signed an event.
+    pub const SIGNED_BY: Self = Self { name: "signed_by", since: Release::CURRENT };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 

@@ -47,7 +47,7 @@ pub const APPROVAL_OUTCOME: &str = "approval_outcome";
 /// The entity type of audited messages.
 pub const CONVERSATION: &str = "conversation";
 /// The entity type under which the journal lists an event's effects.
-pub(crate) const CAUSE: &str = "cause";
+pub const CAUSE: &str = "cause";
 
 const fn id([a, b, c, d, e, f]: [u8; 6]) -> [u8; 16] {
     [b'b', b'o', b'w', b'l', b'i', b'n', 0x80, 0, 0x80, 0, a, b, c, d, e, f]

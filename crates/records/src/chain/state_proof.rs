@@ -8,8 +8,7 @@ use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::tree::{Leaf, Path};
-use crate::model::{leaf_of, node_of};
+use super::merkle::{leaf_of, node_of};
 
 const VERSION: u32 = 1;
 
@@ -18,7 +17,7 @@ const VERSION: u32 = 1;
 #[serde(deny_unknown_fields)]
 pub struct StateProof {
     version: u32,
-    /// The key of the whole state, as [`keys`](super::keys) makes it.
+    /// The key in the whole state.
     #[serde(with = "hex_bytes")]
     pub key: Vec<u8>,
     /// The value; none proves that the key is not there.
@@ -58,10 +57,11 @@ pub enum ProofError {
 }
 
 impl StateProof {
-    pub(super) fn new(key: &[u8], value: Option<Vec<u8>>, path: Path) -> Self {
-        let other = path.end.filter(|_| value.is_none());
-        let other = other.map(|Leaf { key_hash, value_hash }| OtherLeaf { key_hash, value_hash });
-        Self { version: VERSION, key: key.to_vec(), value, path: path.siblings, other }
+    /// `end` has the key hash and the value hash of the leaf at which `path` ends.
+    pub fn new(key: &[u8], value: Option<Vec<u8>>, path: Vec<Hash>, end: Option<(Hash, Hash)>) -> Self {
+        let other =
+            end.filter(|_| value.is_none()).map(|(key_hash, value_hash)| OtherLeaf { key_hash, value_hash });
+        Self { version: VERSION, key: key.to_vec(), value, path, other }
     }
 
     /// Whether a state with this root has what the proof says.

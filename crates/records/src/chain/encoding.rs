@@ -50,87 +50,90 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    pub(crate) fn invalid(what: &'static str, problem: impl ToString) -> Self {
+    /// The error for a field with an invalid value.
+    pub fn invalid(what: &'static str, problem: impl ToString) -> Self {
         Self::Invalid { what, problem: problem.to_string() }
     }
 }
 
 /// The SHA-256 of an ASCII domain and the parts after it. No domain is the beginning of another one.
-pub(crate) fn hash(domain: &str, parts: &[&[u8]]) -> Hash {
+pub fn hash(domain: &str, parts: &[&[u8]]) -> Hash {
     let digest = parts.iter().fold(Sha256::new_with_prefix(domain), |hash, part| hash.chain_update(part));
     Hash::new(digest.finalize().into())
 }
 
 /// Builds an encoding. A part beyond 4 GiB gets the length `u32::MAX`, which no reader takes.
 #[derive(Debug, Default)]
-pub(crate) struct Writer(Vec<u8>);
+pub struct Writer(Vec<u8>);
 
+#[expect(missing_docs, reason = "these methods are named after the type that they write")]
 impl Writer {
     /// Begins with the format's version.
-    pub(crate) fn new(version: u8) -> Self {
+    pub fn new(version: u8) -> Self {
         Self(vec![version])
     }
 
-    pub(crate) fn u8(&mut self, number: u8) {
+    pub fn u8(&mut self, number: u8) {
         self.0.push(number);
     }
 
-    pub(crate) fn flag(&mut self, flag: bool) {
+    pub fn flag(&mut self, flag: bool) {
         self.0.push(u8::from(flag));
     }
 
-    pub(crate) fn u32(&mut self, number: u32) {
+    pub fn u32(&mut self, number: u32) {
         self.raw(&number.to_be_bytes());
     }
 
-    pub(crate) fn u64(&mut self, number: u64) {
+    pub fn u64(&mut self, number: u64) {
         self.raw(&number.to_be_bytes());
     }
 
-    pub(crate) fn i32(&mut self, number: i32) {
+    pub fn i32(&mut self, number: i32) {
         self.raw(&number.to_be_bytes());
     }
 
-    pub(crate) fn i64(&mut self, number: i64) {
+    pub fn i64(&mut self, number: i64) {
         self.raw(&number.to_be_bytes());
     }
 
     /// Bytes of a fixed length.
-    pub(crate) fn raw(&mut self, bytes: &[u8]) {
+    pub fn raw(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
     /// The length of a list, whose items follow.
-    pub(crate) fn count(&mut self, count: usize) {
+    pub fn count(&mut self, count: usize) {
         self.u32(u32::try_from(count).unwrap_or(u32::MAX));
     }
 
     /// Bytes of any length.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+    pub fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.raw(bytes);
     }
 
     /// Everything so far.
-    pub(crate) fn written(&self) -> &[u8] {
+    pub fn written(&self) -> &[u8] {
         &self.0
     }
 
-    pub(crate) fn finish(self) -> Vec<u8> {
+    pub fn finish(self) -> Vec<u8> {
         self.0
     }
 }
 
 /// Takes an encoding apart.
 #[derive(Debug)]
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
+#[expect(missing_docs, reason = "these methods are named after the type that they read")]
 impl<'a> Reader<'a> {
     /// Reads the version byte, which must be `version`.
-    pub(crate) fn new(bytes: &'a [u8], what: &'static str, version: u8) -> Result<Self, DecodeError> {
+    pub fn new(bytes: &'a [u8], what: &'static str, version: u8) -> Result<Self, DecodeError> {
         let mut reader = Self { bytes, at: 0 };
         match reader.u8()? {
             found if found == version => Ok(reader),
@@ -138,11 +141,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
+    pub fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(u8::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn flag(&mut self, what: &'static str) -> Result<bool, DecodeError> {
+    pub fn flag(&mut self, what: &'static str) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -150,35 +153,35 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
+    pub fn u32(&mut self) -> Result<u32, DecodeError> {
         Ok(u32::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
+    pub fn u64(&mut self) -> Result<u64, DecodeError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn i32(&mut self) -> Result<i32, DecodeError> {
+    pub fn i32(&mut self) -> Result<i32, DecodeError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn i64(&mut self) -> Result<i64, DecodeError> {
+    pub fn i64(&mut self) -> Result<i64, DecodeError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    pub(crate) fn hash(&mut self) -> Result<Hash, DecodeError> {
+    pub fn hash(&mut self) -> Result<Hash, DecodeError> {
         Ok(Hash::new(self.array()?))
     }
 
     /// Exactly `N` bytes.
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
 
     /// The length of a list of at most `max` items.
-    pub(crate) fn count(&mut self, what: &'static str, max: usize) -> Result<usize, DecodeError> {
+    pub fn count(&mut self, what: &'static str, max: usize) -> Result<usize, DecodeError> {
         let found = usize::try_from(self.u32()?).unwrap_or(usize::MAX);
         if found > max {
             return Err(DecodeError::TooLong { what, found, max });
@@ -187,28 +190,28 @@ impl<'a> Reader<'a> {
     }
 
     /// At most `max` bytes, borrowed.
-    pub(crate) fn bytes(&mut self, what: &'static str, max: usize) -> Result<&'a [u8], DecodeError> {
+    pub fn bytes(&mut self, what: &'static str, max: usize) -> Result<&'a [u8], DecodeError> {
         let length = self.count(what, max)?;
         self.take(length)
     }
 
     /// At most `max` bytes of UTF-8.
-    pub(crate) fn text(&mut self, what: &'static str, max: usize) -> Result<&'a str, DecodeError> {
+    pub fn text(&mut self, what: &'static str, max: usize) -> Result<&'a str, DecodeError> {
         std::str::from_utf8(self.bytes(what, max)?).map_err(|problem| DecodeError::invalid(what, problem))
     }
 
     /// Bytes read so far.
-    pub(crate) fn at(&self) -> usize {
+    pub fn at(&self) -> usize {
         self.at
     }
 
     /// Whether nothing is left.
-    pub(crate) fn is_at_end(&self) -> bool {
+    pub fn is_at_end(&self) -> bool {
         self.at == self.bytes.len()
     }
 
     /// The value is complete; nothing may follow.
-    pub(crate) fn finish(self) -> Result<(), DecodeError> {
+    pub fn finish(self) -> Result<(), DecodeError> {
         match self.bytes.len() - self.at {
             0 => Ok(()),
             trailing => Err(DecodeError::Trailing(trailing)),

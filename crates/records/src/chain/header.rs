@@ -13,7 +13,7 @@ use super::names::{Account, ChainId, Height};
 const VERSION: u8 = 1;
 
 /// Bytes of an encoded signed header.
-pub(crate) const SIGNED_HEADER_BYTES: usize = 329;
+pub const SIGNED_HEADER_BYTES: usize = 329;
 
 /// The summary of a block.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -152,10 +152,10 @@ impl<'de> Deserialize<'de> for SignedHeader {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
-    pub(crate) fn header(height: Height) -> Header {
+    fn header(height: Height) -> Header {
         Header {
             chain: "test".parse().unwrap(),
             height,

@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-use bowline_store::StoredEvent;
 use bowline_types::{EventId, StoreId, StreamId, TenantId, public_tenant};
 use bowline_ves::{Envelope, Hash, event_signing_hash};
 use serde::de::DeserializeOwned;
@@ -83,10 +82,11 @@ struct OfTransaction {
 }
 
 impl EventRef {
-    /// The reference to a stored event.
-    pub fn of(event: &StoredEvent) -> Self {
-        let StreamId { tenant_id, store_id } = event.envelope.stream;
-        Self { tenant_id, store_id, event_id: event.envelope.event_id, hash: event.signing_hash }
+    /// The reference to an event.
+    pub fn of(event: &impl AsRef<Envelope>) -> Self {
+        let envelope = event.as_ref();
+        let StreamId { tenant_id, store_id } = envelope.stream;
+        Self { tenant_id, store_id, event_id: envelope.event_id, hash: event_signing_hash(envelope) }
     }
 
     /// The journal event that started a conversation, if its ID has the form of [`Self::conversation_id`].
@@ -115,7 +115,7 @@ impl fmt::Display for Initiator {
 
 impl CausedBy {
     /// The direct consequence of an event.
-    pub fn event(cause: &StoredEvent) -> Self {
+    pub fn event(cause: &impl AsRef<Envelope>) -> Self {
         Self { event: Some(EventRef::of(cause)), via: None }
     }
 

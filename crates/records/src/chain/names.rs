@@ -59,7 +59,7 @@ impl FromStr for ChainId {
 
 impl ChainId {
     /// The id in a field of fixed length, with zeros behind it.
-    pub(crate) fn write_fixed(&self, out: &mut Writer) {
+    pub fn write_fixed(&self, out: &mut Writer) {
         let mut field = [0; CHAIN_ID_BYTES_MAX];
         // An id is no longer than that.
         field[..self.0.len()].copy_from_slice(self.0.as_bytes());
@@ -67,7 +67,7 @@ impl ChainId {
     }
 
     /// Reads [`Self::write_fixed`].
-    pub(crate) fn read_fixed(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub fn read_fixed(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let field: [u8; CHAIN_ID_BYTES_MAX] = reader.array()?;
         let length = field.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let invalid = |problem: String| DecodeError::invalid("chain id", problem);
@@ -192,12 +192,13 @@ macro_rules! text_name {
                 &self.0
             }
 
-            pub(crate) fn write(&self, out: &mut Writer) {
+            /// Writes it with its length.
+            pub fn write(&self, out: &mut Writer) {
                 out.bytes(self.0.as_bytes());
             }
 
             /// Refuses every spelling but the one.
-            pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+            pub fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
                 let text = reader.text($what, $max)?;
                 let name: Self = text.parse().map_err(|problem| DecodeError::invalid($what, problem))?;
                 if name.0 != text {
