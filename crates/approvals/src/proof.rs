@@ -1,52 +1,30 @@
-//! The proof of an approval: one file with every event, its receipt and its way to a commitment, and the check of it.
+//! The proof of an approval as the node writes it: every event with its receipt and its path to a commitment.
 //!
-//! [`verify`] needs no node and no network. It applies the events by the workflow's own rules, so it finds a forbidden
-//! vote as well as a changed byte. It refuses members that nothing signed. Its answer names the things that no file can
-//! prove: that no event came later, the keys' owners, and what stands on outside chains.
+//! `bowline-verify` checks such a file.
 
 mod page;
 
 use std::collections::BTreeMap;
 
 use bowline_http::schemas::{ProvenCommitment, SequencedEvent};
-use bowline_types::{AgentId, BatchId, EventId, EvmHash, Timestamp, parse_foreign};
-use bowline_ves::{
-    AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, InclusionProof, NewerFormat, Receipt,
-    canonicalize, check_hashes, check_signature, event_signing_hash, leaf_hash,
+use bowline_types::BatchId;
+pub use bowline_verify::approval::{
+    Anchored, Flaw, Pins, Proven, ProvenAction, Trusted, UNPROVEN, hash_of_document, verify, verify_with_pins,
 };
-use serde::de::IgnoredAny;
+use bowline_ves::{AgentPublicKey, Hash};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
 pub use self::page::{page, page_with_pins};
-use crate::entity::{APPROVAL, stream_of};
-use crate::instance::{EventPosition, Instance};
-use crate::record::{Method, Record, Roles};
-
-/// The format that every release can verify.
-pub(crate) const FORMAT: &str = "bowline-approval-proof/1";
-/// The same layout, for histories that a verifier of the first format would reject or misread.
-pub(crate) const FORMAT_2: &str = "bowline-approval-proof/2";
-
-/// The claims that no file can prove.
-pub const UNPROVEN: &str = "that no event came later, which people own the keys, keys that signed nothing, when commitments were made, \
-    and what the file says of outside chains";
-
-/// Members of an event that its agent has not signed, and that are compared with the signed ones.
-const HELD_MEMBERS: [&str; 2] = ["receipt", "base_version"];
-
-/// Events that a proof may have.
-const EVENTS_MAX: usize = 10_000;
 
 /// An approval proof file.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ApprovalProof)]
 pub struct Proof {
-    /// `bowline-approval-proof/1`, or `/2` if the history needs a newer verifier.
+    /// `bowline-approval-proof/1`, or `/2` or `/3` if the history needs a newer verifier.
     pub format: String,
     /// The approval.
     pub approval_id: Uuid,
@@ -61,27 +39,6 @@ pub struct Proof {
     /// The keys of the sequencers that signed the receipts, by version.
     #[schema(value_type = BTreeMap<String, String>)]
     pub sequencer_keys: BTreeMap<u32, AgentPublicKey>,
-}
-
-/// A commitment's anchor on an external chain, as reported by the node. Only that chain can prove it: a verifier reads the
-/// commitment's root there and then trusts it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = AnchoredCommitment)]
-pub struct Anchored {
-    /// The commitment.
-    #[schema(value_type = String, format = "uuid")]
-    pub batch_id: BatchId,
-    /// Its Merkle root.
-    #[schema(value_type = String)]
-    pub merkle_root: Hash,
-    /// The chain.
-    pub chain_id: u64,
-    /// The transaction, if it is known.
-    #[schema(value_type = Option<String>)]
-    pub tx_hash: Option<EvmHash>,
-    /// The block, if it is known.
-    pub block_number: Option<u64>,
 }
 
 /// An event with its inclusion proof.
@@ -100,297 +57,4 @@ pub struct ProvenEvent {
     /// The siblings from the leaf to the root.
     #[schema(value_type = Vec<String>)]
     pub path: Vec<Hash>,
-}
-
-/// Keys and roots that the verifier knows from another source than the file.
-#[derive(Debug, Clone, Default)]
-pub struct Trusted {
-    /// The sequencer's key; the file's own are used without it.
-    pub sequencer_key: Option<AgentPublicKey>,
-    /// Trusted Merkle roots. If empty, the roots in the proof file are used.
-    pub roots: Vec<Hash>,
-}
-
-impl From<&Trusted> for Pins {
-    fn from(trusted: &Trusted) -> Self {
-        Self { sequencer_keys: Vec::from_iter(trusted.sequencer_key), roots: trusted.roots.clone() }
-    }
-}
-
-/// [`Trusted`] for a history that spans key rotations.
-#[derive(Debug, Clone, Default)]
-pub struct Pins {
-    /// Trusted sequencer keys. If empty, the keys in the proof file are used.
-    pub sequencer_keys: Vec<AgentPublicKey>,
-    /// Trusted Merkle roots. If empty, the roots in the proof file are used.
-    pub roots: Vec<Hash>,
-}
-
-/// The hash that an approval names a document by: the SHA-256 of its bytes.
-pub fn hash_of_document(content: &[u8]) -> Hash {
-    Hash::new(Sha256::digest(content).into())
-}
-
-/// One action, proven by its event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[schema(as = ProvenApprovalAction)]
-pub struct ProvenAction {
-    /// The event's number in the stream.
-    pub number: u64,
-    /// When the event was sequenced.
-    #[schema(value_type = String, format = "date-time")]
-    pub at: Timestamp,
-    /// The actor's name.
-    pub actor: String,
-    /// The actor's id.
-    #[schema(value_type = String, format = "uuid")]
-    pub actor_id: AgentId,
-    /// The roles under which the action was taken: the actor's at that time, or those of the absent person.
-    #[schema(value_type = Vec<String>)]
-    pub roles: Roles,
-    /// How the node authenticated the actor.
-    pub method: Method,
-    /// The key that signed.
-    #[schema(value_type = String)]
-    pub key: AgentPublicKey,
-    /// The public key of the actor's wallet, if the wallet also signed.
-    pub wallet: Option<String>,
-    /// The absent person that the actor represented, if any.
-    pub on_behalf_of: Option<String>,
-    /// A description of the action.
-    pub told: String,
-    /// The event.
-    #[schema(value_type = String, format = "uuid")]
-    pub event_id: EventId,
-}
-
-/// The proven state and actions of an approval.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Proven {
-    /// The approval after its last event.
-    pub instance: Instance,
-    /// The actions, in order.
-    pub steps: Vec<ProvenAction>,
-    /// The places on outside chains that the file names; no offline check proves them.
-    pub anchors: Vec<Anchored>,
-}
-
-/// Why a proof does not hold.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
-    /// It is no such file.
-    #[error("not a valid approval proof: {0}")]
-    Unreadable(String),
-    /// It requires a newer verifier.
-    #[error(transparent)]
-    NewerFormat(NewerFormat),
-    /// A commitment does not hold, or is not among the trusted ones.
-    #[error("a commitment in the proof is invalid: {0}")]
-    Commitment(String),
-    /// One event does not hold.
-    #[error("event {place} of the proof is invalid: {problem}")]
-    Event {
-        /// Its place in the proof, from 1 on.
-        place: usize,
-        /// The problem.
-        problem: String,
-    },
-}
-
-/// The members of an event that its agent has not signed.
-#[derive(Deserialize)]
-struct Unsigned<'a> {
-    #[serde(borrow)]
-    receipt: &'a RawValue,
-    sequence_number: u64,
-    sequenced_at: Timestamp,
-}
-
-/// Checks a proof from its own bytes and the trusted keys and roots.
-///
-/// # Errors
-/// The first flaw.
-pub fn verify(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
-    verify_with_pins(text, &trusted.into())
-}
-
-/// [`verify`] with several sequencer keys.
-pub fn verify_with_pins(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
-    verify_supported(text, trusted).map_err(|flaw| {
-        newer_format(text).or_else(|| NewerFormat::find(text)).map_or(flaw, Flaw::NewerFormat)
-    })
-}
-
-fn newer_format(text: &str) -> Option<NewerFormat> {
-    #[derive(Deserialize)]
-    struct Marker {
-        format: String,
-    }
-    let version = |format: &str| format.strip_prefix("bowline-approval-proof/")?.parse().ok();
-    let Marker { format } = serde_json::from_str(text).ok()?;
-    NewerFormat::of("approval proof", version(&format)?, version(FORMAT_2)?)
-}
-
-fn verify_supported(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
-    let proof: Proof = serde_json::from_str(text).map_err(|error| Flaw::Unreadable(error.to_string()))?;
-    if ![FORMAT, FORMAT_2].contains(&proof.format.as_str()) || proof.events.len() > EVENTS_MAX {
-        return Err(Flaw::Unreadable(format!(
-            "expected the format {FORMAT} or {FORMAT_2}, and at most {EVENTS_MAX} events"
-        )));
-    }
-    if let Err(twice @ CanonicalError::DuplicateName { .. }) = canonicalize(text) {
-        return Err(Flaw::Unreadable(twice.to_string()));
-    }
-    let mut commitments = BTreeMap::new();
-    for commitment in &proof.commitments {
-        let commitment = commitment_of(commitment.get()).map_err(Flaw::Commitment)?;
-        if !trusted.roots.is_empty() && !trusted.roots.contains(&commitment.merkle_root) {
-            return Err(Flaw::Commitment(format!(
-                "its root {} is not one of the trusted roots",
-                commitment.merkle_root
-            )));
-        }
-        commitments.insert(commitment.batch_id, commitment);
-    }
-    let is_of_file = |anchor: &Anchored| {
-        commitments.get(&anchor.batch_id).is_some_and(|found| found.merkle_root == anchor.merkle_root)
-    };
-    if !proof.anchors.iter().all(is_of_file) {
-        return Err(Flaw::Unreadable("an anchor does not match any commitment in the file".to_owned()));
-    }
-    let (mut instance, mut steps): (Option<Instance>, Vec<ProvenAction>) = (None, Vec::new());
-    for (index, proven) in proof.events.iter().enumerate() {
-        let step = proven.check(&proof, &commitments, trusted, instance.take());
-        let (after, step) = step.map_err(|problem| Flaw::Event { place: index + 1, problem })?;
-        if steps.last().is_some_and(|before| before.number >= step.number) {
-            let problem = "it does not come after the previous one".to_owned();
-            return Err(Flaw::Event { place: index + 1, problem });
-        }
-        instance = Some(after);
-        steps.push(step);
-    }
-    match instance {
-        Some(instance) => Ok(Proven { instance, steps, anchors: proof.anchors }),
-        None => Err(Flaw::Unreadable("it has no events".to_owned())),
-    }
-}
-
-/// A commitment of the file, which has no members but its own.
-fn commitment_of(text: &str) -> Result<Commitment, String> {
-    let commitment = Commitment::from_json(text).map_err(|error| error.to_string())?;
-    commitment.check().map_err(|error| error.to_string())?;
-    let (known, given) = (commitment.to_json(), serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text));
-    let given = given.map_err(|error| error.to_string())?;
-    match given.keys().find(|name| known.get(name.as_str()).is_none()) {
-        Some(name) => Err(format!("it has no member `{name}`")),
-        None => Ok(commitment),
-    }
-}
-
-/// The event's receipt, after all unsigned members were compared with the signed ones.
-fn receipt_of(text: &str, envelope: &Envelope, record: &Record) -> Result<Receipt, String> {
-    let unsigned: Unsigned<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let receipt = Receipt::parse(unsigned.receipt.get()).map_err(|error| error.to_string())?;
-    if (receipt.stream, receipt.event_id) != (envelope.stream, envelope.event_id) {
-        return Err("the receipt belongs to another event".to_owned());
-    }
-    if (unsigned.sequence_number, unsigned.sequenced_at) != (receipt.sequence_number, receipt.sequenced_at)
-        || envelope.base_version.is_some_and(|version| version != record.seen.version)
-    {
-        return Err("its number, time or version differs from the signed value".to_owned());
-    }
-    let mut members = Envelope::unproven_members(text).into_iter();
-    match members.find(|name| !HELD_MEMBERS.contains(&name.as_str())) {
-        Some(name) => Err(format!("it has a member `{name}`, which no signature covers")),
-        None => Ok(receipt),
-    }
-}
-
-impl ProvenEvent {
-    /// Checks one event, and returns the approval after it.
-    fn check(
-        &self,
-        proof: &Proof,
-        commitments: &BTreeMap<BatchId, Commitment>,
-        trusted: &Pins,
-        before: Option<Instance>,
-    ) -> Result<(Instance, ProvenAction), String> {
-        let text = self.event.get();
-        let envelope = Envelope::parse_stored(text).map_err(|error| error.to_string())?;
-        check_hashes(&envelope).map_err(|rejection| rejection.message())?;
-        let record: Record =
-            parse_foreign(envelope.payload.text().as_bytes()).map_err(|error| error.to_string())?;
-        let signing_hash = event_signing_hash(&envelope);
-        check_signature(&envelope, &signing_hash, &record.actor.key)
-            .map_err(|rejection| rejection.message())?;
-        let is_of_the_approval = envelope.stream == stream_of(envelope.stream.tenant_id)
-            && (envelope.entity_type.as_str(), &envelope.entity_id)
-                == (APPROVAL, &proof.approval_id.to_string())
-            && envelope.event_type == record.action.event_type()
-            && envelope.source_agent_id == record.actor.id;
-        if !is_of_the_approval {
-            return Err("it belongs to another approval, or its payload contradicts its envelope".to_owned());
-        }
-        let receipt = receipt_of(text, &envelope, &record)?;
-        let of_file = proof.sequencer_keys.get(&receipt.key_version);
-        let pinned = of_file.filter(|key| trusted.sequencer_keys.contains(key));
-        let key =
-            pinned.or(trusted.sequencer_keys.first()).or(of_file).ok_or("the sequencer's key is missing")?;
-        receipt.verify(Some(&signing_hash), key).map_err(|error| error.to_string())?;
-        if of_file.is_some_and(|of_file| of_file != key) {
-            return Err("the sequencer key in the file differs from the key that signed".to_owned());
-        }
-        let number = receipt.sequence_number;
-        self.check_commitment(commitments, &envelope, number, &signing_hash)?;
-        let known = before.as_ref().map_or(0, |instance| instance.version);
-        if record.seen.version != known {
-            let version = record.seen.version.saturating_add(1);
-            return Err(format!(
-                "it is event {version} of the approval, but the proof has {known} before it"
-            ));
-        }
-        let payload = envelope.payload_plain_hash;
-        let (at, bytes) = (receipt.sequenced_at, envelope.payload.text().len() as u64);
-        let position = EventPosition { version: known + 1, number, at, payload, bytes };
-        let after = match before {
-            None => Instance::begin(proof.approval_id, &record, position),
-            Some(mut instance) => instance.take(&record, position).map(|()| instance),
-        };
-        let after = after.map_err(|objection| objection.to_string())?;
-        let roles = record.roles().clone();
-        let step = ProvenAction {
-            number,
-            at: position.at,
-            told: record.action.told(Some(&after.definition)),
-            actor: record.actor.name,
-            actor_id: record.actor.id,
-            roles,
-            method: record.actor.method,
-            key: record.actor.key,
-            wallet: record.wallet.map(|wallet| wallet.public_key),
-            on_behalf_of: record.on_behalf_of.map(|absent| absent.name),
-            event_id: envelope.event_id,
-        };
-        Ok((after, step))
-    }
-
-    fn check_commitment(
-        &self,
-        commitments: &BTreeMap<BatchId, Commitment>,
-        envelope: &Envelope,
-        number: u64,
-        signing_hash: &Hash,
-    ) -> Result<(), String> {
-        let commitment = commitments.get(&self.batch_id).ok_or("its commitment is missing")?;
-        let index = number.checked_sub(commitment.sequence_start);
-        if commitment.stream != envelope.stream
-            || index != Some(self.leaf_index)
-            || number > commitment.sequence_end
-        {
-            return Err("the commitment does not cover it".to_owned());
-        }
-        let leaf_hash = leaf_hash(envelope.stream, number, signing_hash, &envelope.agent_signature);
-        let proof = InclusionProof { leaf_hash, leaf_index: self.leaf_index, path: self.path.clone() };
-        proof.verify(&commitment.merkle_root).map_err(|error| error.to_string())
-    }
 }

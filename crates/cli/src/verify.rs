@@ -10,18 +10,17 @@ pub(crate) mod export;
 pub(crate) mod pins;
 mod proof;
 mod receipt;
+pub(crate) mod report;
 #[cfg(feature = "chain")]
 mod state_proof;
 pub(crate) mod store;
 
 use std::path::Path;
 
-use bowline_types::Timestamp;
-use bowline_ves::erasure::{self, Erasure};
-use bowline_ves::{AgentPublicKey, Envelope, Hash, NewerFormat, event_signing_hash};
+use bowline_verify::{Error, ErrorCode};
+use bowline_ves::NewerFormat;
+use bowline_ves::erasure::Erasure;
 use clap::Subcommand;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::terminal::context::Context;
 #[cfg(feature = "anchor")]
@@ -90,79 +89,29 @@ impl From<NewerFormat> for Failure {
     }
 }
 
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let cause = output::shown(&error.message, usize::MAX);
+        match error.code {
+            ErrorCode::Invalid | ErrorCode::PolicyViolated => Self::no(cause),
+            ErrorCode::NewerFormat => Self::usage(cause).next(UPGRADE),
+            _ => Self::usage(cause),
+        }
+    }
+}
+
+/// The failure for a file, with the remedy for its code if there is one.
+pub(crate) fn rejected(mut error: Error, path: &Path, remedies: &[(ErrorCode, &str)]) -> Failure {
+    if error.code == ErrorCode::Unreadable {
+        error.message = format!("{}: {error}", path.display());
+    }
+    match remedies.iter().find(|(code, _)| *code == error.code) {
+        Some((_, remedy)) => Failure::from(error).next(*remedy),
+        None => error.into(),
+    }
+}
+
 /// One line about a verified erasure.
 fn describe_erasure(erasure: &Erasure) -> String {
-    let Erasure { sequence_number, event_id, erased_at, requested_by, reason, .. } = erasure;
-    let text = format!(
-        "the payload of event {sequence_number} ({event_id}) was erased at {erased_at} by {requested_by}: {reason}"
-    );
-    output::shown(&text, usize::MAX)
-}
-
-/// An event in the output format of `bowline events show --output json`.
-struct EventFile {
-    envelope: Envelope,
-    signing_hash: Hash,
-    sequence_number: Option<u64>,
-    sequenced_at: Option<Timestamp>,
-    /// The receipt that the file has with it.
-    receipt: Option<Box<RawValue>>,
-    /// Members of the file that neither the agent's signature nor the sequencer's covers.
-    unproven: Vec<String>,
-    erasure: Option<Erasure>,
-}
-
-impl EventFile {
-    /// Reads an event and checks its payload against the hash that the agent signed, or its erasure against `sequencer_keys`.
-    fn read(path: &Path, sequencer_keys: &[AgentPublicKey]) -> Result<Self, Failure> {
-        Self::parse(&read_document(path)?, path, sequencer_keys)
-    }
-
-    /// The same of a text that was read from `path`.
-    fn parse(text: &str, path: &Path, sequencer_keys: &[AgentPublicKey]) -> Result<Self, Failure> {
-        #[derive(Deserialize)]
-        struct Sequenced {
-            sequence_number: Option<u64>,
-            sequenced_at: Option<Timestamp>,
-            receipt: Option<Box<RawValue>>,
-            erasure: Option<Box<RawValue>>,
-        }
-        NewerFormat::find(text).map_or(Ok(()), Err)?;
-        let not_an_event =
-            |problem: String| Failure::usage(format!("{} is not an event: {problem}", path.display()));
-        let envelope = Envelope::parse_stored(text).map_err(|error| not_an_event(error.to_string()))?;
-        let Sequenced { sequence_number, sequenced_at, receipt, erasure } =
-            serde_json::from_str(text).map_err(|error| not_an_event(error.to_string()))?;
-        let own = receipt.as_ref().and_then(|text| bowline_ves::Receipt::parse(text.get()).ok());
-        let invalid = |problem: String| Failure::no(format!("the event {}: {problem}", envelope.event_id));
-        let (erasure, warning) = match erasure {
-            Some(_) if sequencer_keys.is_empty() => {
-                return Err(Failure::usage(
-                    "the event has an erasure, which only the sequencer's key can verify",
-                )
-                .next("pass the key with --sequencer-key"));
-            }
-            Some(record) => {
-                let number =
-                    sequence_number.ok_or_else(|| not_an_event("it has no sequence_number".to_owned()))?;
-                let verified = erasure::verify(record.get(), &envelope, number, sequencer_keys);
-                (Some(verified.map_err(|error| invalid(error.to_string()))?), None)
-            }
-            None => {
-                let checked =
-                    bowline_ves::check_stored_hashes(&envelope, own.as_ref().map(|own| &own.attestation));
-                (None, checked.map_err(|rejection| invalid(rejection.to_string()))?)
-            }
-        };
-        let signing_hash = event_signing_hash(&envelope);
-        let mut unproven = Envelope::unproven_members(text);
-        if erasure.is_some() {
-            unproven.retain(|name| name != "erasure" && name != "payload_removed");
-        }
-        if let Some(warning) = warning {
-            output::talk(&format!("warning: only an earlier release accepted such a payload: {warning}"));
-            unproven.push("ambiguous_payload".to_owned());
-        }
-        Ok(Self { envelope, signing_hash, sequence_number, sequenced_at, receipt, unproven, erasure })
-    }
+    output::shown(&bowline_verify::event::describe_erasure(erasure), usize::MAX)
 }

@@ -7,12 +7,11 @@ use async_trait::async_trait;
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, Journal, NewEvent, names, parse_arguments,
 };
+use bowline_line::authorship::is_node_store;
 use bowline_types::{StoreId, StreamId};
 use futures_util::future::try_join;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-
-const NODE_STORES: [StoreId; 3] = [names::JOURNAL_STORE, names::APPROVALS_STORE, names::AGENTS_STORE];
 
 #[derive(Debug)]
 pub(crate) struct AppendEvent {
@@ -48,7 +47,7 @@ impl ActionHandler for AppendEvent {
         }
         let origin = provenance
             .origin
-            .filter(|origin| origin.tenant_id == *tenant_id && !NODE_STORES.contains(&origin.store_id));
+            .filter(|origin| origin.tenant_id == *tenant_id && !is_node_store(origin.store_id));
         let store_id = store_id.or(origin.map(|origin| origin.store_id)).unwrap_or(names::DERIVED_STORE);
         let stream = StreamId::new(*tenant_id, store_id);
         let new = NewEvent {

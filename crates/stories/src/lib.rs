@@ -8,15 +8,10 @@
 extern crate bowline_route_macros as utoipa;
 
 mod append_event;
-mod bundle;
 mod part;
 mod prove;
 mod routes;
 mod story;
-mod summary;
-mod verify;
 
-pub use bundle::{Anchor, Bundle, Manifest, ManifestStep, ProvenEvent};
 pub use part::StoriesPart;
 pub use routes::{StoryDelivery, StoryStep, StoryView};
-pub use verify::{BundleError, UNPROVEN, VerifiedBundle, VerifiedStep, verify};

@@ -9,12 +9,12 @@ use bowline_http::ApiError;
 use bowline_line::{CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError};
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
+use bowline_verify::bundle::{
+    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
+};
 use bowline_ves::{AgentPublicKey, Envelope};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::bundle::{
-    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
-};
 use crate::story::{PAYLOAD_BYTES_MAX, STEPS_MAX, Story};
 
 /// Commitments that one request makes for an event, which may be far behind the last one.
@@ -85,7 +85,7 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
     let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
     let text = serde_json::to_string(&Bundle { format: format.to_owned(), manifest, signature, events })
         .map_err(internal)?;
-    bowline_runtime::compute(move || crate::verify(&text, None).map(|_| text))
+    bowline_runtime::compute(move || bowline_verify::bundle::verify(&text, &[]).map(|_| text))
         .await
         .map_err(internal)?
         .map_err(internal)

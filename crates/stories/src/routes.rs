@@ -10,11 +10,11 @@ use bowline_causation::{Automation, DeliveryStatus};
 use bowline_http::{AnswerRoom, ApiError, Member, NoMembers, PathParams, Routes, routes};
 use bowline_store::Permission;
 use bowline_types::{EventId, StoreId, TenantId, Timestamp};
+use bowline_verify::bundle::Narrator;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::story::{PAYLOAD_BYTES_MAX, Story};
-use crate::summary::Narrator;
 
 /// An event with its causes and effects.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -107,8 +107,12 @@ async fn get(
             Some(index) => index.of_event(tenant_id, envelope.event_id).await?,
             None => Vec::new(),
         };
-        let deliveries = jobs.into_iter().map(|DeliveryStatus { id, action_type, state, error }| {
-            StoryDelivery { id, action_type, state: state.to_owned(), error }
+        let jobs = jobs.into_iter().filter(|job| job.stream == envelope.stream);
+        let deliveries = jobs.map(|DeliveryStatus { id, action_type, state, error, .. }| StoryDelivery {
+            id,
+            action_type,
+            state: state.to_owned(),
+            error,
         });
         steps.push(StoryStep {
             summary: narrator.summarize(&envelope),
@@ -131,7 +135,7 @@ async fn get(
 #[utoipa::path(post, path = "/api/v1/stories/{id}/bundle", operation_id = "prove_story", tag = "stories",
     params(("id" = String, Path, description = "The ID of any step, or a transaction hash")),
     request_body = ref("#/components/schemas/NoMembers"), responses(
-    (status = 200, description = "The bundle", body = crate::Bundle),
+    (status = 200, description = "The bundle", body = bowline_verify::bundle::Bundle),
     (status = 404, description = "`EVENT_NOT_FOUND`, or `NOT_COMMITTED` for a read-only credential")))]
 async fn bundle(
     State(automation): State<Automation>,

@@ -87,12 +87,19 @@ async fn resolve(
     let is_visible = |tenant_id: TenantId| viewer.is_none_or(|viewer| viewer == tenant_id);
     let mut streams = journal.line().store.streams_of_event(event_id).await?;
     streams.retain(|stream| is_visible(stream.tenant_id) || stream.tenant_id == public_tenant());
-    match (streams.as_slice(), automation.deliveries()) {
-        ([stream], _) => Ok(Some((viewer.unwrap_or(stream.tenant_id), *stream, event_id))),
-        ([], Some(deliveries)) => {
-            Ok(deliveries.event_of(event_id.uuid()).await?.filter(|(owner, ..)| is_visible(*owner)))
-        }
-        ([], None) => Ok(None),
+    // A client can reuse the ID of one of the node's events or deliveries.
+    let own = journal.own_streams(&streams, event_id).await?;
+    if !own.is_empty() {
+        streams = own;
+    } else if let Some(deliveries) = automation.deliveries()
+        && let Some(found) = deliveries.event_of(event_id.uuid()).await?
+        && is_visible(found.0)
+    {
+        return Ok(Some(found));
+    }
+    match streams.as_slice() {
+        [stream] => Ok(Some((viewer.unwrap_or(stream.tenant_id), *stream, event_id))),
+        [] => Ok(None),
         _ => Err(ApiError::field(
             "id",
             "is used in several streams; name the organization, or another step of the story",

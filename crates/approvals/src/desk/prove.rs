@@ -8,6 +8,7 @@ use std::collections::btree_map::Entry;
 use bowline_line::{CommitError, CommitRange, ProofAnswer, ProveError, event_json};
 use bowline_store::{CommitmentOrigin, ReadQuery, StoreError};
 use bowline_types::{Code, StreamId};
+use bowline_verify::approval::FORMAT_PREFIX;
 use bowline_ves::{AgentPublicKey, Hash};
 use serde_json::value::RawValue;
 use uuid::Uuid;
@@ -16,7 +17,7 @@ use super::{Desk, RACES_MAX};
 use crate::caller::Caller;
 use crate::entity::{Entity as _, stream_of};
 use crate::instance::Instance;
-use crate::proof::{Anchored, FORMAT, FORMAT_2, Proof, ProvenEvent};
+use crate::proof::{Anchored, Proof, ProvenEvent};
 use crate::refusal::Refusal;
 use crate::tables;
 
@@ -60,10 +61,9 @@ impl Desk {
             .filter_map(|key| Some((key.key_version, AgentPublicKey::from_bytes(&key.public_key).ok()?)));
         let mut unread = events.iter().skip(usize::try_from(instance.version).unwrap_or(usize::MAX));
         let instance = unread.try_fold(instance, |instance, event| Instance::fold(id, Some(instance), event));
-        let format =
-            if instance.is_some_and(|instance| instance.needs_proof_format_2()) { FORMAT_2 } else { FORMAT };
+        let version = instance.map_or(1, |instance| instance.proof_format());
         Ok(Proof {
-            format: format.to_owned(),
+            format: format!("{FORMAT_PREFIX}{version}"),
             approval_id: id,
             events: proven,
             commitments: commitments.into_values().collect(),

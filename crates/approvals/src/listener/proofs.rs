@@ -224,12 +224,19 @@ async fn commit_and_prove(
 }
 
 /// The result of verifying a proof.
-#[derive(Serialize, ToSchema)]
+#[derive(Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ApprovalProofVerdict)]
 pub(super) struct Verdict {
-    /// Whether the entire proof is valid.
+    /// Whether the proof is internally consistent. Anyone can make such a proof with their own key.
     is_valid: bool,
+    /// Whether it is valid, belongs to the caller's organization, and was signed with this node's sequencer keys.
+    is_verified: bool,
+    /// The organization, if the proof is valid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    organization_id: Option<Uuid>,
+    /// Reasons to doubt the result of a valid proof.
+    warnings: Vec<String>,
     /// The approval, if the proof is valid.
     #[serde(skip_serializing_if = "Option::is_none")]
     approval_id: Option<Uuid>,
@@ -244,38 +251,49 @@ pub(super) struct Verdict {
     problem: Option<String>,
 }
 
-/// Verify a proof as `bowline verify approval` does, using the keys and roots that it contains.
+/// Verify a proof as `bowline verify approval` does, and compare its keys with this node's.
 #[utoipa::path(post, path = "/verify", operation_id = "check_approval_proof", tag = "proofs",
     request_body = Proof, responses(
     (status = 200, description = "The verification result, even if the input is not a proof", body = Done<Verdict>)))]
-async fn check(caller: Caller, access: Access, RawBody(body): RawBody) -> Answer<Verdict> {
+async fn check(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    RawBody(body): RawBody,
+) -> Answer<Verdict> {
     if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
         let message = "the proof is too large to verify on the server; use `bowline verify approval`";
         return Err(Refusal::new(413, "PAYLOAD_TOO_LARGE", message));
     }
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    judged(String::from_utf8(body.into()).map_err(|_| Refusal::field("proof", "is not valid UTF-8 text"))?)
-        .await
+    judged(
+        &desk,
+        &caller,
+        String::from_utf8(body.into()).map_err(|_| Refusal::field("proof", "is not valid UTF-8 text"))?,
+    )
+    .await
 }
 
-pub(super) async fn judged(text: String) -> Answer<Verdict> {
+pub(super) async fn judged(desk: &Desk, caller: &Caller, text: String) -> Answer<Verdict> {
+    let own_keys = desk.line().store.sequencer_keys().await?;
     let proven = compute(move || verify(&text, &Trusted::default())).await;
     let proven = proven.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
     Ok(done(match proven {
         Ok(proven) => Verdict {
             is_valid: true,
+            is_verified: proven.tenant_id == caller.tenant_id
+                && proven
+                    .sequencer_keys
+                    .iter()
+                    .all(|key| own_keys.iter().any(|own| own.public_key == key.to_bytes())),
+            organization_id: Some(proven.tenant_id.uuid()),
+            warnings: proven.instance.concerns(),
             approval_id: Some(proven.instance.id),
             status: Some(proven.instance.status()),
             steps: Some(proven.steps),
             problem: None,
         },
-        Err(flaw) => Verdict {
-            is_valid: false,
-            approval_id: None,
-            status: None,
-            steps: None,
-            problem: Some(flaw.to_string()),
-        },
+        Err(flaw) => Verdict { problem: Some(flaw.to_string()), ..Verdict::default() },
     }))
 }
 

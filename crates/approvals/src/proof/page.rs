@@ -83,7 +83,7 @@ pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
 
 /// [`page`] with several sequencer keys.
 pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
-    let Proven { instance, steps, anchors } = proven;
+    let Proven { tenant_id, instance, steps, anchors, .. } = proven;
     let title = escaped(&instance.title);
     let class = match instance.outcome() {
         Some(Outcome::Approved) => "approved",
@@ -105,8 +105,10 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
         .collect();
     let about = pairs(&[
         ("Status", format!("<strong class=\"{class}\">{}</strong>, in the state {state}", instance.status())),
+        ("Organization", code(tenant_id)),
         ("Requested by", escaped(&instance.requester.name)),
         ("Data", format!("<table>{data}</table>")),
+        ("Signed data", code(&instance.data)),
         ("Workflow", workflow),
         ("Approval", code(instance.id)),
     ]);
@@ -121,7 +123,7 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
     };
     let wallets = steps.iter().filter_map(|step| Some((escaped(&step.actor), code(step.wallet.as_ref()?))));
     let mut keys: Vec<(String, String)> =
-        steps.iter().map(|step| (escaped(&step.actor), code(step.key))).chain(wallets).collect();
+        steps.iter().map(|step| (escaped(&step.signed_by), code(step.key))).chain(wallets).collect();
     keys.sort();
     keys.dedup();
     let keys: String =
@@ -135,10 +137,17 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
     let chains = match chains.is_empty() {
         true => String::new(),
         false => format!(
-            "<h2>On external chains</h2>\n<table><tr><th>Chain</th><th>Transaction</th><th>Root to compare</th></tr>{chains}</table>\n"
+            "<h2>Claimed on external chains, not checked</h2>\n<table><tr><th>Chain</th><th>Transaction</th><th>Root to compare</th></tr>{chains}</table>\n"
         ),
     };
     let pins: Vec<_> = trusted.sequencer_keys.iter().map(code).collect();
+    let unpinned = pins.is_empty().then(|| "Not pinned: anyone could have made this proof.".to_owned());
+    let caveats: String = unpinned
+        .into_iter()
+        .chain(instance.concerns())
+        .map(|text| format!("<p class=\"rejected\">{}</p>\n", escaped(&text)))
+        .collect();
+    let roots = if trusted.roots.is_empty() { " The Merkle roots are not signed." } else { "" };
     let sequencer = match pins.is_empty() {
         false => format!("This page was generated using the sequencer's key {}.", pins.join(" or ")),
         true => "This page was generated using the sequencer's key from the proof file. Compare it with a key that you trust."
@@ -148,15 +157,15 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\
          <meta name=\"viewport\" content=\"width=device-width\"><title>{title}</title><style>{STYLE}</style></head><body>\n\
-         <h1>{title}</h1>\n<table>{about}</table>\n\
+         {caveats}<h1>{title}</h1>\n<table>{about}</table>\n\
          <h2>What was done</h2>\n<table><tr><th>Event</th><th>When (UTC)</th><th>Who</th><th>Roles</th><th>Known by</th><th>What</th><th>Id</th></tr>{timeline}</table>\n\
          <h2>Documents</h2>\n{documents}\n\
-         <h2>Keys that signed</h2>\n<table><tr><th>Name at that time</th><th>Ed25519 key, or wallet</th></tr>{keys}</table>\n{chains}\
+         <h2>Keys that signed</h2>\n<table><tr><th>Held by</th><th>Ed25519 key, or wallet</th></tr>{keys}</table>\n{chains}\
          <h2>How to check it</h2>\n\
          <p>This page proves nothing by itself. Its proof is the file whose SHA-256 is {file}. With it, and without any server:</p>\n\
          <pre>bowline verify approval approval.json --sequencer-key HEX --document FILE</pre>\n\
          <p>{sequencer} The check follows every event by the workflow's own rules, and names the first that does not hold. \
-         Not proven: {UNPROVEN}.</p>\n</body></html>\n",
+         Not proven: {UNPROVEN}.{roots}</p>\n</body></html>\n",
         timeline = timeline(steps),
         file = code(file),
     )

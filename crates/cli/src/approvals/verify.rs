@@ -6,18 +6,18 @@
 use std::fs;
 use std::path::PathBuf;
 
-use bowline_approvals::proof::{
-    Anchored, Flaw, Pins, UNPROVEN, hash_of_document, page_with_pins, verify_with_pins,
-};
+use bowline_approvals::proof::page_with_pins;
+use bowline_verify::approval::{Anchored, Pins, Proven, hash_of_document, verify_with_pins};
+use bowline_verify::{ErrorCode, Report};
 use bowline_ves::{AgentPublicKey, Hash};
 use clap::Args;
-use serde_json::json;
 
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::exit::{Failure, Outcome};
 use crate::terminal::output;
 use crate::verify::pins::{SUCCESSIONS_HELP, trusted_keys};
-use crate::verify::read_document;
+use crate::verify::report::{self, Requirements};
+use crate::verify::{read_document, rejected};
 
 /// `bowline verify approval`.
 #[derive(Debug, Args)]
@@ -41,6 +41,8 @@ pub(crate) struct Options {
     /// Write the proof as a human-readable, printable page
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
+    #[command(flatten)]
+    requirements: Requirements,
 }
 
 /// The chains to look at for the roots of the file.
@@ -50,22 +52,21 @@ fn anchored(anchors: &[Anchored]) -> String {
         format!("root {} on chain {}{transaction}", anchor.merkle_root, anchor.chain_id)
     };
     match anchors {
-        [] => "not yet, or not by this node".to_owned(),
-        _ => anchors.iter().map(place).collect::<Vec<_>>().join("; "),
+        [] => "none in the file".to_owned(),
+        _ => format!("claimed, not checked: {}", anchors.iter().map(place).collect::<Vec<_>>().join("; ")),
     }
 }
 
 pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     let text = read_document(&options.file)?;
     let sequencer_keys = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
-    let trusted = Pins { sequencer_keys, roots: options.root };
-    let proven = verify_with_pins(&text, &trusted).map_err(|flaw| match flaw {
-        Flaw::Unreadable(_) => Failure::usage(format!("{}: {flaw}", options.file.display()))
-            .next("get one with `bowline approvals proof ID --out FILE`"),
-        Flaw::NewerFormat(newer) => newer.into(),
-        Flaw::Commitment(_) | Flaw::Event { .. } => Failure::no(flaw.to_string()),
-    })?;
-    let (instance, steps) = (&proven.instance, &proven.steps);
+    let mut policy = options.requirements.policy(sequencer_keys);
+    policy.roots = options.root;
+    let trusted = Pins::from(&policy);
+    let remedy = (ErrorCode::Unreadable, "get one with `bowline approvals proof ID --out FILE`");
+    let proven =
+        verify_with_pins(&text, &trusted).map_err(|flaw| rejected(flaw.into(), &options.file, &[remedy]))?;
+    let (report, instance) = (proven.report(&policy)?, &proven.instance);
     for path in &options.document {
         let content = fs::read(path)
             .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
@@ -81,34 +82,34 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         fs::write(path, page_with_pins(&proven, &hash_of_document(text.as_bytes()), &trusted))
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
     }
+    report::print(context, &report, "--sequencer-key", || print(&proven, &trusted, &report))
+}
+
+fn print(proven: &Proven, trusted: &Pins, report: &Report) -> Result<(), Failure> {
+    let Proven { instance, steps, .. } = proven;
     let (key_given, roots_given) = (!trusted.sequencer_keys.is_empty(), !trusted.roots.is_empty());
-    if context.is_json() {
-        let answer = json!({
-            "valid": true, "approval_id": instance.id, "title": instance.title, "status": instance.status(),
-            "workflow_hash": instance.workflow_hash, "documents": instance.documents, "steps": steps,
-            "data": instance.data, "summary": instance.summary(), "status_corrected": instance.is_status_corrected(),
-            "anchors": proven.anchors, "sequencer_key_given": key_given, "roots_given": roots_given, "unproven": UNPROVEN,
-        });
-        output::line(&answer.to_string())?;
-        return Ok(Exit::Done);
-    }
     // A table would shorten names and actions to fit the terminal.
     for step in steps {
         let away = step.on_behalf_of.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
-        let line = format!("{}  {}  {}{away}: {}", step.number, step.at, step.actor, step.told);
+        let line = format!(
+            "{}  {}  {}{away}: {} (signed by {})",
+            step.number, step.at, step.actor, step.told, step.signed_by
+        );
         output::line(&output::shown(&line, usize::MAX))?;
     }
     let source = |is_given: bool| if is_given { "given by you" } else { "from the file" }.to_owned();
     output::fields([
+        ("organization", proven.tenant_id.to_string()),
         ("approval", format!("{} ({})", instance.title, instance.id)),
         ("status", instance.status().to_owned()),
         ("workflow", format!("{}, SHA-256 {}", instance.definition.name, instance.workflow_hash)),
         ("sequencer's key", source(key_given)),
         ("merkle roots", source(roots_given)),
-        ("anchored", anchored(&proven.anchors)),
-        ("not proven", UNPROVEN.to_owned()),
+        ("anchors", anchored(&proven.anchors)),
     ])?;
     super::show::content(&instance.summary(), &instance.documents)?;
+    output::line(&output::shown(&format!("signed data: {}", instance.data), usize::MAX))?;
+    report::print_unproven(report)?;
     if instance.is_status_corrected() {
         output::line(&format!(
             "status corrected: earlier releases reported APPROVED for this request; it is {}",
@@ -116,11 +117,5 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
         ))?;
     }
     let open = if instance.outcome().is_none() { " (not decided)" } else { "" };
-    output::line(&format!("the proof is valid; the request is {}{open}", instance.status()))?;
-    if !key_given && !roots_given {
-        output::talk(
-            "note: keys and roots came from the file; pass trusted ones with --sequencer-key and --root",
-        );
-    }
-    Ok(Exit::Done)
+    output::line(&format!("the proof is valid; the request is {}{open}", instance.status()))
 }

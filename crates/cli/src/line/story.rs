@@ -76,7 +76,8 @@ pub(super) async fn prove(context: &Context, options: ProveOptions) -> Outcome {
         response = request(&conversation).await;
     }
     let Some(text) = response? else { return Ok(Exit::Done) };
-    let steps = crate::verify::bundle::check(&text, None)?.steps.len() as u64;
+    let steps =
+        bowline_verify::bundle::verify(&text, &[]).map_err(bowline_verify::Error::from)?.steps.len() as u64;
     let Some(path) = out else { return output::line(&text).map(|()| Exit::Done) };
     let file = path.display().to_string();
     std::fs::write(&path, text + "\n")

@@ -46,15 +46,19 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             .next("pass its address with --contract, or set SET_REGISTRY_ADDRESS")
     })?;
     let rpc = endpoint::connect(options.rpc_url.as_deref())?;
-    let (report, header) = tokio::task::block_in_place(|| export::check(context, &options.export))?;
+    let mut policy = options.export.policy();
+    policy.list_all = true;
+    let (export, mut verified) =
+        tokio::task::block_in_place(|| export::check(context, options.export.file(), &policy))?;
+    // The comparison lists the commitments.
+    verified.details.as_object_mut().map(|details| details.remove("commitments"));
+    let report = export.summary;
     let source = Source { chain_id: options.chain_id, contract, confirmations: options.confirmations };
     let comparison = until_interrupted(against(&rpc, source, &report)).await?;
+    super::report::print_caveats(context, &verified, "--sequencer-key")?;
     match context.is_json() {
-        true => output::line(&to_json(&comparison, export::report_json(&report, &header)).to_string())?,
+        true => output::line(&to_json(&comparison, super::report::to_json(&verified)).to_string())?,
         false => print(&comparison, &report)?,
-    }
-    if !report.sequencer_keys_pinned && !context.is_json() {
-        output::talk(export::UNPINNED);
     }
     judge(&comparison)
 }

@@ -1,33 +1,26 @@
 //! `bowline verify export FILE`: a whole export, from its first byte to its last.
 //!
-//! The check itself is `bowline_ves::verify_export`; here are its options and the report. A fault is named by its
+//! The check itself is in `bowline-verify`; here are its options and the report. A fault is named by its
 //! event and its line.
 
 use std::fs::File;
-use std::io::{self, BufRead, Cursor, Read as _};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use bowline_files::JsonLines;
 use bowline_types::AgentId;
-use bowline_ves::erasure::Erasure;
-use bowline_ves::{
-    AgentPublicKey, ERASED_PAYLOAD, ExportError, ExportReport, KeySuccession, SequencerKeyRecord,
-    TrustedKeys, follow_successions, verify_export_with_erasures,
-};
+use bowline_verify::export::{LISTED_MAX, VerifiedExport};
+use bowline_verify::{AgentKey, Error, Policy, Report};
+use bowline_ves::{AgentPublicKey, ExportReport};
 use clap::Args;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::report::{self, Requirements};
 use super::{describe_erasure, is_stdin};
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::exit::{Failure, Outcome};
 use crate::terminal::{output, progress};
 
-/// Bytes of the first line that are read for its keys; the verifier reads the whole line anyway.
-const HEADER_BYTES_MAX: u64 = 1 << 20;
-
-/// Erasures that the report lists. All are verified and counted.
-const ERASURES_LISTED_MAX: usize = 1_000;
+const CHUNK_BYTES: u64 = 1 << 18;
 
 /// `bowline verify export`.
 #[derive(Debug, Args)]
@@ -47,9 +40,9 @@ pub(crate) struct Options {
     /// A trusted agent key; may be repeated
     #[arg(long, value_name = "AGENT:KEYID:HEX", value_parser = parse_agent_key)]
     agent_key: Vec<AgentKey>,
+    #[command(flatten)]
+    requirements: Requirements,
 }
-
-type AgentKey = ((AgentId, u32), AgentPublicKey);
 
 fn parse_agent_key(text: &str) -> Result<AgentKey, String> {
     let mut parts = text.splitn(3, ':');
@@ -59,7 +52,7 @@ fn parse_agent_key(text: &str) -> Result<AgentKey, String> {
     let agent = agent.parse::<AgentId>().map_err(|error| error.to_string())?;
     let key_id = key_id.parse().map_err(|_| format!("`{key_id}` is not a key id"))?;
     let key = AgentPublicKey::parse_hex(key).map_err(|error| error.to_string())?;
-    Ok(((agent, key_id), key))
+    Ok(AgentKey::new(agent, key_id, key))
 }
 
 impl Options {
@@ -67,126 +60,70 @@ impl Options {
     pub(crate) fn file(&self) -> &Path {
         &self.file
     }
-}
 
-/// What the report repeats from the file: the first line's keys, and the first erasures.
-#[derive(Default, Deserialize)]
-pub(crate) struct Header {
-    #[serde(default)]
-    sequencer_keys: Vec<SequencerKeyRecord>,
-    #[serde(default)]
-    key_successions: Vec<KeySuccession>,
-    #[serde(skip)]
-    erasures: Vec<Erasure>,
+    pub(crate) fn policy(&self) -> Policy {
+        let mut policy = self.requirements.policy(self.sequencer_key.clone());
+        (policy.no_successions, policy.agent_keys) = (self.no_successions, self.agent_key.clone());
+        policy
+    }
 }
-
-/// The limit of a report without pinned keys.
-pub(super) const UNPINNED: &str =
-    "note: the sequencer's keys were trusted from the file; pass --sequencer-key to verify the signer";
 
 pub(super) fn run(context: &Context, options: &Options) -> Outcome {
-    let (report, header) = check(context, options)?;
-    match context.is_json() {
-        true => output::line(&report_json(&report, &header).to_string())?,
-        false => print_report(&report, &header)?,
-    }
-    Ok(Exit::Done)
+    let (export, report) = check(context, &options.file, &options.policy())?;
+    report::print(context, &report, "--sequencer-key", || print(&export))
 }
 
 /// Verifies the whole file; a fault is the failure.
-pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportReport, Header), Failure> {
-    let pinned = TrustedKeys {
-        sequencer_keys: options.sequencer_key.clone(),
-        agent_keys: options.agent_key.iter().cloned().collect(),
-    };
-    let refuse = |error: io::Error| {
-        Failure::usage(format!("cannot read {}: {error}", options.file.display()))
+pub(crate) fn check(
+    context: &Context,
+    path: &Path,
+    policy: &Policy,
+) -> Result<(VerifiedExport, Report), Failure> {
+    let unreadable = |error: io::Error| {
+        Failure::usage(format!("cannot read {}: {error}", path.display()))
             .next("create a file with `bowline export`")
     };
-    let (reader, bar): (Box<dyn BufRead>, _) = if is_stdin(&options.file) {
-        let bar = progress::bytes(context.quiet(), None);
-        (Box::new(JsonLines::new(bar.wrap_read(io::stdin()))), bar)
+    let (size, source): (_, Box<dyn Read>) = if is_stdin(path) {
+        (None, Box::new(io::stdin()))
     } else {
-        let file = File::open(&options.file).map_err(refuse)?;
-        let bar = progress::bytes(context.quiet(), file.metadata().ok().map(|found| found.len()));
-        (Box::new(JsonLines::new(bar.wrap_read(file))), bar)
+        let file = File::open(path).map_err(unreadable)?;
+        (file.metadata().ok().map(|metadata| metadata.len()), Box::new(file))
     };
-    let (mut header, reader) = peek_header(reader).map_err(refuse)?;
-    let mut events: u64 = 0;
-    let count = |_: u64, erasure: Option<Erasure>| {
-        if header.erasures.len() < ERASURES_LISTED_MAX {
-            header.erasures.extend(erasure);
-        }
-        events += 1;
-        if events.is_multiple_of(1024) {
-            bar.set_message(format!("{events} events verified"));
-        }
-    };
-    let result = verify_export_with_erasures(reader, &pinned, !options.no_successions, count);
+    let bar = progress::bytes(context.quiet(), size);
+    let (mut source, mut read) = (bar.wrap_read(source), Ok(0));
+    let chunks = std::iter::from_fn(|| {
+        let mut chunk = Vec::new();
+        read = source.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
+        matches!(read, Ok(1..)).then_some(chunk)
+    });
+    let result = bowline_verify::export::verify(chunks, policy);
     bar.finish_and_clear();
-    match result {
-        Ok(report) => {
-            if let Some(&count) = report.unproven.get(bowline_ves::AMBIGUOUS_PAYLOAD) {
-                output::talk(&format!(
-                    "warning: {} with a duplicate key, excess digits or an unknown encryption member, which an earlier release \
-                     accepted; the signature covers only the last value of a key and the nearest double of a number",
-                    output::counted(count, "payload", "payloads")
-                ));
-            }
-            keep_trusted_keys(&mut header, options);
-            Ok((report, header))
+    read.map_err(unreadable)?;
+    let (export, report) = result.or_else(|mut error| {
+        if context.is_json() {
+            let json = json!({
+                "valid": false, "code": error.code, "kind": error.kind.map_or(json!(error.code), |kind| json!(kind)),
+                "line": error.line, "sequence_number": error.sequence_number, "message": error.message,
+            });
+            output::line(&json.to_string())?;
         }
-        Err(error @ ExportError::Io { .. }) => {
-            let source = std::error::Error::source(&error).map(|source| format!(": {source}"));
-            Err(Failure::usage(format!("{error}{}", source.unwrap_or_default())))
+        let remedy = error.kind.map(|_| remedy(&error));
+        if !is_stdin(path) {
+            error.message += &format!(" (in {})", path.display());
         }
-        Err(error) => {
-            if context.is_json() {
-                output::line(&error_json(&error).to_string())?;
-            }
-            let exit = match &error {
-                ExportError::BadHeader { .. } | ExportError::NewerFormat { .. } => Exit::Usage,
-                _ => Exit::No,
-            };
-            let file = if is_stdin(&options.file) {
-                String::new()
-            } else {
-                format!(" (in {})", options.file.display())
-            };
-            Err(Failure::new(exit, format!("{error}{file}")).next(remedy(&error)))
+        Err(remedy.into_iter().fold(Failure::from(error), Failure::next))
+    })?;
+    for key in export.lists.sequencer_keys.iter().map(|record| record.public_key) {
+        if export.summary.sequencer_keys_pinned && !policy.sequencer_keys.contains(&key) {
+            output::talk(&format!("note: 0x{key} is trusted as a successor of your sequencer key"));
         }
     }
+    Ok((export, report))
 }
 
-/// Omits untrusted keys, which signed nothing in a valid file, and names those that are trusted only as successors.
-fn keep_trusted_keys(header: &mut Header, options: &Options) {
-    let pinned = &options.sequencer_key;
-    if options.no_successions {
-        header.key_successions.clear();
-    }
-    let trusted = follow_successions(pinned, &header.key_successions).unwrap_or_default();
-    header.sequencer_keys.retain(|key| pinned.is_empty() || trusted.contains(&key.public_key));
-    for key in trusted.iter().skip(pinned.len()) {
-        output::talk(&format!("note: 0x{key} is trusted as a successor of your sequencer key"));
-    }
-}
-
-/// Reads the first line for its keys and puts it back in front of the rest.
-fn peek_header(mut reader: Box<dyn BufRead>) -> io::Result<(Header, impl BufRead)> {
-    let mut line = Vec::new();
-    reader.by_ref().take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
-    // The verifier reports faults of this line.
-    let header = serde_json::from_slice(&line).unwrap_or_default();
-    Ok((header, Cursor::new(line).chain(reader)))
-}
-
-pub(crate) fn erased_count(report: &ExportReport) -> u64 {
-    report.unproven.get(ERASED_PAYLOAD).copied().unwrap_or(0)
-}
-
-fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
-    let events = report.event_count;
-    let erased = erased_count(report);
+fn print(export: &VerifiedExport) -> Result<(), Failure> {
+    let VerifiedExport { summary: report, lists } = export;
+    let (events, erased) = (report.event_count, export.erased_count());
     let hashes = match erased {
         0 => format!("{events} recomputed"),
         _ => format!("{} recomputed, {erased} erased with a valid erasure", events - erased),
@@ -205,6 +142,7 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
     };
     let state_root = report.last_state_root.map_or_else(|| "-".to_owned(), |root| root.to_string());
     output::fields([
+        ("organization", report.stream.tenant_id.to_string()),
         ("stream", report.stream.to_string()),
         (
             "events",
@@ -232,15 +170,15 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
             if report.sequencer_keys_pinned { "given by you" } else { "from the file" }.to_owned(),
         ),
     ])?;
-    for key in &header.sequencer_keys {
+    for key in &lists.sequencer_keys {
         let (sequencer, version) = (key.sequencer_id, key.key_version);
         output::line(&format!("  {sequencer} version {version}: 0x{}", key.public_key))?;
     }
-    for erasure in &header.erasures {
+    for erasure in &lists.erasures {
         output::line(&format!("  {}", describe_erasure(erasure)))?;
     }
-    if erased > ERASURES_LISTED_MAX as u64 {
-        output::line(&format!("  only the first {ERASURES_LISTED_MAX} erasures are listed"))?;
+    if erased > LISTED_MAX as u64 {
+        output::line(&format!("  only the first {LISTED_MAX} erasures are listed"))?;
     }
     for corrected in &report.corrected {
         let problem = corrected.problem.as_deref().unwrap_or("no errors were found in it");
@@ -253,38 +191,6 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
         "the export is valid"
     } else {
         "the export is valid with its corrections"
-    })?;
-    if !report.sequencer_keys_pinned {
-        output::talk(UNPINNED);
-    }
-    Ok(())
-}
-
-pub(super) fn report_json(report: &ExportReport, header: &Header) -> Value {
-    json!({
-        "valid": true,
-        "tenant_id": report.stream.tenant_id,
-        "store_id": report.stream.store_id,
-        "event_count": report.event_count,
-        "sequence_start": report.sequence_start,
-        "sequence_end": report.sequence_end,
-        "head_sequence": report.head_sequence,
-        "commitment_count": report.commitment_count,
-        "committed_event_count": report.committed_event_count,
-        "last_state_root": report.last_state_root,
-        "correction_count": report.correction_count,
-        "corrected": report.corrected.iter().map(|one| json!({
-            "batch_id": one.batch_id, "corrected_by": one.corrected_by, "sequence_start": one.sequence_start,
-            "sequence_end": one.sequence_end, "problem": one.problem,
-        })).collect::<Vec<_>>(),
-        "erasure_count": erased_count(report),
-        "erasures": header.erasures,
-        "sequencer_keys_pinned": report.sequencer_keys_pinned,
-        "sequencer_keys": header.sequencer_keys,
-        "agent_keys_pinned": report.agent_keys_pinned,
-        "agent_keys_from_file": report.agent_keys_from_file,
-        "content_hash": report.content_hash,
-        "unproven": report.unproven,
     })
 }
 
@@ -294,51 +200,29 @@ fn unproven(report: &ExportReport) -> String {
     counted.collect::<Vec<_>>().join(", ")
 }
 
-fn error_json(error: &ExportError) -> Value {
-    let (kind, line, sequence_number) = match error {
-        ExportError::Io { line, .. } => ("io", Some(*line), None),
-        ExportError::BadHeader { .. } => ("bad_header", Some(1), None),
-        ExportError::NewerFormat { line, .. } => ("newer_format", Some(*line), None),
-        ExportError::BadLine { line, .. } => ("bad_line", Some(*line), None),
-        ExportError::BadKey { line, .. } => ("bad_key", Some(*line), None),
-        ExportError::BadEvent { sequence_number, line, .. } => {
-            ("bad_event", Some(*line), Some(*sequence_number))
-        }
-        ExportError::BadCommitment { line, sequence_start, .. } => {
-            ("bad_commitment", Some(*line), Some(*sequence_start))
-        }
-        ExportError::Truncated { line, .. } => ("truncated", Some(*line), None),
-        ExportError::ContentHash { .. } => ("content_hash", None, None),
-    };
-    json!({
-        "valid": false, "kind": kind, "line": line, "sequence_number": sequence_number,
-        "message": error.to_string(),
-    })
-}
-
-fn remedy(error: &ExportError) -> &'static str {
-    match error {
-        ExportError::Truncated { .. } => "the file is incomplete; copy or export it again",
-        ExportError::BadHeader { .. } => {
+fn remedy(error: &Error) -> &'static str {
+    match error.kind.unwrap_or_default() {
+        "truncated" => "the file is incomplete; copy or export it again",
+        "bad_header" => {
             "use the file as `bowline export` wrote it, with one JSON value per line; a reformatted copy cannot be verified"
         }
-        ExportError::BadLine { problem, .. } if problem.contains("UTF-8") => {
+        "bad_line" if error.message.contains("UTF-8") => {
             "the file was saved in another encoding; use the original, or convert it back to UTF-8"
         }
-        ExportError::BadLine { .. } => {
+        "bad_line" => {
             "an editor may have wrapped or reformatted this line; use the file as `bowline export` wrote it"
         }
-        ExportError::ContentHash { .. } => {
+        "content_hash" => {
             "every signature is valid, but the file was reformatted or an unsigned member changed; use the file as `bowline export` wrote it"
         }
-        ExportError::NewerFormat { .. } => super::UPGRADE,
-        ExportError::BadKey { .. } => {
+        "newer_format" => super::UPGRADE,
+        "bad_key" => {
             "compare the key with the one that the sequencer or the agent publishes, over another channel"
         }
-        ExportError::BadEvent { problem, .. } if problem.contains("not one of the pinned keys") => {
+        "bad_event" if error.message.contains("not one of the pinned keys") => {
             "if the sequencer's key was rotated, obtain that key over a trusted channel and add it with --sequencer-key"
         }
-        ExportError::Io { .. } | ExportError::BadEvent { .. } | ExportError::BadCommitment { .. } => {
+        _ => {
             "verify a fresh copy from the source, because saving with another character set also alters content; if that fails too, the source is not to be trusted"
         }
     }
@@ -352,7 +236,8 @@ mod tests {
     fn an_agents_key_has_three_parts() {
         let agent = "64527dd3-a654-4410-9327-e58a1492ce77";
         let key = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
-        let ((id, key_id), parsed) = parse_agent_key(&format!("{agent}:3:0x{key}")).unwrap();
+        let AgentKey { agent_id: id, key_id, public_key: parsed, .. } =
+            parse_agent_key(&format!("{agent}:3:0x{key}")).unwrap();
         assert_eq!((id.to_string().as_str(), key_id, parsed.to_string().as_str()), (agent, 3, key));
         assert_eq!(parse_agent_key(agent).unwrap_err(), "expected AGENT:KEYID:HEX");
         assert!(parse_agent_key(&format!("{agent}:x:{key}")).unwrap_err().contains("key id"));

@@ -49,7 +49,7 @@ pub(crate) async fn stories_happen_exactly_once_across_kills(site: Arc<TestSite>
         let (last, expected) =
             if number % 3 == 2 { (REJECTED[3], &REJECTED[..]) } else { (APPROVED[7], &APPROVED[..]) };
         shop.until_step(order, last).await;
-        let steps = bowline_stories::verify(&shop.bundle(order).await, None).unwrap().steps;
+        let steps = bowline_verify::bundle::verify(&shop.bundle(order).await, &[]).unwrap().steps;
         let mut types: Vec<_> = steps.iter().map(|step| step.envelope.event_type.as_str()).collect();
         // A transaction whose nonce was taken during a crash is signed again.
         types.dedup_by(|a, b| a == b && *a == "contract.signed");
@@ -81,7 +81,7 @@ fn leaves(value: &Value, pointer: String) -> Vec<String> {
 
 fn assert_every_alteration_is_named(genuine: &Value) {
     let error = |bundle: &Value| {
-        bowline_stories::verify(&bundle.to_string(), None)
+        bowline_verify::bundle::verify(&bundle.to_string(), &[])
             .err()
             .map(|error| error.to_string())
             .unwrap_or_default()

@@ -50,13 +50,16 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         return Err(Failure::usage("an import reads its file twice, so it cannot use standard input")
             .next("write the export to a file and pass the file name"));
     }
-    let (report, _) = tokio::task::block_in_place(|| export::check(context, &options.export))?;
+    let (export, verified) = tokio::task::block_in_place(|| {
+        export::check(context, options.export.file(), &options.export.policy())
+    })?;
+    verified.warnings.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
+    let (erased, report) = (export.erased_count(), export.summary);
     let events = output::counted(report.event_count, "event", "events");
     output::talk(&format!(
         "the export is valid: {events} of tenant {} store {}",
         report.stream.tenant_id, report.stream.store_id
     ));
-    let erased = export::erased_count(&report);
     if erased > 0 {
         let erased = output::counted(erased, "erased event", "erased events");
         output::talk(&format!(

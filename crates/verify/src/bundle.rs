@@ -1,9 +1,15 @@
 //! Verifies a proof bundle without a node or a network.
 //!
-//! It checks the manifest, and for each step the signature, receipt, inclusion proof and link to its cause. The rules of an
-//! approval's workflow and the receipts of transactions belong to their subsystems; callers check those on the result.
+//! It checks the manifest, and for each step the signature, receipt, inclusion proof and link to its cause. Approvals are
+//! replayed under their workflows' rules, and transaction receipts are checked against their blocks.
+#![doc(hidden)]
 
-use bowline_causation::{Link, names};
+mod content;
+mod format;
+mod report;
+mod summary;
+
+use bowline_records::{Link, names};
 use bowline_types::{Timestamp, public_tenant};
 use bowline_ves::erasure::{self, Erasure};
 use bowline_ves::{
@@ -13,8 +19,13 @@ use bowline_ves::{
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::bundle::{Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
-use crate::summary::Narrator;
+use self::content::ContentCheck;
+pub use self::format::{
+    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
+};
+pub use self::summary::Narrator;
+use crate::Error;
+use crate::approval::Proven;
 
 /// What a valid bundle does not prove.
 pub const UNPROVEN: &str = "who owns the keys, that nothing else happened, that a trigger or agent decided correctly, \
@@ -29,6 +40,9 @@ pub struct VerifiedBundle {
     pub sequencer_key: AgentPublicKey,
     /// The steps, in the order of the manifest.
     pub steps: Vec<VerifiedStep>,
+    /// The approvals, each after its last step in the bundle.
+    pub approvals: Vec<Proven>,
+    commitments: Vec<Commitment>,
 }
 
 /// A verified event.
@@ -40,8 +54,6 @@ pub struct VerifiedStep {
     pub at: Timestamp,
     /// What happened, in one sentence.
     pub summary: String,
-    /// Its evidence.
-    pub proven: ProvenEvent,
     /// The erasure of its payload.
     pub erasure: Option<Erasure>,
 }
@@ -71,6 +83,16 @@ pub enum BundleError {
     },
 }
 
+impl From<BundleError> for Error {
+    fn from(error: BundleError) -> Self {
+        match error {
+            BundleError::Unreadable(_) => Self::unreadable(error),
+            BundleError::NewerFormat(newer) => newer.into(),
+            BundleError::Manifest(_) | BundleError::Step { .. } => Self::invalid(error),
+        }
+    }
+}
+
 #[derive(Deserialize)]
 struct Marker {
     format: String,
@@ -86,7 +108,7 @@ struct Sequenced {
 
 impl Manifest {
     /// The error about the step at this position, from 0.
-    pub fn step_error(&self, position: usize, problem: String) -> BundleError {
+    fn step_error(&self, position: usize, problem: String) -> BundleError {
         let step = self.steps.get(position);
         let name = step
             .map_or_else(|| "unlisted".to_owned(), |step| format!("{} {}", step.event_type, step.event_id));
@@ -94,35 +116,37 @@ impl Manifest {
     }
 }
 
-/// Verifies a bundle. With a trusted key, the manifest must be signed by it; without one, the file vouches for itself.
+/// Verifies a bundle. One of the trusted keys must have signed the manifest; without any, the file vouches for itself.
 ///
 /// # Errors
 /// The first problem found.
-pub fn verify(text: &str, trusted: Option<&AgentPublicKey>) -> Result<VerifiedBundle, BundleError> {
+pub fn verify(text: &str, trusted: &[AgentPublicKey]) -> Result<VerifiedBundle, BundleError> {
     let bundle = parse(text)?;
     let (manifest, sequencer_key) = verify_manifest(&bundle, trusted).map_err(BundleError::Manifest)?;
     let commitments: Result<Vec<_>, _> =
         manifest.commitments.iter().map(|text| parse_commitment(text)).collect();
     let commitments = commitments.map_err(BundleError::Manifest)?;
     let (mut events, mut steps, mut narrator) = (bundle.events.into_iter(), Vec::new(), Narrator::default());
+    let mut content = ContentCheck::default();
     for (position, listed) in manifest.steps.iter().enumerate() {
         let invalid = |problem: String| manifest.step_error(position, problem);
         let proven = events.next().ok_or_else(|| invalid("it was removed".to_owned()))?;
         let (envelope, receipt, erasure) = verify_event(&proven, listed, &manifest).map_err(invalid)?;
-        verify_inclusion(&proven, &envelope, receipt.sequence_number, &commitments).map_err(invalid)?;
+        let commitment = commitments.iter().find(|commitment| commitment.batch_id == proven.batch_id);
+        proven.verify_inclusion(&envelope, receipt.sequence_number, commitment).map_err(invalid)?;
         verify_link(&envelope, listed.cause, &steps).map_err(invalid)?;
+        content.check(position, listed, &envelope, &receipt).map_err(invalid)?;
         steps.push(VerifiedStep {
             summary: narrator.summarize(&envelope),
             envelope,
             at: receipt.sequenced_at,
-            proven,
             erasure,
         });
     }
     if events.next().is_some() {
         return Err(manifest.step_error(steps.len(), "it was added".to_owned()));
     }
-    Ok(VerifiedBundle { manifest, sequencer_key, steps })
+    Ok(VerifiedBundle { manifest, sequencer_key, steps, approvals: content.into_approvals(), commitments })
 }
 
 fn parse(text: &str) -> Result<Bundle, BundleError> {
@@ -143,13 +167,13 @@ fn parse(text: &str) -> Result<Bundle, BundleError> {
 
 fn verify_manifest(
     bundle: &Bundle,
-    trusted: Option<&AgentPublicKey>,
+    trusted: &[AgentPublicKey],
 ) -> Result<(Manifest, AgentPublicKey), String> {
     let manifest: Manifest =
         serde_json::from_str(bundle.manifest.get()).map_err(|error| error.to_string())?;
     let key = *manifest.sequencer_keys.get(&manifest.key_version).ok_or("it lacks the key that signed it")?;
     require(
-        trusted.is_none_or(|trusted| *trusted == key),
+        trusted.is_empty() || trusted.contains(&key),
         "it was not signed with the trusted sequencer key",
     )?;
     let hash = manifest_hash(&bundle.manifest).map_err(|error| error.to_string())?;
@@ -175,7 +199,10 @@ fn verify_event(
     let text = proven.event.get();
     let envelope = Envelope::parse_stored(text).map_err(|error| error.to_string())?;
     require(envelope.event_id == listed.event_id, "it was removed or moved; another event is in its place")?;
-    require(event_signing_hash(&envelope) == listed.hash, "it was changed")?;
+    require(
+        event_signing_hash(&envelope) == listed.hash && envelope.event_type == listed.event_type,
+        "it was changed",
+    )?;
     let is_public = envelope.stream.tenant_id == public_tenant();
     require(
         is_public || envelope.stream.tenant_id == manifest.tenant_id,
@@ -213,22 +240,25 @@ fn verify_event(
     Ok((envelope, receipt, erasure))
 }
 
-fn verify_inclusion(
-    proven: &ProvenEvent,
-    envelope: &Envelope,
-    number: u64,
-    commitments: &[Commitment],
-) -> Result<(), String> {
-    let commitment = commitments.iter().find(|commitment| commitment.batch_id == proven.batch_id);
-    let commitment = commitment.ok_or("its commitment is missing")?;
-    let is_covered = commitment.stream == envelope.stream
-        && number <= commitment.sequence_end
-        && number.checked_sub(commitment.sequence_start) == Some(proven.leaf_index);
-    require(is_covered, "its commitment does not cover it")?;
-    let leaf_hash =
-        leaf_hash(envelope.stream, number, &event_signing_hash(envelope), &envelope.agent_signature);
-    let proof = InclusionProof { leaf_hash, leaf_index: proven.leaf_index, path: proven.path.clone() };
-    proof.verify(&commitment.merkle_root).map_err(|error| format!("its inclusion proof is invalid: {error}"))
+impl ProvenEvent {
+    pub(crate) fn verify_inclusion(
+        &self,
+        envelope: &Envelope,
+        number: u64,
+        commitment: Option<&Commitment>,
+    ) -> Result<(), String> {
+        let commitment = commitment.ok_or("its commitment is missing")?;
+        let is_covered = commitment.stream == envelope.stream
+            && number <= commitment.sequence_end
+            && number.checked_sub(commitment.sequence_start) == Some(self.leaf_index);
+        require(is_covered, "its commitment does not cover it")?;
+        let leaf_hash =
+            leaf_hash(envelope.stream, number, &event_signing_hash(envelope), &envelope.agent_signature);
+        let proof = InclusionProof { leaf_hash, leaf_index: self.leaf_index, path: self.path.clone() };
+        proof
+            .verify(&commitment.merkle_root)
+            .map_err(|error| format!("its inclusion proof is invalid: {error}"))
+    }
 }
 
 fn verify_link(envelope: &Envelope, cause: Option<usize>, earlier: &[VerifiedStep]) -> Result<(), String> {

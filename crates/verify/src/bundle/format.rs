@@ -2,6 +2,7 @@
 //!
 //! Each event carries its own signature, receipt and inclusion proof. The node signs the manifest, which lists the events in
 //! order, so that removing the last step is detected as well. Signatures cover canonical JSON, so reformatting is harmless.
+#![doc(hidden)]
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-pub(crate) const FORMAT: &str = "bowline-proof-bundle/1";
+pub const FORMAT: &str = "bowline-proof-bundle/1";
 
 /// The format of a bundle with an erased event, which an older verifier would report as tampering.
-pub(crate) const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
+pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
 
 /// A story with everything that is needed to verify it offline.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -102,7 +103,7 @@ pub struct Anchor {
 }
 
 /// The 32 bytes that the sequencer signs.
-pub(crate) fn manifest_hash(manifest: &RawValue) -> Result<[u8; 32], CanonicalError> {
+pub fn manifest_hash(manifest: &RawValue) -> Result<[u8; 32], CanonicalError> {
     Ok(Sha256::new_with_prefix("BOWLINE_PROOF_BUNDLE_V1")
         .chain_update(canonicalize(manifest.get())?)
         .finalize()

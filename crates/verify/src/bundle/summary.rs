@@ -3,19 +3,23 @@
 //! An event type has a special meaning only in the store that the node reserves for it, so a client's event never reads
 //! like an approval or a contract call.
 
-use bowline_causation::{CausedBy, names};
+use bowline_records::{CausedBy, names};
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value, public_tenant};
 use bowline_ves::Envelope;
+use bowline_workflow::Actor;
+use serde::Deserialize as _;
 use serde_json::Value;
+
+use crate::approval::replay::key_holder;
 
 /// Summarizes the events of a story in order, remembering the state names of the approvals that start in it.
 #[derive(Default)]
-pub(crate) struct Narrator {
+pub struct Narrator {
     states: std::collections::HashMap<String, Value>,
 }
 
 impl Narrator {
-    pub(crate) fn summarize(&mut self, envelope: &Envelope) -> String {
+    pub fn summarize(&mut self, envelope: &Envelope) -> String {
         let Envelope { event_type, entity_type, entity_id, source_agent_id, stream, .. } = envelope;
         let source = Some(envelope.payload.text())
             .filter(|text| json_tree_bytes(text.as_bytes()) <= JSON_TREE_BYTES_MAX);
@@ -89,10 +93,11 @@ impl Narrator {
             let (title, workflow) = (text(action.get("title")), text(action.pointer("/definition/name")));
             return format!("The request `{title}` was started in the workflow `{workflow}` by {actor}");
         }
+        let holder = Actor::deserialize(&record["actor"]).map_or(actor, |actor| key_holder(&actor));
         let mut states = self.states.get(&envelope.entity_id).and_then(Value::as_array).into_iter().flatten();
         match states.find(|state| action["type"] == "transition" && state["id"] == action["toState"]) {
-            Some(state) => format!("A decision for `{}` was signed by {actor}", text(state.get("name"))),
-            None => format!("The step `{}` was signed by {actor}", envelope.event_type),
+            Some(state) => format!("A decision for `{}` was signed by {holder}", text(state.get("name"))),
+            None => format!("The step `{}` was signed by {holder}", envelope.event_type),
         }
     }
 }

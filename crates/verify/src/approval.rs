@@ -1,0 +1,324 @@
+//! The proof of an approval: one file with every event, its receipt and its way to a commitment, and the check of it.
+//!
+//! [`verify`] needs no node and no network. It applies the events by the workflow's own rules, so it finds a forbidden
+//! vote as well as a changed byte. It refuses members that nothing signed. Its answer names the things that no file can
+//! prove: that no event came later, the keys' owners, and what stands on outside chains.
+#![doc(hidden)]
+
+pub(crate) mod replay;
+mod report;
+
+use std::collections::BTreeMap;
+
+use bowline_types::{AgentId, BatchId, EventId, EvmHash, TenantId, Timestamp};
+use bowline_ves::{
+    AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, NewerFormat, Receipt, canonicalize,
+    check_hashes, check_signature, event_signing_hash,
+};
+use bowline_workflow::{Instance, Method, Record, Roles};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::bundle::ProvenEvent;
+use crate::{Error, Policy};
+
+/// A version follows. All versions have one layout; a higher one marks a history that older verifiers would misread.
+pub const FORMAT_PREFIX: &str = "bowline-approval-proof/";
+const FORMAT_VERSION_MAX: u64 = 3;
+
+/// The claims that no file can prove.
+pub const UNPROVEN: &str = "that no event came later, which people own the keys, keys that signed nothing, when commitments were made, \
+    and what the file says of outside chains";
+
+/// Members of an event that its agent has not signed, and that are compared with the signed ones.
+const HELD_MEMBERS: [&str; 2] = ["receipt", "base_version"];
+
+/// Events that a proof may have.
+const EVENTS_MAX: usize = 10_000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Proof {
+    format: String,
+    approval_id: Uuid,
+    events: Vec<ProvenEvent>,
+    commitments: Vec<Box<RawValue>>,
+    #[serde(default)]
+    anchors: Vec<Anchored>,
+    sequencer_keys: BTreeMap<u32, AgentPublicKey>,
+}
+
+/// A commitment's anchor on an external chain, as reported by the node. Only that chain can prove it: a verifier reads the
+/// commitment's root there and then trusts it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AnchoredCommitment)]
+pub struct Anchored {
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    pub batch_id: BatchId,
+    /// Its Merkle root.
+    #[schema(value_type = String)]
+    pub merkle_root: Hash,
+    /// The chain.
+    pub chain_id: u64,
+    /// The transaction, if it is known.
+    #[schema(value_type = Option<String>)]
+    pub tx_hash: Option<EvmHash>,
+    /// The block, if it is known.
+    pub block_number: Option<u64>,
+}
+
+/// Keys and roots that the verifier knows from another source than the file.
+#[derive(Debug, Clone, Default)]
+pub struct Trusted {
+    /// The sequencer's key; the file's own are used without it.
+    pub sequencer_key: Option<AgentPublicKey>,
+    /// Trusted Merkle roots. If empty, the roots in the proof file are used.
+    pub roots: Vec<Hash>,
+}
+
+impl From<&Trusted> for Pins {
+    fn from(trusted: &Trusted) -> Self {
+        Self { sequencer_keys: Vec::from_iter(trusted.sequencer_key), roots: trusted.roots.clone() }
+    }
+}
+
+impl From<&Policy> for Pins {
+    fn from(policy: &Policy) -> Self {
+        Self { sequencer_keys: policy.sequencer_keys.clone(), roots: policy.roots.clone() }
+    }
+}
+
+/// [`Trusted`] for a history that spans key rotations.
+#[derive(Debug, Clone, Default)]
+pub struct Pins {
+    /// Trusted sequencer keys. If empty, the keys in the proof file are used.
+    pub sequencer_keys: Vec<AgentPublicKey>,
+    /// Trusted Merkle roots. If empty, the roots in the proof file are used.
+    pub roots: Vec<Hash>,
+}
+
+/// The hash that an approval names a document by: the SHA-256 of its bytes.
+pub fn hash_of_document(content: &[u8]) -> Hash {
+    Hash::new(Sha256::digest(content).into())
+}
+
+/// One action, proven by its event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = ProvenApprovalAction)]
+pub struct ProvenAction {
+    /// The event's number in the stream.
+    pub number: u64,
+    /// When the event was sequenced.
+    #[schema(value_type = String, format = "date-time")]
+    pub at: Timestamp,
+    /// The actor's name.
+    pub actor: String,
+    /// The actor's id.
+    #[schema(value_type = String, format = "uuid")]
+    pub actor_id: AgentId,
+    /// The roles under which the action was taken: the actor's at that time, or those of the absent person.
+    #[schema(value_type = Vec<String>)]
+    pub roles: Roles,
+    /// How the node authenticated the actor.
+    pub method: Method,
+    /// The key that signed.
+    #[schema(value_type = String)]
+    pub key: AgentPublicKey,
+    /// Who holds that key: for example `Alice`, or `the node for Alice`.
+    pub signed_by: String,
+    /// The public key of the actor's wallet, if the wallet also signed.
+    pub wallet: Option<String>,
+    /// The absent person that the actor represented, if any.
+    pub on_behalf_of: Option<String>,
+    /// A description of the action.
+    pub told: String,
+    /// The event.
+    #[schema(value_type = String, format = "uuid")]
+    pub event_id: EventId,
+}
+
+/// The proven state and actions of an approval.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Proven {
+    /// The organization.
+    pub tenant_id: TenantId,
+    /// The keys that signed the receipts.
+    pub sequencer_keys: Vec<AgentPublicKey>,
+    /// The approval after its last event.
+    pub instance: Instance,
+    /// The actions, in order.
+    pub steps: Vec<ProvenAction>,
+    /// The places on outside chains that the file names; no offline check proves them.
+    pub anchors: Vec<Anchored>,
+}
+
+/// Why a proof does not hold.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Flaw {
+    /// It is no such file.
+    #[error("not a valid approval proof: {0}")]
+    Unreadable(String),
+    /// It requires a newer verifier.
+    #[error(transparent)]
+    NewerFormat(NewerFormat),
+    /// A commitment does not hold, or is not among the trusted ones.
+    #[error("a commitment in the proof is invalid: {0}")]
+    Commitment(String),
+    /// One event does not hold.
+    #[error("event {place} of the proof is invalid: {problem}")]
+    Event {
+        /// Its place in the proof, from 1 on.
+        place: usize,
+        /// The problem.
+        problem: String,
+    },
+}
+
+impl From<Flaw> for Error {
+    fn from(flaw: Flaw) -> Self {
+        match flaw {
+            Flaw::Unreadable(_) => Self::unreadable(flaw),
+            Flaw::NewerFormat(newer) => newer.into(),
+            Flaw::Commitment(_) | Flaw::Event { .. } => Self::invalid(flaw),
+        }
+    }
+}
+
+/// The members of an event that its agent has not signed.
+#[derive(Deserialize)]
+struct Unsigned<'a> {
+    #[serde(borrow)]
+    receipt: &'a RawValue,
+    sequence_number: u64,
+    sequenced_at: Timestamp,
+}
+
+/// Checks a proof from its own bytes and the trusted keys and roots.
+///
+/// # Errors
+/// The first flaw.
+pub fn verify(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
+    verify_with_pins(text, &trusted.into())
+}
+
+/// [`verify`] with several sequencer keys.
+pub fn verify_with_pins(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
+    verify_supported(text, trusted).map_err(|flaw| {
+        newer_format(text).or_else(|| NewerFormat::find(text)).map_or(flaw, Flaw::NewerFormat)
+    })
+}
+
+fn newer_format(text: &str) -> Option<NewerFormat> {
+    #[derive(Deserialize)]
+    struct Marker {
+        format: String,
+    }
+    let Marker { format } = serde_json::from_str(text).ok()?;
+    NewerFormat::of("approval proof", format.strip_prefix(FORMAT_PREFIX)?.parse().ok()?, FORMAT_VERSION_MAX)
+}
+
+fn verify_supported(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
+    let proof: Proof = serde_json::from_str(text).map_err(|error| Flaw::Unreadable(error.to_string()))?;
+    let is_known =
+        (1..=FORMAT_VERSION_MAX).any(|version| proof.format == format!("{FORMAT_PREFIX}{version}"));
+    if !is_known || proof.events.len() > EVENTS_MAX {
+        return Err(Flaw::Unreadable(format!(
+            "expected the format {FORMAT_PREFIX}1 to {FORMAT_VERSION_MAX}, and at most {EVENTS_MAX} events"
+        )));
+    }
+    if let Err(twice @ CanonicalError::DuplicateName { .. }) = canonicalize(text) {
+        return Err(Flaw::Unreadable(twice.to_string()));
+    }
+    let mut commitments = BTreeMap::new();
+    for commitment in &proof.commitments {
+        let commitment = commitment_of(commitment.get()).map_err(Flaw::Commitment)?;
+        if !trusted.roots.is_empty() && !trusted.roots.contains(&commitment.merkle_root) {
+            return Err(Flaw::Commitment(format!(
+                "its root {} is not one of the trusted roots",
+                commitment.merkle_root
+            )));
+        }
+        commitments.insert(commitment.batch_id, commitment);
+    }
+    let is_of_file = |anchor: &Anchored| {
+        commitments.get(&anchor.batch_id).is_some_and(|found| found.merkle_root == anchor.merkle_root)
+    };
+    if !proof.anchors.iter().all(is_of_file) {
+        return Err(Flaw::Unreadable("an anchor does not match any commitment in the file".to_owned()));
+    }
+    let mut history = None;
+    for (index, event) in proof.events.iter().enumerate() {
+        let after = check_event(event, &proof, &commitments, trusted, history.take());
+        history = Some(after.map_err(|problem| Flaw::Event { place: index + 1, problem })?);
+    }
+    let proven = history.ok_or_else(|| Flaw::Unreadable("it has no events".to_owned()))?;
+    Ok(Proven { anchors: proof.anchors, ..proven })
+}
+
+/// A commitment of the file, which has no members but its own.
+fn commitment_of(text: &str) -> Result<Commitment, String> {
+    let commitment = Commitment::from_json(text).map_err(|error| error.to_string())?;
+    commitment.check().map_err(|error| error.to_string())?;
+    let (known, given) = (commitment.to_json(), serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text));
+    let given = given.map_err(|error| error.to_string())?;
+    match given.keys().find(|name| known.get(name.as_str()).is_none()) {
+        Some(name) => Err(format!("it has no member `{name}`")),
+        None => Ok(commitment),
+    }
+}
+
+/// The event's receipt, after all unsigned members were compared with the signed ones.
+fn receipt_of(text: &str, envelope: &Envelope, record: &Record) -> Result<Receipt, String> {
+    let unsigned: Unsigned<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let receipt = Receipt::parse(unsigned.receipt.get()).map_err(|error| error.to_string())?;
+    if (receipt.stream, receipt.event_id) != (envelope.stream, envelope.event_id) {
+        return Err("the receipt belongs to another event".to_owned());
+    }
+    if (unsigned.sequence_number, unsigned.sequenced_at) != (receipt.sequence_number, receipt.sequenced_at)
+        || envelope.base_version.is_some_and(|version| version != record.seen.version)
+    {
+        return Err("its number, time or version differs from the signed value".to_owned());
+    }
+    let mut members = Envelope::unproven_members(text).into_iter();
+    match members.find(|name| !HELD_MEMBERS.contains(&name.as_str())) {
+        Some(name) => Err(format!("it has a member `{name}`, which no signature covers")),
+        None => Ok(receipt),
+    }
+}
+
+/// Checks one event, and returns the history with it.
+fn check_event(
+    event: &ProvenEvent,
+    proof: &Proof,
+    commitments: &BTreeMap<BatchId, Commitment>,
+    trusted: &Pins,
+    before: Option<Proven>,
+) -> Result<Proven, String> {
+    let text = event.event.get();
+    let envelope = Envelope::parse_stored(text).map_err(|error| error.to_string())?;
+    check_hashes(&envelope).map_err(|rejection| rejection.message())?;
+    let record = replay::parse_record(&envelope)?;
+    let signing_hash = event_signing_hash(&envelope);
+    check_signature(&envelope, &signing_hash, &record.actor.key).map_err(|rejection| rejection.message())?;
+    let receipt = receipt_of(text, &envelope, &record)?;
+    let of_file = proof.sequencer_keys.get(&receipt.key_version);
+    let pinned = of_file.filter(|key| trusted.sequencer_keys.contains(key));
+    let key =
+        pinned.or(trusted.sequencer_keys.first()).or(of_file).ok_or("the sequencer's key is missing")?;
+    receipt.verify(Some(&signing_hash), key).map_err(|error| error.to_string())?;
+    if of_file.is_some_and(|of_file| of_file != key) {
+        return Err("the sequencer key in the file differs from the key that signed".to_owned());
+    }
+    event.verify_inclusion(&envelope, receipt.sequence_number, commitments.get(&event.batch_id))?;
+    let mut proven = replay::apply(before, proof.approval_id, (&envelope, &receipt), record)?;
+    if !proven.sequencer_keys.contains(key) {
+        proven.sequencer_keys.push(*key);
+    }
+    Ok(proven)
+}

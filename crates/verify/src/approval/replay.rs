@@ -1,0 +1,85 @@
+//! Replays an approval's events under its workflow's rules, for approval proofs and bundles alike.
+//!
+//! The caller has verified each event's signature and receipt. A record names its own key and roles, so it counts only in the
+//! store that the node reserves for approvals.
+
+use bowline_records::names;
+use bowline_types::parse_foreign;
+use bowline_ves::{Envelope, Receipt};
+use bowline_workflow::{Actor, EventPosition, Instance, Method, Record};
+use uuid::Uuid;
+
+use super::{Proven, ProvenAction};
+
+pub(crate) fn parse_record(envelope: &Envelope) -> Result<Record, String> {
+    parse_foreign(envelope.payload.text().as_bytes()).map_err(|error| error.to_string())
+}
+
+/// Who holds the key with which an actor signs.
+pub(crate) fn key_holder(actor: &Actor) -> String {
+    match actor.method {
+        Method::OwnKey => actor.name.clone(),
+        Method::Clock | Method::Node => "the node".to_owned(),
+        Method::Password | Method::Wallet | Method::OpenId | Method::ApiKey => {
+            format!("the node for {}", actor.name)
+        }
+    }
+}
+
+/// Adds an event to the history of the approval `id`.
+pub(crate) fn apply(
+    before: Option<Proven>,
+    id: Uuid,
+    (envelope, receipt): (&Envelope, &Receipt),
+    record: Record,
+) -> Result<Proven, String> {
+    let (tenant_id, number, at) = (envelope.stream.tenant_id, receipt.sequence_number, receipt.sequenced_at);
+    if envelope.stream.store_id != names::APPROVALS_STORE {
+        return Err("it is not in the store of approvals, so any client could have written it".to_owned());
+    }
+    if (envelope.entity_type.as_str(), &envelope.entity_id) != (names::APPROVAL, &id.to_string())
+        || envelope.event_type != record.action.event_type()
+        || envelope.source_agent_id != record.actor.id
+    {
+        return Err("it belongs to another approval, or its payload contradicts its envelope".to_owned());
+    }
+    let known = before.as_ref().map_or(0, |before| before.instance.version);
+    if record.seen.version != known {
+        let version = record.seen.version.saturating_add(1);
+        return Err(format!("it is event {version} of the approval, but the proof has {known} before it"));
+    }
+    let (payload, bytes) = (envelope.payload_plain_hash, envelope.payload.text().len() as u64);
+    let position = EventPosition { version: known + 1, number, at, payload, bytes };
+    let mut proven = match before {
+        None => {
+            let instance =
+                Instance::begin(id, &record, position).map_err(|objection| objection.to_string())?;
+            Proven { tenant_id, sequencer_keys: Vec::new(), instance, steps: Vec::new(), anchors: Vec::new() }
+        }
+        Some(before) if before.tenant_id != tenant_id => {
+            return Err("it belongs to another organization".to_owned());
+        }
+        Some(before) if before.steps.last().is_some_and(|last| last.number >= number) => {
+            return Err("it does not come after the previous one".to_owned());
+        }
+        Some(mut before) => {
+            before.instance.take(&record, position).map_err(|objection| objection.to_string())?;
+            before
+        }
+    };
+    proven.steps.push(ProvenAction {
+        number,
+        at,
+        told: record.action.told(Some(&proven.instance.definition)),
+        roles: record.roles().clone(),
+        signed_by: key_holder(&record.actor),
+        actor: record.actor.name,
+        actor_id: record.actor.id,
+        method: record.actor.method,
+        key: record.actor.key,
+        wallet: record.wallet.map(|wallet| wallet.public_key),
+        on_behalf_of: record.on_behalf_of.map(|absent| absent.name),
+        event_id: envelope.event_id,
+    });
+    Ok(proven)
+}

@@ -1,0 +1,83 @@
+//! The report of a verified approval: who decided what, on which data, and who held each key.
+//!
+//! A valid proof is not an approval, so the report always states the request's status.
+
+use bowline_workflow::Method;
+use serde_json::{Value, json};
+
+use super::{Proven, ProvenAction, UNPROVEN};
+use crate::report::{UNCHECKED_ANCHORS, UNSIGNED_ROOTS};
+use crate::{Error, Policy, Report};
+
+impl Proven {
+    pub fn report(&self, policy: &Policy) -> Result<Report, Error> {
+        let mut report = Report::new(policy.is_pinned(), Some(self.tenant_id));
+        self.sequencer_keys.iter().for_each(|key| report.sequencer(key, policy));
+        for ProvenAction { actor, on_behalf_of, told, signed_by, at, number, wallet, .. } in &self.steps {
+            let absent = on_behalf_of.as_ref().map(|name| format!(", for {name},")).unwrap_or_default();
+            report.found(
+                format!("{actor}{absent} {told}"),
+                format!("Event {number} at {at}, signed by {signed_by}"),
+            );
+            if let Some(wallet) = wallet {
+                report.found(format!("The wallet of {actor} signed this step, too"), wallet);
+            }
+        }
+        self.report_result(&mut report);
+        report.status = Some(self.instance.status());
+        if policy.roots.is_empty() {
+            report.not_proven(UNSIGNED_ROOTS);
+        }
+        if !self.anchors.is_empty() {
+            report.not_proven(UNCHECKED_ANCHORS);
+        }
+        report.not_proven("A file cannot show that nothing happened after its last step, or who owns a key.");
+        report.details = self.details();
+        report.details["valid"] = json!(true);
+        report.details["anchors"] = json!(self.anchors);
+        report.details["anchors_checked"] = json!(false);
+        report.details["sequencer_key_given"] = json!(policy.is_pinned());
+        report.details["roots_given"] = json!(!policy.roots.is_empty());
+        report.details["unproven"] = json!(UNPROVEN);
+        report.enforce(policy)
+    }
+
+    pub(crate) fn report_result(&self, report: &mut Report) {
+        let instance = &self.instance;
+        report.found(
+            format!("The steps of `{}` lead to the status {}", instance.title, instance.status()),
+            format!("Workflow {}, version {}", instance.definition.name, instance.workflow_version),
+        );
+        report.found("The request has this data", instance.data.to_string());
+        for (name, document) in &instance.documents {
+            report.found(
+                format!("The request has the document `{name}`"),
+                format!("SHA-256 {}", document.sha256),
+            );
+        }
+        for step in &self.steps {
+            report.held_by(step.key, &step.signed_by);
+            match &step.wallet {
+                Some(wallet) => report.held_by(wallet, format!("the wallet of {}", step.actor)),
+                None if matches!(step.method, Method::Password | Method::Wallet | Method::OpenId) => {
+                    report.not_proven(
+                        "Where the node signed for a person, only the node states that the person acted.",
+                    );
+                }
+                None => {}
+            }
+        }
+        for concern in instance.concerns() {
+            report.warn(format!("Request `{}`: {concern}", instance.title));
+        }
+    }
+
+    pub(crate) fn details(&self) -> Value {
+        let Self { tenant_id, instance, steps, .. } = self;
+        json!({
+            "tenant_id": tenant_id, "approval_id": instance.id, "title": instance.title, "status": instance.status(),
+            "workflow_hash": instance.workflow_hash, "documents": instance.documents, "steps": steps,
+            "data": instance.data, "summary": instance.summary(), "status_corrected": instance.is_status_corrected(),
+        })
+    }
+}

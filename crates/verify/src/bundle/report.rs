@@ -1,0 +1,67 @@
+//! The report of a verified bundle: its story, and the result and data of each approval in it.
+//!
+//! The sequencer signed the manifest, and with it the Merkle roots. Anchors remain claims.
+
+use serde_json::{Value, json};
+
+use super::{UNPROVEN, VerifiedBundle};
+use crate::approval::Proven;
+use crate::event::describe_erasure;
+use crate::report::UNCHECKED_ANCHORS;
+use crate::{Error, Policy, Report};
+
+impl VerifiedBundle {
+    pub fn report(&self, policy: &Policy) -> Result<Report, Error> {
+        let Self { manifest, sequencer_key, steps, approvals, commitments } = self;
+        if let Some(other) =
+            commitments.iter().find(|commitment| !policy.allows_root(&commitment.merkle_root))
+        {
+            return Err(Error::invalid(format!(
+                "the root {} is not one of the trusted roots",
+                other.merkle_root
+            )));
+        }
+        let mut report = Report::new(policy.is_pinned(), Some(manifest.tenant_id));
+        report.found(
+            "The sequencer signed the list of steps",
+            format!("{} in total, at {}", steps.len(), manifest.created_at),
+        );
+        report.sequencer(sequencer_key, policy);
+        manifest.sequencer_keys.values().for_each(|key| report.held_by(key, "the sequencer"));
+        for (number, step) in (1..).zip(steps) {
+            let erasure = step.erasure.as_ref().map(|erasure| format!("; {}", describe_erasure(erasure)));
+            let detail = format!(
+                "{} {} at {}{}",
+                step.envelope.event_type,
+                step.envelope.event_id,
+                step.at,
+                erasure.unwrap_or_default()
+            );
+            report.found(format!("Step {number}: {}", step.summary), detail);
+        }
+        approvals.iter().for_each(|approval| approval.report_result(&mut report));
+        for (step, listed) in steps.iter().zip(&manifest.steps) {
+            let key = listed.public_key.to_string();
+            if report.keys.iter().all(|known| known.key != key) {
+                report.held_by(key, format!("agent {}", step.envelope.source_agent_id));
+            }
+        }
+        if !manifest.anchors.is_empty() {
+            report.not_proven(UNCHECKED_ANCHORS);
+        }
+        report.not_proven(format!("A bundle cannot show {UNPROVEN}."));
+        let steps = steps.iter().zip(&manifest.steps).map(|(step, listed)| {
+            json!({
+                "event_id": listed.event_id, "event_type": step.envelope.event_type, "at": step.at, "summary": step.summary,
+                "cause": listed.cause, "public_key": listed.public_key, "erasure": step.erasure,
+            })
+        });
+        report.details = json!({
+            "valid": true, "tenant_id": manifest.tenant_id, "subject": manifest.subject, "steps": steps.collect::<Value>(),
+            "approvals": approvals.iter().map(Proven::details).collect::<Value>(),
+            "anchors": manifest.anchors, "anchors_checked": false,
+            "sequencer_key": sequencer_key, "sequencer_key_given": policy.is_pinned(), "unproven": UNPROVEN,
+        });
+        report.enforce(policy)
+    }
+}

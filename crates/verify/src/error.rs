@@ -1,0 +1,75 @@
+//! Why files were not accepted.
+//!
+//! Codes are stable; messages are not. A file that could not be checked is never reported as altered.
+
+use bowline_ves::NewerFormat;
+use serde::Serialize;
+
+/// The first problem that the verifier found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct Error {
+    /// The category.
+    pub code: ErrorCode,
+    /// The problem, for people.
+    pub message: String,
+    /// The name of the file, if one file has the problem.
+    pub file: Option<String>,
+    /// The line of an export, from 1.
+    pub line: Option<u64>,
+    /// The event of an export that is wrong or missing.
+    pub sequence_number: Option<u64>,
+    /// The category of an export's problem, such as `bad_event` or `truncated`.
+    pub kind: Option<&'static str>,
+}
+
+/// The categories of [`Error`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ErrorCode {
+    /// A hash, signature or rule does not hold, or a pinned key or root does not match.
+    Invalid,
+    /// The file is not in a known format.
+    Unreadable,
+    /// The file is intact, but belongs to another organization or fails [`crate::Policy::strict`].
+    PolicyViolated,
+    /// The file requires a newer verifier.
+    NewerFormat,
+    /// A limit was exceeded.
+    TooLarge,
+    /// Verification needs another file, key or root.
+    Incomplete,
+    /// The policy itself is invalid.
+    InvalidPolicy,
+}
+
+impl Error {
+    /// An error without a position.
+    pub fn new(code: ErrorCode, message: impl ToString) -> Self {
+        Self { code, message: message.to_string(), file: None, line: None, sequence_number: None, kind: None }
+    }
+
+    pub(crate) fn invalid(message: impl ToString) -> Self {
+        Self::new(ErrorCode::Invalid, message)
+    }
+
+    pub(crate) fn unreadable(message: impl ToString) -> Self {
+        Self::new(ErrorCode::Unreadable, message)
+    }
+
+    pub(crate) fn incomplete(message: impl ToString) -> Self {
+        Self::new(ErrorCode::Incomplete, message)
+    }
+
+    pub(crate) fn in_file(self, name: &str) -> Self {
+        Self { file: Some(name.to_owned()), ..self }
+    }
+}
+
+impl From<NewerFormat> for Error {
+    fn from(newer: NewerFormat) -> Self {
+        Self::new(ErrorCode::NewerFormat, newer)
+    }
+}

@@ -1,0 +1,31 @@
+//! Verifies Bowline's exports, proof bundles, approval proofs, events, receipts and state proofs offline.
+//!
+//! Pass a [`Policy`] and the files to [`verify`], or stream them through a [`Verifier`]. The [`Report`] states what is proven
+//! and what is not. This crate has no I/O, clock or randomness. The CLI links it, and the console and the TypeScript and Python
+//! clients run it as WebAssembly, so all of them reach the same verdict.
+//!
+//! Only the items at the crate root are stable. The hidden modules serve the node and the CLI.
+
+#[cfg(target_arch = "wasm32")]
+extern crate bowline_route_macros as utoipa;
+
+pub mod approval;
+mod block_receipt;
+pub mod bundle;
+mod checkpoint;
+mod error;
+pub mod event;
+pub mod export;
+pub mod inclusion;
+mod lines;
+mod policy;
+mod report;
+mod selection;
+pub mod state;
+mod verifier;
+
+pub use checkpoint::Checkpoint;
+pub use error::{Error, ErrorCode};
+pub use policy::{AgentKey, Kind, Policy};
+pub use report::{Finding, KeyHolder, Report, Verdict};
+pub use verifier::{DOCUMENT_BYTES_MAX, FILES_MAX, Verifier, verify};

@@ -1,0 +1,103 @@
+//! Splits a file that arrives in chunks into lines, and undoes what editors, Git and PowerShell change between JSON values.
+//!
+//! It removes a byte order mark, trailing whitespace and blank lines, and converts UTF-16 to UTF-8. The result does not depend
+//! on where the chunks end. A last line that breaks off stays unterminated, so that truncation is still recognized.
+
+use serde::de::IgnoredAny;
+
+use crate::{DOCUMENT_BYTES_MAX, Error, ErrorCode};
+
+type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), Error>;
+
+#[derive(Default)]
+pub(crate) struct Lines {
+    encoding: Option<Encoding>,
+    undecoded: Vec<u8>,
+    line: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+enum Encoding {
+    Utf8,
+    Utf16(fn([u8; 2]) -> u16),
+}
+
+impl Lines {
+    pub(crate) fn push(&mut self, chunk: &[u8], sink: Sink<'_>) -> Result<(), Error> {
+        for piece in chunk.chunks(1 << 16) {
+            for part in self.decode(piece)?.split_inclusive(|byte| *byte == b'\n') {
+                self.line.extend_from_slice(part);
+                if self.line.len() > DOCUMENT_BYTES_MAX {
+                    let message = format!("a line has more than {DOCUMENT_BYTES_MAX} bytes");
+                    return Err(Error::new(ErrorCode::TooLarge, message));
+                }
+                if part.ends_with(b"\n") {
+                    self.emit(true, sink)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self, sink: Sink<'_>) -> Result<(), Error> {
+        self.line.append(&mut self.undecoded);
+        self.emit(serde_json::from_slice::<IgnoredAny>(&self.line).is_ok(), sink)
+    }
+
+    fn emit(&mut self, is_whole: bool, sink: Sink<'_>) -> Result<(), Error> {
+        self.line.truncate(self.line.trim_ascii_end().len());
+        if !self.line.is_empty() {
+            self.line.extend(is_whole.then_some(b'\n'));
+            sink(&self.line)?;
+            self.line.clear();
+        }
+        Ok(())
+    }
+
+    fn decode(&mut self, piece: &[u8]) -> Result<Vec<u8>, Error> {
+        let unreadable = |problem: &str| Error::unreadable(format!("{problem}; save the file as UTF-8"));
+        self.undecoded.extend_from_slice(piece);
+        let (encoding, mark_bytes) = match (self.encoding, &self.undecoded[..]) {
+            (Some(encoding), _) => (encoding, 0),
+            (None, [] | [_] | [_, _]) => return Ok(Vec::new()),
+            (None, [0xff, 0xfe, ..]) => (Encoding::Utf16(u16::from_le_bytes), 2),
+            (None, [0xfe, 0xff, ..]) => (Encoding::Utf16(u16::from_be_bytes), 2),
+            (None, [0, ..] | [_, 0, ..]) => {
+                return Err(unreadable("it is binary, or UTF-16 without a byte order mark"));
+            }
+            (None, [0xef, 0xbb, 0xbf, ..]) => (Encoding::Utf8, 3),
+            (None, _) => (Encoding::Utf8, 0),
+        };
+        self.encoding = Some(encoding);
+        self.undecoded.drain(..mark_bytes);
+        let Encoding::Utf16(unit) = encoding else { return Ok(std::mem::take(&mut self.undecoded)) };
+        let mut units: Vec<u16> = self.undecoded.as_chunks().0.iter().copied().map(unit).collect();
+        // The second half of a surrogate pair may be in the next chunk.
+        units.pop_if(|last| (0xd800..0xdc00).contains(last));
+        self.undecoded.drain(..2 * units.len());
+        String::from_utf16(&units).map(String::into_bytes).map_err(|_| unreadable("it is not valid UTF-16"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_and_the_chunk_size_do_not_matter() {
+        let text = "\u{feff}\r\n{\"a\":\"é😀\"} \r\n\n[1]";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        for file in [text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            for size in 1..=file.len() {
+                let (mut lines, mut found) = (Lines::default(), Vec::new());
+                let mut sink = |line: &[u8]| {
+                    found.push(String::from_utf8(line.to_vec()).unwrap());
+                    Ok(())
+                };
+                file.chunks(size).for_each(|chunk| lines.push(chunk, &mut sink).unwrap());
+                lines.finish(&mut sink).unwrap();
+                assert_eq!(found, ["{\"a\":\"é😀\"}\n", "[1]\n"]);
+            }
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! What the caller trusts and requires.
+//!
+//! Nothing in a file can change it. An unknown member is an error, so a misspelled requirement is never ignored.
+
+use bowline_types::{AgentId, TenantId};
+use bowline_ves::{AgentPublicKey, Hash};
+use serde::Deserialize;
+
+use crate::Checkpoint;
+
+/// The keys, roots and requirements for one verification.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Policy {
+    /// Pinned sequencer keys. For a chain's proofs, these are the keys that may sign blocks.
+    pub sequencer_keys: Vec<AgentPublicKey>,
+    /// Distrusts the successors that an export proves for a pinned key, for example after that key has leaked.
+    pub no_successions: bool,
+    /// Untrusted keys for a single receipt, which contains none. They are used only if no key is pinned.
+    pub unpinned_keys: Vec<AgentPublicKey>,
+    /// Pinned Merkle roots or state roots.
+    pub roots: Vec<Hash>,
+    /// The keys of the authors of an export's events, or of a single event.
+    pub agent_keys: Vec<AgentKey>,
+    /// The organization that the files must belong to. One sequencer key serves all of a node's organizations.
+    pub tenant_id: Option<TenantId>,
+    /// Rejects files that no pinned key covers, and files with warnings.
+    pub strict: bool,
+    /// The required kind of file. By default, the content determines it.
+    pub kind: Option<Kind>,
+    /// Results of earlier verifications, which the commitments of an export or a single event must continue.
+    pub checkpoints: Vec<Checkpoint>,
+    /// Lists all of an export's commitments, agent keys and erasures. Memory then grows with the file.
+    pub list_all: bool,
+}
+
+/// An author's public key.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AgentKey {
+    /// The author.
+    pub agent_id: AgentId,
+    /// The key's ID.
+    pub key_id: u32,
+    /// The key.
+    pub public_key: AgentPublicKey,
+}
+
+impl AgentKey {
+    /// Pins one key of an author.
+    pub const fn new(agent_id: AgentId, key_id: u32, public_key: AgentPublicKey) -> Self {
+        Self { agent_id, key_id, public_key }
+    }
+}
+
+/// The kinds of file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Kind {
+    /// An export of a stream.
+    Export,
+    /// A story's proof bundle.
+    Bundle,
+    /// An approval proof.
+    Approval,
+    /// A proof of an entry in a chain's state.
+    StateProof,
+    /// A transaction receipt with its block's header and other receipts.
+    BlockReceipt,
+    /// An event.
+    Event,
+    /// An event's receipt.
+    Receipt,
+    /// An event's inclusion proof.
+    InclusionProof,
+    /// A commitment.
+    Commitment,
+}
+
+impl Policy {
+    pub(crate) fn is_pinned(&self) -> bool {
+        !self.sequencer_keys.is_empty()
+    }
+
+    pub(crate) fn allows_root(&self, root: &Hash) -> bool {
+        self.roots.is_empty() || self.roots.contains(root)
+    }
+}

@@ -1,0 +1,199 @@
+//! The result of a verification, which front ends only render.
+//!
+//! A report about several files has the weakest of their verdicts. A failed report states nothing but its error.
+
+use bowline_types::TenantId;
+use bowline_ves::{AgentPublicKey, Hash};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::{Checkpoint, Error, ErrorCode, Policy};
+
+pub(crate) const UNSIGNED_ROOTS: &str =
+    "The Merkle roots are not signed. Compare them with an anchor or with commitments that you kept.";
+pub(crate) const UNCHECKED_ANCHORS: &str =
+    "The anchors are claims of the file. They were not checked on their chains.";
+
+/// The overall result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Verdict {
+    /// Every file is intact and covered by a pinned key or root.
+    Verified,
+    /// The files are internally consistent, but anyone could have made them.
+    Unpinned,
+    /// A file is altered, forged or unreadable, or violates the policy.
+    Invalid,
+    /// A file could not be checked, or proves nothing on its own.
+    Inconclusive,
+}
+
+/// What files prove, and what they do not.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The overall result.
+    pub verdict: Verdict,
+    /// The problem that stopped the verification.
+    pub error: Option<Error>,
+    /// The organization, if all files belong to the same one. A chain's proofs have none.
+    pub tenant_id: Option<TenantId>,
+    /// The status of the request, such as `APPROVED`, if the only file is an approval proof.
+    pub status: Option<&'static str>,
+    /// What was checked, in order.
+    pub findings: Vec<Finding>,
+    /// The keys that signed, and who holds them according to the files.
+    pub keys: Vec<KeyHolder>,
+    /// Reasons to doubt an intact file.
+    pub warnings: Vec<String>,
+    /// What the files do not prove.
+    pub unproven: Vec<String>,
+    /// The streams' last commitments, for a later [`Policy::checkpoints`].
+    pub checkpoints: Vec<Checkpoint>,
+    /// For a single export, bundle, approval proof or state proof, the members of `bowline verify --output json`.
+    pub details: Value,
+}
+
+/// A check that passed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// One sentence.
+    pub text: String,
+    /// The values that were checked; may be empty.
+    pub detail: String,
+    /// For an inclusion proof: the leaf, its siblings and the root.
+    pub path: Vec<Hash>,
+}
+
+/// A key that signed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct KeyHolder {
+    /// The public key in hex.
+    pub key: String,
+    /// For example `the sequencer`, `Alice` or `the node for Alice`.
+    pub holder: String,
+}
+
+impl From<Error> for Report {
+    fn from(error: Error) -> Self {
+        let verdict = match error.code {
+            ErrorCode::Invalid | ErrorCode::Unreadable | ErrorCode::PolicyViolated => Verdict::Invalid,
+            ErrorCode::NewerFormat
+            | ErrorCode::TooLarge
+            | ErrorCode::Incomplete
+            | ErrorCode::InvalidPolicy => Verdict::Inconclusive,
+        };
+        Self {
+            verdict,
+            error: Some(Error { message: printable(&error.message), ..error }),
+            ..Self::new(false, None)
+        }
+    }
+}
+
+impl Report {
+    pub(crate) fn new(is_pinned: bool, tenant_id: Option<TenantId>) -> Self {
+        let mut report = Self {
+            verdict: if is_pinned { Verdict::Verified } else { Verdict::Unpinned },
+            error: None,
+            tenant_id,
+            status: None,
+            findings: Vec::new(),
+            keys: Vec::new(),
+            warnings: Vec::new(),
+            unproven: Vec::new(),
+            checkpoints: Vec::new(),
+            details: Value::Null,
+        };
+        if let Some(tenant_id) = tenant_id {
+            report.found(format!("It belongs to the organization {tenant_id}"), "");
+        }
+        report
+    }
+
+    pub(crate) fn found(&mut self, text: impl AsRef<str>, detail: impl AsRef<str>) {
+        let (text, detail) = (printable(text.as_ref()), printable(detail.as_ref()));
+        self.findings.push(Finding { text, detail, path: Vec::new() });
+    }
+
+    pub(crate) fn not_proven(&mut self, claim: impl AsRef<str>) {
+        push_new(&mut self.unproven, printable(claim.as_ref()));
+    }
+
+    pub(crate) fn warn(&mut self, warning: impl AsRef<str>) {
+        push_new(&mut self.warnings, printable(warning.as_ref()));
+    }
+
+    /// For an intact file that proves none of its claims.
+    pub(crate) fn inconclusive(&mut self, reason: &str) {
+        self.verdict = Verdict::Inconclusive;
+        self.warn(reason);
+    }
+
+    pub(crate) fn unsigned_members(&mut self, names: &[String]) {
+        if !names.is_empty() {
+            self.not_proven(format!("No signature covers these members: {}.", names.join(", ")));
+        }
+    }
+
+    pub(crate) fn held_by(&mut self, key: impl ToString, holder: impl AsRef<str>) {
+        push_new(&mut self.keys, KeyHolder { key: key.to_string(), holder: printable(holder.as_ref()) });
+    }
+
+    pub(crate) fn sequencer(&mut self, key: &AgentPublicKey, policy: &Policy) {
+        self.held_by(key, "the sequencer");
+        if !policy.is_pinned() {
+            self.not_proven(format!(
+                "The sequencer's key is not pinned. Compare it with a trusted copy: {key}"
+            ));
+        }
+    }
+
+    /// Applies the requirements that are the same for every kind of file.
+    pub(crate) fn enforce(self, policy: &Policy) -> Result<Self, Error> {
+        let violation = if let Some(required) = policy.tenant_id.filter(|id| Some(*id) != self.tenant_id) {
+            match self.tenant_id {
+                Some(found) => format!("the file belongs to the organization {found}, not to {required}"),
+                None => format!("the file does not prove that it belongs to the organization {required}"),
+            }
+        } else if policy.strict && self.verdict == Verdict::Unpinned {
+            "strict verification failed: no pinned key or root covers the file".to_owned()
+        } else if policy.strict && !self.warnings.is_empty() {
+            format!("strict verification failed: {}", self.warnings.join(" "))
+        } else {
+            return Ok(self);
+        };
+        Err(Error::new(ErrorCode::PolicyViolated, violation))
+    }
+
+    /// Combines the reports of two accepted files.
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        if self.verdict == Verdict::Verified || other.verdict == Verdict::Inconclusive {
+            self.verdict = other.verdict;
+        }
+        self.findings.extend(other.findings);
+        self.checkpoints.extend(other.checkpoints);
+        other.keys.into_iter().for_each(|key| push_new(&mut self.keys, key));
+        other.warnings.into_iter().for_each(|warning| self.warn(warning));
+        other.unproven.into_iter().for_each(|claim| self.not_proven(claim));
+        let tenant_id = self.tenant_id.filter(|id| Some(*id) == other.tenant_id);
+        Self { tenant_id, status: None, details: Value::Null, ..self }
+    }
+}
+
+fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
+    if !list.contains(&item) {
+        list.push(item);
+    }
+}
+
+/// Keeps a name or title from adding lines to a report, or from reordering the text around it.
+fn printable(text: &str) -> String {
+    text.replace(
+        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'),
+        " ",
+    )
+}

@@ -1,0 +1,245 @@
+//! Verifies that a chain's state has an entry, or has none under a key.
+//!
+//! The proof leads to a pinned state root, or to that of a signed block header. Members that are not checked are listed, such
+//! as a block's `stateRoot` next to its signed header.
+#![doc(hidden)]
+
+use std::collections::BTreeMap;
+
+use bowline_records::chain::StateProof;
+use bowline_records::chain::header::{Header, SignedHeader};
+use bowline_records::chain::names::{Account, ChainId, Height};
+use bowline_ves::{Hash, NewerFormat};
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::{Error, Policy, Report};
+
+/// What the caller knows about the chain.
+#[derive(Default, Clone)]
+pub struct ChainPins {
+    pub roots: Vec<Hash>,
+    pub signers: Vec<Account>,
+    /// One key may sign the blocks of several chains.
+    pub chain: Option<ChainId>,
+    /// Replaces the proof's own header: a signed header in hex, or a block's JSON.
+    pub header: Option<String>,
+}
+
+pub struct VerifiedState {
+    pub proof: StateProof,
+    pub root: Hash,
+    /// Absent if only a pinned root was used.
+    pub header: Option<Header>,
+    pub unproven: Vec<String>,
+    pins: ChainPins,
+}
+
+/// A proof with the header that it is for, or alone.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum ProofFile {
+    WithHeader {
+        #[serde(alias = "signedHeader")]
+        header: Option<Box<HeaderText>>,
+        height: Option<Height>,
+        proof: StateProof,
+    },
+    Alone(StateProof),
+}
+
+/// A signed header, in hex or within the JSON of a block.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum HeaderText {
+    Signed(SignedHeader),
+    Within {
+        #[serde(rename = "signedHeader")]
+        signed_header: SignedHeader,
+    },
+}
+
+/// A signed header of any version is longer than its signature.
+const SIGNATURE_BYTES: usize = 64;
+
+/// The members of a JSON object, by name.
+type Members = BTreeMap<String, Box<RawValue>>;
+
+impl From<&Policy> for ChainPins {
+    fn from(policy: &Policy) -> Self {
+        let signers = policy.sequencer_keys.iter().map(|key| Account(key.to_bytes())).collect();
+        Self { roots: policy.roots.clone(), signers, ..Self::default() }
+    }
+}
+
+pub fn verify(text: &str, pins: &ChainPins) -> Result<VerifiedState, Error> {
+    reject_newer_format(text)?;
+    let parsed = serde_json::from_str(text)
+        .map_err(|_| Error::unreadable("the file is not a proof of a chain's state"))?;
+    let (own_header, height, proof, mut others) = match parsed {
+        ProofFile::WithHeader { header, height, proof } => {
+            (header.map(|header| header.signed()), height, proof, members(text))
+        }
+        ProofFile::Alone(proof) => (None, None, proof, Members::new()),
+    };
+    if let (Some(stated), Some(signed)) = (height, own_header.as_ref().map(|own| own.header.height))
+        && stated != signed
+    {
+        return Err(Error::invalid(format!(
+            "the proof is for block {stated}, but its header is for block {signed}"
+        )));
+    }
+    let (given, unproven) = pins.header.as_deref().map(parse_header).transpose()?.unzip();
+    let header =
+        given.or_else(|| own_header.clone()).filter(|_| pins.roots.is_empty() || !pins.signers.is_empty());
+    header.iter().try_for_each(|header| pins.check_header(header))?;
+    let pinned = pins.roots.iter().find(|root| proof.verify(root).is_ok()).or(pins.roots.first());
+    let roots: Vec<Hash> =
+        pinned.copied().into_iter().chain(header.as_ref().map(|signed| signed.header.state_root)).collect();
+    let root = *roots
+        .first()
+        .ok_or_else(|| Error::incomplete("the proof contains no block, and no root was specified"))?;
+    roots
+        .iter()
+        .try_for_each(|root| proof.verify(root))
+        .map_err(|error| Error::invalid(format!("the proof is invalid: {error}")))?;
+    let mut unproven = unproven.unwrap_or_default();
+    others.remove("proof");
+    if height == header.as_ref().map(|signed| signed.header.height) {
+        others.remove("height");
+    }
+    for (name, value) in others {
+        match name.as_str() {
+            "header" | "signedHeader" if own_header == header => {
+                unproven.extend(beside_signed_header(&name, value.get()))
+            }
+            _ => unproven.push(name),
+        }
+    }
+    Ok(VerifiedState {
+        proof,
+        root,
+        header: header.map(|signed| signed.header),
+        unproven,
+        pins: pins.clone(),
+    })
+}
+
+impl VerifiedState {
+    pub fn report(&self, policy: &Policy) -> Result<Report, Error> {
+        let Self { proof, root, header, unproven, pins } = self;
+        let (header, entry) = (header.as_ref(), describe_key(&proof.key));
+        let mut report = Report::new(!pins.roots.is_empty() || !pins.signers.is_empty(), None);
+        match &proof.value {
+            Some(value) => report.found(
+                format!("The state contains {entry}"),
+                format!("value {}, root {root}", text_or_hex(value)),
+            ),
+            None => report.found(format!("The state does not contain {entry}"), format!("root {root}")),
+        }
+        if let Some(header) = header {
+            pins.report_header(header, &mut report);
+        }
+        report.unsigned_members(unproven);
+        report.details = json!({
+            "valid": true, "exists": proof.value.is_some(), "key": hex::encode(&proof.key),
+            "value": proof.value.as_deref().map(hex::encode), "state_root": root.to_string(),
+            "chain_id": header.map(|header| &header.chain), "height": header.map(|header| header.height),
+            "sequencer": header.map(|header| header.sequencer), "root_given": !pins.roots.is_empty(),
+            "header_given": pins.header.is_some(), "sequencer_given": !pins.signers.is_empty(), "unproven": unproven,
+        });
+        report.enforce(policy)
+    }
+}
+
+impl ChainPins {
+    pub(crate) fn check_header(&self, signed: &SignedHeader) -> Result<(), Error> {
+        let Header { height, chain, sequencer, .. } = &signed.header;
+        let problem = if !signed.verify() {
+            format!("the header of block {height} has no valid signature")
+        } else if self.chain.as_ref().is_some_and(|required| required != chain) {
+            format!("block {height} belongs to the chain {chain}, not the specified chain")
+        } else if !self.signers.is_empty() && !self.signers.contains(sequencer) {
+            format!("{sequencer} signed the header of block {height}, but a different key was specified")
+        } else {
+            return Ok(());
+        };
+        Err(Error::invalid(problem))
+    }
+
+    pub(crate) fn report_header(
+        &self,
+        Header { height, chain, sequencer, .. }: &Header,
+        report: &mut Report,
+    ) {
+        report.found(format!("The sequencer signed the header of block {height}"), format!("chain {chain}"));
+        report.held_by(sequencer, "the chain's sequencer");
+        if self.signers.is_empty() {
+            report.not_proven(format!(
+                "Anyone can sign a header. Compare the key with a trusted copy: {sequencer}"
+            ));
+        }
+    }
+}
+
+impl HeaderText {
+    fn signed(self) -> SignedHeader {
+        match self {
+            Self::Signed(header) | Self::Within { signed_header: header } => header,
+        }
+    }
+}
+
+/// The signed header of a file, and the names of the file's other members.
+fn parse_header(text: &str) -> Result<(SignedHeader, Vec<String>), Error> {
+    let is_json = text.trim_start().starts_with(['{', '"']);
+    let json = if is_json { text.to_owned() } else { json!(text.trim()).to_string() };
+    reject_newer_format(&json)?;
+    let header: HeaderText = serde_json::from_str(&json)
+        .map_err(|_| Error::incomplete("the header's file has no signed header"))?;
+    Ok((header.signed(), beside_signed_header("block", &json)))
+}
+
+/// Reads only the version markers of a proof and its header, because a newer format may not parse.
+pub(crate) fn reject_newer_format(json: &str) -> Result<(), NewerFormat> {
+    // The caller reports invalid JSON.
+    let file = bowline_types::json_value(json).unwrap_or_default();
+    let proof = file.get("proof").unwrap_or(&file)["version"].as_u64();
+    let header = ["", "/header", "/signedHeader", "/header/signedHeader"].into_iter().find_map(|pointer| {
+        let hex = file.pointer(pointer)?.as_str()?;
+        hex::decode(hex.trim_start_matches("0x")).ok().filter(|bytes| bytes.len() > SIGNATURE_BYTES)
+    });
+    let proof = proof.and_then(|version| NewerFormat::of("state proof", version, 1));
+    proof.or_else(|| NewerFormat::of("block header", header?[0].into(), 1)).map_or(Ok(()), Err)
+}
+
+/// The names, under `place`, of the members of a block's JSON that no signature covers.
+fn beside_signed_header(place: &str, json: &str) -> Vec<String> {
+    let names = members(json).into_keys().filter(|name| name != "signedHeader");
+    names.map(|name| format!("{place}.{name}")).collect()
+}
+
+/// Empty if the text is no object.
+fn members(json: &str) -> Members {
+    serde_json::from_str(json).unwrap_or_default()
+}
+
+/// The key of a contract's storage or of an account in words, and any other key in hex.
+pub fn describe_key(key: &[u8]) -> String {
+    match key {
+        [b'a', account @ ..] => format!("account {}", hex::encode(account)),
+        [b'c', address @ ..] => format!("contract {}", text_or_hex(address)),
+        [b's', high, low, rest @ ..] => match rest.split_at_checked(u16::from_be_bytes([*high, *low]).into())
+        {
+            Some((address, name)) => format!("{} of {}", text_or_hex(name), text_or_hex(address)),
+            None => hex::encode(key),
+        },
+        _ => hex::encode(key),
+    }
+}
+
+pub fn text_or_hex(bytes: &[u8]) -> String {
+    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control));
+    text.map_or_else(|| hex::encode(bytes), str::to_owned)
+}

@@ -1,0 +1,148 @@
+//! Receives files in chunks, and gives one verdict for all of them.
+//!
+//! An export is verified as it arrives. Other files are held until the end, because they may belong together. The first error
+//! is final: later input is ignored, and the report has that error.
+
+use crate::export::ExportLines;
+use crate::lines::Lines;
+use crate::selection::{self, Document};
+use crate::{Error, ErrorCode, Kind, Policy, Report};
+
+/// The total size of the files other than exports, and the size of one line of an export.
+pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+
+/// Files in one verification.
+pub const FILES_MAX: usize = 2_000;
+
+/// Verifies files, each given as its name and content.
+pub fn verify<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>, policy: Policy) -> Report {
+    let mut verifier = Verifier::new(policy);
+    for (name, content) in files {
+        verifier.open(name);
+        verifier.push(content);
+    }
+    verifier.finish()
+}
+
+/// Verifies files that arrive in chunks.
+pub struct Verifier(Result<Progress, Error>);
+
+#[derive(Default)]
+struct Progress {
+    policy: Policy,
+    file: Option<(String, Lines, Content)>,
+    document_bytes: usize,
+    documents: Vec<Document>,
+    exports: Vec<Report>,
+}
+
+enum Content {
+    Document(Vec<u8>),
+    Export(Box<ExportLines>),
+}
+
+impl Verifier {
+    /// Starts a verification.
+    pub fn new(policy: Policy) -> Self {
+        Self(Ok(Progress { policy, ..Progress::default() }))
+    }
+
+    /// Starts a verification with a [`Policy`] in JSON. If that is invalid, the report says so.
+    pub fn from_json(policy: &[u8]) -> Self {
+        let invalid = |error| Error::new(ErrorCode::InvalidPolicy, format!("the policy is invalid: {error}"));
+        serde_json::from_slice(policy).map_or_else(|error| Self(Err(invalid(error))), Self::new)
+    }
+
+    /// Ends the current file and starts the next one. The name appears only in errors.
+    pub fn open(&mut self, name: &str) {
+        self.attempt(|progress| progress.open(name));
+    }
+
+    /// Adds bytes to the current file. Returns false once verification has failed, so that the caller can stop reading.
+    pub fn push(&mut self, chunk: &[u8]) -> bool {
+        self.attempt(|Progress { policy, file, document_bytes, .. }| {
+            let (name, lines, content) = file.as_mut().ok_or_else(|| Error::incomplete("no file is open"))?;
+            lines
+                .push(chunk, &mut |line| content.push(line, policy, document_bytes))
+                .map_err(|error| error.in_file(name))
+        });
+        self.0.is_ok()
+    }
+
+    /// Ends the last file and gives the verdict.
+    pub fn finish(self) -> Report {
+        self.0.and_then(Progress::finish).unwrap_or_else(Report::from)
+    }
+
+    fn attempt(&mut self, step: impl FnOnce(&mut Progress) -> Result<(), Error>) {
+        if let Ok(progress) = &mut self.0
+            && let Err(error) = step(progress)
+        {
+            self.0 = Err(error);
+        }
+    }
+}
+
+impl Progress {
+    fn open(&mut self, name: &str) -> Result<(), Error> {
+        self.close()?;
+        if self.documents.len() + self.exports.len() >= FILES_MAX {
+            return Err(Error::new(
+                ErrorCode::TooLarge,
+                format!("at most {FILES_MAX} files can be verified together"),
+            ));
+        }
+        let content = match self.policy.kind {
+            Some(Kind::Export) => Content::export(&self.policy),
+            _ => Content::Document(Vec::new()),
+        };
+        self.file = Some((name.to_owned(), Lines::default(), content));
+        Ok(())
+    }
+
+    fn close(&mut self) -> Result<(), Error> {
+        let Some((name, lines, mut content)) = self.file.take() else { return Ok(()) };
+        let in_file = |error: Error| error.in_file(&name);
+        lines
+            .finish(&mut |line| content.push(line, &self.policy, &mut self.document_bytes))
+            .map_err(in_file)?;
+        match content {
+            Content::Export(export) => self.exports.push(export.finish(&self.policy).map_err(in_file)?.1),
+            Content::Document(bytes) => {
+                self.documents.push(Document::new(&name, bytes, &self.policy).map_err(in_file)?)
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Report, Error> {
+        self.close()?;
+        let reports = self.exports.into_iter().chain(selection::verify(&self.documents, &self.policy)?);
+        reports.reduce(Report::merge).ok_or_else(|| Error::incomplete("no file was selected"))
+    }
+}
+
+impl Content {
+    fn export(policy: &Policy) -> Self {
+        Self::Export(Box::new(ExportLines::new(policy)))
+    }
+
+    fn push(&mut self, line: &[u8], policy: &Policy, document_bytes: &mut usize) -> Result<(), Error> {
+        let is_first = matches!(self, Self::Document(bytes) if bytes.is_empty());
+        if is_first && policy.kind.is_none() && selection::is_export_header(line) {
+            *self = Self::export(policy);
+        }
+        match self {
+            Self::Export(export) => export.push(line, policy),
+            Self::Document(_) if *document_bytes + line.len() > DOCUMENT_BYTES_MAX => {
+                let message = format!("only exports can be larger than {DOCUMENT_BYTES_MAX} bytes in total");
+                Err(Error::new(ErrorCode::TooLarge, message))
+            }
+            Self::Document(bytes) => {
+                *document_bytes += line.len();
+                bytes.extend_from_slice(line);
+                Ok(())
+            }
+        }
+    }
+}

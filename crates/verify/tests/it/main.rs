@@ -1,0 +1,9 @@
+//! The verifier through its public interface.
+//!
+//! Genuine files come from the recorded releases, and forged ones from a sequencer that signs anything.
+#![allow(clippy::unwrap_used, clippy::panic)]
+
+mod corpus;
+mod forger;
+mod limits;
+mod proof_formats;
