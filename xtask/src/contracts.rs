@@ -29,7 +29,7 @@ pub(crate) struct Options {
     /// Change nothing; fail if an artifact differs from its source (Rust modules are compared only if the same rustc
     /// version built them)
     #[arg(long)]
-    check: bool,
+    pub(crate) check: bool,
 }
 
 /// A source, the contract in it, and the path of its artifact.
@@ -116,7 +116,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
 }
 
 /// Writes an artifact and says whether it is another one than before.
-fn put(root: &Path, artifact: &str, bytes: &[u8]) -> Result<()> {
+pub(crate) fn put(root: &Path, artifact: &str, bytes: &[u8]) -> Result<()> {
     let path = root.join(artifact);
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
@@ -143,7 +143,7 @@ fn stale(workspace: &Workspace) -> Result<Vec<String>> {
 /// The same for the tests, which run often: compiles only if a source or an artifact changed since the last check
 /// passed, and the SDKs' examples not at all.
 pub(crate) fn stale_since_checked(workspace: &Workspace) -> Result<Vec<String>> {
-    if let Some(changed) = modules::changed(workspace)? {
+    if let Some(changed) = modules::changed(workspace)?.or(crate::verifier::changed(workspace.root())?) {
         return Ok(vec![changed]);
     }
     let stamp = workspace.metadata()?.target_directory.into_std_path_buf().join("contracts-checked");

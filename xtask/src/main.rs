@@ -1,5 +1,5 @@
 //! The build commands of Bowline: `cargo xtask tidy`, `test`, `ci`, `soak`, `bench`, `size`, `release`,
-//! `new-subsystem`, `contracts`, `console`, `lint` and `fixtures`.
+//! `new-subsystem`, `contracts`, `verifier`, `console`, `lint` and `fixtures`.
 //!
 //! This file only reads the command line and turns a result into an exit code; each command is in the module of its
 //! name. It depends on no crate of the workspace, so it still builds and reports when they do not. Results go to
@@ -31,6 +31,7 @@ mod soak;
 mod test;
 mod tidy;
 mod toolchains;
+mod verifier;
 mod workspace;
 
 use std::process::ExitCode;
@@ -85,6 +86,8 @@ enum Command {
     ///
     /// Puts compilers from npm and from Debian's packages into the target folder. `cargo xtask test` fails if an artifact is stale.
     Contracts(contracts::Options),
+    /// Compile the verifier to the WebAssembly module that the console and the clients run
+    Verifier(contracts::Options),
     /// Build the web console from `console/` into `crates/gateway/console`
     ///
     /// Installs its packages from npm into `console/node_modules`, and fails if the files are over their budget.
@@ -130,6 +133,7 @@ fn run(cli: Cli) -> Result<bool> {
         Command::Release(options) => release::run(&workspace, &options),
         Command::NewSubsystem(options) => new_subsystem::run(&workspace, &options),
         Command::Contracts(options) => contracts::run(&workspace, &options),
+        Command::Verifier(options) => verifier::run(&workspace, &options),
         Command::Console(options) => console::run(&workspace, &options),
     }
 }

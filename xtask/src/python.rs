@@ -14,7 +14,7 @@ use crate::postgres::last_lines;
 
 /// The one dependency of the Python client; programs that validate the API's description, generate a client from it,
 /// and test a node against it; a mail server; StateSet's sync client; and the schemas of compose files and of Kubernetes' manifests.
-const FOR_TESTS: &str = "cryptography==48.0.0 openapi-spec-validator==0.9.0 openapi-python-client==0.29.1 \
+const FOR_TESTS: &str = "cryptography==48.0.0 wasmtime==51.0.0 openapi-spec-validator==0.9.0 openapi-python-client==0.29.1 \
                          schemathesis==4.32.5 aiosmtpd==1.4.6 check-jsonschema==0.39.0 kubernetes-validate==1.37.0 mcp==2.4.1 \
                          stateset-embedded==1.40.0";
 const MANUALLY: &str = "install Python 3.11 or newer with venv and pip";

@@ -88,7 +88,7 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 17] = [
+const TARGETS: [&str; 18] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -103,6 +103,7 @@ const TARGETS: [&str; 17] = [
     "inbound",
     "metering",
     "proof_bundle",
+    "verifier",
     "transaction",
     "user_file",
     "wire",

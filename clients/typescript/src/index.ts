@@ -32,4 +32,6 @@ export {
 } from "./signing.js";
 export { type KeySuccession, followSuccessions } from "./succession.js";
 export { Action, type Binding, type Invocation, type SignedTransaction, type TransactionFields, type U64, Wallet } from "./transactions.js";
+export type { Checkpoint, Content, Policy, Report } from "./verifier.js";
+export { verifyApproval, verifyBundle, verifyFiles } from "./verify.js";
 export { verifyWebhook } from "./webhooks.js";

@@ -171,11 +171,11 @@ test("a re-saved export verifies and a damaged one does not", async () => {
   }
 });
 
-test("a UTF-16 export names its encoding", async () => {
-  for (const mark of ["\ufeff", ""]) {
-    const content = Buffer.from(mark + vectors.exports.valid, "utf16le");
-    await assert.rejects(ves.verifyExport([content]), /saved as UTF-16/);
-    await assert.rejects(ves.verifyExport([content.swap16()]), /saved as UTF-16/);
+test("a UTF-16 export needs its byte order mark", async () => {
+  const content = Buffer.from(`\ufeff${vectors.exports.valid}`, "utf16le");
+  for (const bytes of [content, Buffer.from(content).swap16()]) {
+    assert.equal((await ves.verifyExport([bytes])).sequenceEnd, 3);
+    await assert.rejects(ves.verifyExport([bytes.subarray(2)]), /UTF-16 without a byte order mark/);
   }
 });
 

@@ -25,6 +25,9 @@ const PROJECTION: &str = "bowline-projection";
 const ROUTE_MACROS: &str = "bowline-route-macros";
 const TYPES: &str = "bowline-types";
 const VES: &str = "bowline-ves";
+const RECORDS: &str = "bowline-records";
+const WORKFLOW: &str = "bowline-workflow";
+const VERIFY: &str = "bowline-verify";
 const RUNTIME: &str = "bowline-runtime";
 const STORE: &str = "bowline-store";
 const HTTP: &str = "bowline-http";
@@ -62,6 +65,10 @@ const SIMULATION: &str = "bowline-simulation";
 const LAYERS: &[Row] = &[
     Row { name: TYPES, layer: 0, may_use: &[] },
     Row { name: VES, layer: 0, may_use: &[TYPES] },
+    Row { name: RECORDS, layer: 0, may_use: &[TYPES, VES] },
+    Row { name: WORKFLOW, layer: 0, may_use: &[TYPES, VES, ROUTE_MACROS] },
+    Row { name: VERIFY, layer: 0, may_use: &[TYPES, VES, RECORDS, WORKFLOW, ROUTE_MACROS] },
+    Row { name: "bowline-verify-wasm", layer: 0, may_use: &[VERIFY] },
     Row { name: RUNTIME, layer: 0, may_use: &[TYPES] },
     Row { name: ROUTE_MACROS, layer: 0, may_use: &[] },
     Row { name: "bowline-workspace-hack", layer: 0, may_use: &[RUNTIME] },
@@ -78,7 +85,7 @@ const LAYERS: &[Row] = &[
     Row { name: "bowline-wasm-oracle", layer: 1, may_use: &[WASM] },
     Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, WIRE, VES, RUNTIME] },
     Row { name: LINE, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
-    Row { name: CAUSATION, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE] },
+    Row { name: CAUSATION, layer: 2, may_use: &[TYPES, RECORDS, VES, RUNTIME, STORE, LINE] },
     Row { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: CLUSTER, layer: 2, may_use: &[TYPES, RUNTIME, DURABLE] },
     Row { name: PART, layer: 2, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, CAUSATION] },
@@ -117,6 +124,8 @@ const LAYERS: &[Row] = &[
         layer: 3,
         may_use: &[
             TYPES,
+            WORKFLOW,
+            VERIFY,
             WIRE,
             FILES,
             VES,
@@ -151,6 +160,7 @@ const LAYERS: &[Row] = &[
         layer: 3,
         may_use: &[
             TYPES,
+            RECORDS,
             WIRE,
             VES,
             RUNTIME,
@@ -179,7 +189,7 @@ const LAYERS: &[Row] = &[
     Row {
         name: STORIES,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, PART, ROUTE_MACROS],
+        may_use: &[TYPES, VERIFY, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, PART, ROUTE_MACROS],
     },
     Row { name: INBOUND, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
     Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
@@ -232,6 +242,7 @@ const LAYERS: &[Row] = &[
         layer: 6,
         may_use: &[
             TYPES,
+            VERIFY,
             WIRE,
             FILES,
             VES,
@@ -282,7 +293,7 @@ const LAYERS: &[Row] = &[
 ];
 
 /// Crates whose contracts must stay usable without a server and without a database.
-const PURE: [&str; 3] = [TYPES, VES, LINE];
+const PURE: [&str; 6] = [TYPES, VES, RECORDS, WORKFLOW, VERIFY, LINE];
 const KEPT_OUT: [&str; 2] = ["axum", "sqlx"];
 
 /// One crate of the workspace with all dependencies that it names.

@@ -28,6 +28,7 @@ fn check(file: &SourceFile, released: &str) -> Vec<Finding> {
             || body.any(|field| field.starts_with("pub "));
         let mut attributes = lines[..index].iter().rev().take_while(|above| !above.is_empty());
         let is_exempt = attributes.any(|above| ["#[non_exhaustive]", "#[doc(hidden)]"].contains(above))
+            || lines.contains(&"#![doc(hidden)]")
             || released.contains(&format!("::{name} as _;"));
         let what = format!("the new public type `{name}` could never gain a field or variant");
         (is_open && !is_exempt)

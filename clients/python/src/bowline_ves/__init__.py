@@ -9,6 +9,7 @@ from .proofs import SequencerKeys, leaf_hash, merkle_root, verify_commitment, ve
 from .signing import Agent, Event, NewerFormatError, Stream, VerificationError, signing_hash, verify_event
 from .succession import follow_successions
 from .transactions import Action, SignedTransaction, Wallet
+from .verifier import Report, verify_approval, verify_bundle, verify_files
 from .webhooks import verify_webhook
 
 __all__ = [
@@ -27,6 +28,7 @@ __all__ = [
     "NewerFormatError",
     "OutcomeUnknown",
     "Rejected",
+    "Report",
     "SequencerKeys",
     "SignedTransaction",
     "Stream",
@@ -39,10 +41,13 @@ __all__ = [
     "parse",
     "parse_stored",
     "signing_hash",
+    "verify_approval",
+    "verify_bundle",
     "verify_commitment",
     "verify_erasure",
     "verify_event",
     "verify_export",
+    "verify_files",
     "verify_proof",
     "verify_receipt",
     "verify_webhook",

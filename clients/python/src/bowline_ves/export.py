@@ -18,6 +18,7 @@ from .canonical import parse_stored
 from .erasure import Erasure, verify_erasure
 from .proofs import leaf_hash, merkle_root, verify_commitment, verify_receipt
 from .signing import (
+    PUBLIC_TENANT,
     Stream,
     VerificationError,
     ZERO,
@@ -95,7 +96,7 @@ def verify_export(
     Their successors may have signed too, unless `trust_successors` is false, as it must be for a leaked key.
     """
     verifier: _Verifier | None = None
-    content, number = hashlib.sha256(), 0
+    content, number, is_recent = hashlib.sha256(), 0, False
     read = _original_lines(lines)
     for number, line in read:
         if not line.endswith(b"\n"):
@@ -103,9 +104,9 @@ def verify_export(
         try:
             warnings: list[str] = []
             value = parse_stored(line, warnings.append)
+            is_recent = is_recent or ("receipt" in value and _is_unambiguous(value["event"], value["receipt"]))
             if warnings:
-                # The release that accepted such payloads never issued an attestation with a path.
-                if verifier is None or "receipt" not in value or value["receipt"]["attestation"].get("path"):
+                if verifier is None or "receipt" not in value or is_recent:
                     raise VerificationError(warnings[0])
                 verifier.unproven["event.ambiguous_payload"] += 1
             if verifier is None:
@@ -127,6 +128,11 @@ def verify_export(
     if verifier is not None:
         verifier.chain.finish(reaches_head=False)
     raise ExportError("the file is cut off", number)
+
+
+def _is_unambiguous(event: Mapping[str, Any], receipt: Mapping[str, Any]) -> bool:
+    """Whether signed members show that no client of the first release wrote this event or a later one of its stream."""
+    return bool(receipt["attestation"].get("path")) or event["ves_version"] == 2 or event["tenant_id"] == PUBLIC_TENANT
 
 
 def _original_lines(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:

@@ -41,15 +41,17 @@ await chain.wait(cheap.id).catch((error) => console.log(error.reason));
 /// Commits the client's sources to a new repository and installs them both ways, with the vector tests after each.
 const INSTALL: &str = r#"
 mkdir repository
-tar -C "$ROOT" -c --exclude=dist --exclude=node_modules package.json .gitignore clients/typescript | tar -C repository -x
+tar -C "$ROOT" -c --exclude=dist --exclude=node_modules package.json .gitignore clients/typescript clients/python/src/bowline_ves/wasm | tar -C repository -x
 (cd repository && git init -q && git add . && git -c user.name=test -c user.email=test@example.com commit -qm client)
 (cd repository/clients/typescript && ln -s "$MODULES" node_modules && npm pack && mv *.tgz ../../../client.tgz)
 cp repository/clients/typescript/tests/chain.test.js chain.test.mjs
+cp repository/clients/typescript/tests/corpus.test.js corpus.test.mjs
 for source in ./client.tgz "git+file://$PWD/repository"; do
     rm -rf node_modules package-lock.json
     echo {} > package.json
     npm install --prefer-offline --no-audit --no-fund "$source"
     CHAIN_VECTORS="$ROOT/crates/chain/vectors/vectors.json" node chain.test.mjs
+    REPOSITORY="$ROOT" node corpus.test.mjs
 done
 "#;
 

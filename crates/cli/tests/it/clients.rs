@@ -52,7 +52,10 @@ pub(crate) async fn the_typescript_client_appends_follows_and_verifies(site: Arc
     let folder = package(&site);
     let node_js = |words: &[&str]| {
         let mut command = Command::new("node");
-        command.args(words).env("VECTORS", format!("{CLIENTS}/vectors.json"));
+        command
+            .args(words)
+            .env("VECTORS", format!("{CLIENTS}/vectors.json"))
+            .env("REPOSITORY", format!("{CLIENTS}/.."));
         command
     };
     let in_package = |path: &str| folder.join(path).to_str().unwrap().to_owned();
@@ -60,7 +63,12 @@ pub(crate) async fn the_typescript_client_appends_follows_and_verifies(site: Arc
     run(&site, node_js(&[&compiler, "-p", &in_package("tsconfig.json")]), "").await;
     run(
         &site,
-        node_js(&["--test", &in_package("tests/vectors.test.js"), &in_package("tests/encryption.test.js")]),
+        node_js(&[
+            "--test",
+            &in_package("tests/vectors.test.js"),
+            &in_package("tests/encryption.test.js"),
+            &in_package("tests/corpus.test.js"),
+        ]),
         "",
     )
     .await;
@@ -143,7 +151,7 @@ fn the_packages_have_the_nodes_version() {
 /// A copy of the TypeScript package that finds its dependencies; files in it import the package by its name.
 pub(crate) fn package(site: &TestSite) -> PathBuf {
     let (from, to) = (Path::new(CLIENTS).join("typescript"), site.path("typescript"));
-    for folder in ["src", "tests"] {
+    for folder in ["src", "tests", "scripts"] {
         std::fs::create_dir_all(to.join(folder)).unwrap();
         for file in std::fs::read_dir(from.join(folder)).unwrap() {
             let file = file.unwrap();
@@ -153,6 +161,9 @@ pub(crate) fn package(site: &TestSite) -> PathBuf {
     for file in ["package.json", "tsconfig.json"] {
         std::fs::copy(from.join(file), to.join(file)).unwrap();
     }
+    std::fs::create_dir_all(to.join("dist")).unwrap();
+    symlink(Path::new(CLIENTS).join("python"), site.path("python")).unwrap();
+    assert!(std::process::Command::new("node").arg(to.join("scripts/embed.js")).status().unwrap().success());
     symlink(from_xtask("BOWLINE_TEST_NPM"), to.join("node_modules")).unwrap();
     to
 }
