@@ -1,5 +1,5 @@
 // The build and the tests. The console is one script and one style sheet with fixed names: the node adds their hashes, and a
-// page that has lost its node needs no further file.
+// page that has lost its node needs no further file. Only the verifier is loaded on demand.
 
 import { fileURLToPath } from "node:url";
 
@@ -22,7 +22,12 @@ export default {
     cssCodeSplit: false,
     modulePreload: false,
     license: { fileName: "licences.txt" },
-    rolldownOptions: { input: path("src/main.tsx"), output: { entryFileNames: "main.js", assetFileNames: "console[extname]" } },
+    rolldownOptions: {
+      // The worker fetches the verifier instead of using the copy that the client embeds.
+      external: [/verifier-module/],
+      input: path("src/main.tsx"),
+      output: { entryFileNames: "main.js", assetFileNames: "console[extname]" },
+    },
   },
   test: {
     cache: false,

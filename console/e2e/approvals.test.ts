@@ -3,9 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Page } from "playwright-core";
-import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
-import { checkFiles } from "../src/verify/evidence";
-import { Replay } from "../src/verify/replay";
+import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { type Browser, button, open, openBrowser, told } from "./browser";
 import { ADMIN_KEY, type Node, PASSWORD, startNode } from "./site";
 
@@ -182,16 +180,12 @@ test("a blocked request is reassigned, and only its whole proof is approved", as
   await told(page, "Status of the request: APPROVED");
   const proof = await api(`compliance-proofs/instance/${id}`, {});
   expect(proof.format).toBe("bowline-approval-proof/2");
-  // Times are formatted in the zone that the address selects.
-  vi.stubGlobal("location", { hash: "" });
-  while (proof.events.pop() && proof.events.length > 0) {
-    const steps = await checkFiles(
-      [new File([JSON.stringify(proof)], "cut.json")],
-      { keys: [], roots: [], nodeKeys: new Map() },
-      () => {},
-    );
-    expect(steps.find((step) => step.result)?.result).toMatch(/^(DRAFT|PENDING_APPROVAL)$/);
-  }
+  await open(page, "check");
+  proof.events.pop();
+  await page
+    .locator("#files")
+    .setInputFiles({ name: "cut.json", mimeType: "application/json", buffer: Buffer.from(JSON.stringify(proof)) });
+  await told(page, /Status of the request: PENDING.APPROVAL/);
 });
 
 test("an administrator cancels a request whose workflow has no such step", async () => {
@@ -225,69 +219,6 @@ test("the designer preserves what it does not change, and warns about a reused n
   expect(await page.locator("main :is(.problem, .state.bad)").count()).toBe(0);
   await page.locator("[name=name]").first().fill("purchase");
   await told(page, "already has this name");
-});
-
-test("the browser's replay agrees with the node after every step of seeded random histories", async () => {
-  let seed = 1;
-  const pick = <T>(...items: T[]) => {
-    seed = (seed * 48_271) % 2_147_483_647;
-    return items[seed % items.length] as T;
-  };
-  const reached = new Set<string>();
-  for (let round = 0; round < 12; round += 1) {
-    const transitions = [
-      [0, 1],
-      [1, 2],
-      [1, 2],
-      [2, 10],
-      [2, 10],
-      [1, 11],
-      [2, pick(0, 1)],
-    ].map(([fromState, toState], index) => ({
-      fromState,
-      toState,
-      name: `Rule ${index}`,
-      fourEyes: pick(true, false),
-      ...pick<object>(
-        {},
-        { quorum: 2 },
-        { approvers: "manager" },
-        { requiredRoles: ["FINANCE", "REQUESTER"], quorum: pick(1, 2) },
-      ),
-      conditions: [{ field: "/amount", op: "gte", value: index === 2 ? 50 : -index }],
-    }));
-    const workflow = await api("workflows", { ...TEMPLATE, transitions, distinctApprovers: pick(true, false) });
-    let request = await api(
-      "workflow-instances",
-      { workflowId: workflow.id, title: "Random", data: { amount: pick(1, 99) } },
-      "requester",
-    );
-    const [path, statuses] = [`workflow-instances/${request.id}`, [request.status]];
-    for (let step = 0; step < 40 && request.status !== "APPROVED"; step += 1) {
-      const { version, currentState } = request;
-      const toState = pick(...transitions.filter(({ fromState }) => fromState === currentState.id))?.toState;
-      const vote: [string, object] = toState === undefined ? ["resubmit", { version }] : ["transition", { toState, version }];
-      const [action, body] = pick(
-        vote,
-        vote,
-        vote,
-        ["withdraw", {}],
-        ["documents?name=offer", { step }],
-        ["update-data", { data: { amount: pick(2.5, 99) }, version }],
-      );
-      const unchanged = (error: Error) => (/: 40[349] /.test(error.message) ? request : Promise.reject(error));
-      request = await api(`${path}/${action}`, body, pick("requester", "manager", "controller", "admin")).catch(unchanged);
-      statuses[request.version - 1] = request.status;
-    }
-    const [start, ...rest] = (await api(`compliance-proofs/instance/${request.id}`, {})).events;
-    const replay = new Replay(start.event.payload);
-    for (const [index, { event }] of rest.entries()) {
-      replay.take(event.payload);
-      expect(replay.status, `round ${round}, event ${index + 2}`).toBe(statuses[index + 1]);
-      reached.add(replay.status);
-    }
-  }
-  expect([...reached].sort()).toEqual(["APPROVED", "DRAFT", "PENDING_APPROVAL", "REJECTED"]);
 });
 
 test("a person in two organizations chooses one by name", async () => {

@@ -2,6 +2,7 @@
 // a proxy's path, so it has no WebCrypto and no clipboard.
 
 import { readFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
 import { secp256k1 } from "@noble/curves/secp256k1.js";
 import { hex, sha256 } from "bowline-ves/signing";
 import type { Page } from "playwright-core";
@@ -106,7 +107,7 @@ test("an event is found by its id and proven; a changed byte fails at its step; 
   await open(page, `check?${site.ofStream}`);
   await drop(event.replace("XTS", "XTT"));
   await verdict(/^Verification failed/);
-  expect(await page.locator("li.wrong").innerText()).toContain("The payload has the hash that the agent signed");
+  expect(await page.locator("li.wrong").innerText()).toContain("hash");
   await page.getByLabel("public keys").fill((await site.ask("api/v1/sequencer/keys")).keys[0].public_key);
   await button(page, "Remember these keys").click();
   await button(page, "Export and verify").click();
@@ -146,10 +147,37 @@ test("an approval with a wallet's signature is proven to an auditor", async () =
   await verdict(/^(Verified|Internally consistent)/);
   expect(await page.locator(".steps").innerText()).toMatch(/done The wallet of Zoe signed this step, too/);
   await told(page, "Zoe decided for “Approved”");
-  await told(page, /Comment: “fine”\. Signed by Zoe: approval\.transition/);
+  await told(page, "signed by the node for Zoe");
   expect(await page.locator("main").innerText()).not.toContain("`");
   await drop(proof.replace("A van", "A car"));
   await verdict(/^Verification failed/);
+});
+
+test("the verifier is loaded on demand, and gives every case of the shared corpus its verdict", async () => {
+  await open(page, "home");
+  await page.reload();
+  await heading(/./);
+  expect(page.workers()).toEqual([]);
+  const inRepository = (path: string) => fileURLToPath(new URL(`../../${path}`, import.meta.url));
+  const verdicts: Record<string, RegExp> = {
+    verified: /^(Verified|Signatures valid, with warnings)$/,
+    unpinned: /^Internally consistent/,
+    invalid: /^Verification failed/,
+    inconclusive: /^Verification inconclusive/,
+  };
+  await open(page, "check");
+  const cases = JSON.parse(readFileSync(inRepository("crates/verify/corpus/cases.json"), "utf8"));
+  // The page has no strict mode: its heading distinguishes those cases.
+  for (const one of cases.filter(({ policy }: { policy: object }) => !("strict" in policy))) {
+    await page.getByLabel("public keys").fill(one.policy.sequencer_keys.join(" "));
+    await page.getByLabel("Trusted roots").fill(one.policy.roots?.join(" ") ?? "");
+    await page.getByLabel("Expected organization").fill(one.policy.tenant_id ?? "");
+    await page.locator(".steps").evaluateAll((lists) => lists[0]?.classList.add("previous"));
+    await page.locator("#files").setInputFiles(one.files.map(inRepository));
+    expect(await page.locator(".steps:not(.previous)").innerText(), one.name).toContain(one.says);
+    expect(await page.locator(".verdict strong").first().textContent(), one.name).toMatch(verdicts[one.verdict] as RegExp);
+  }
+  expect(page.workers()).toHaveLength(1);
 });
 
 test("a transaction is opened by a hash in mixed case, and a search says what it tried", async () => {

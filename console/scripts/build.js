@@ -18,6 +18,12 @@ const filesOf = (folder) => new Map(readdirSync(folder).map((name) => [name, rea
 const isCheck = process.argv.includes("--check");
 const outDir = isCheck ? mkdtempSync(join(tmpdir(), "bowline-console-")) : CHECKED_IN;
 await build({ logLevel: "warn", build: { outDir, emptyOutDir: true } });
+// Built alone, so that it shares no chunk with the page.
+const worker = {
+  input: fileURLToPath(new URL("../src/verify/worker.ts", import.meta.url)),
+  output: { entryFileNames: "worker.js" },
+};
+await build({ logLevel: "warn", build: { outDir, emptyOutDir: false, license: false, rolldownOptions: worker } });
 const built = filesOf(outDir);
 const faults = [];
 

@@ -9,12 +9,15 @@ import { useCheck } from "../ui/Check";
 import { some } from "../ui/format";
 import { Action, DropZone, TextArea, valuesOf } from "../ui/forms";
 import { CommandLine, Heading, Id } from "../ui/values";
-import { checkFiles } from "../verify/evidence";
+import { checkFiles, loadVerifier } from "../verify/evidence";
 import { hashesOf, pin, pinnedKeys, trustedWith, withSuccessors } from "../verify/pins";
 
 export const check = page({
   title: "Verify files",
-  load: async () => pinnedKeys().join("\n"),
+  load: async () => {
+    loadVerifier();
+    return pinnedKeys().join("\n");
+  },
   View({ data: remembered, parameters, signal }) {
     const form = useRef<HTMLFormElement>(null);
     const [files, setFiles] = useState<File[]>([]);
@@ -22,9 +25,11 @@ export const check = page({
     const given = () => valuesOf(form.current as HTMLFormElement);
     const verify = (chosen: File[]) => {
       setFiles(chosen);
-      return start(async (show) =>
-        checkFiles(chosen, await trustedWith({ signal }, hashesOf(given().keys), hashesOf(given().roots)), show),
-      );
+      return start(async (progress) => {
+        const { keys, roots, organization = "" } = given();
+        const [policy, tenant_id] = [await trustedWith({ signal }, hashesOf(keys), hashesOf(roots)), organization.trim()];
+        return checkFiles(chosen, { ...policy, ...(tenant_id && { tenant_id }) }, progress);
+      });
     };
     const remember = () => {
       const keys = hashesOf(given().keys);
@@ -71,6 +76,12 @@ export const check = page({
                 rows={2}
                 value={remembered}
                 hint="The sequencer is the node that numbers and signs events. Get its key (64 hex digits) from its operator, not from the file. Without a key, a file that was forged as a whole is not detected."
+              />
+              <TextArea
+                label="Expected organization ID (optional)"
+                name="organization"
+                rows={1}
+                hint="One sequencer key signs for every organization on a node."
               />
               <TextArea
                 label="Trusted roots (optional)"

@@ -1,34 +1,36 @@
 // A check in this browser as it goes on: its verdict, and each step.
 
+import type { Report } from "bowline-ves/verifier";
 import { useRef, useState } from "preact/hooks";
-import { type Show, type Step, verdictOf } from "../verify/steps";
+import type { Progress } from "../verify/evidence";
+import { type Step, stepsOf, verdictOf } from "../verify/steps";
 import { Action } from "./forms";
-import { type Children, Folded, Link, Problem, Sentence, State } from "./values";
+import { type Children, Folded, Link, Problem, State } from "./values";
 
-const SAID = { done: "done", wrong: "failed", open: "not proven", unable: "not checked", running: "checking" };
+const SAID = { done: "done", wrong: "failed", open: "not proven", unable: "not checked", warning: "warning" };
 
-export type Run = (show: Show) => Promise<Step[]>;
+export type Run = (progress: Progress) => Promise<Report>;
 
 /** `start` runs a check, and `report` shows the latest one. */
 export function useCheck() {
-  const [state, setState] = useState<{ steps: Step[]; isDone?: boolean; error?: unknown } | undefined>(undefined);
+  const [state, setState] = useState<{ percent?: number; report?: Report; error?: unknown } | undefined>(undefined);
   const latest = useRef<Run | undefined>(undefined);
   const start = async (run: Run) => {
     latest.current = run;
     const set = (next: typeof state) => latest.current === run && setState(next);
-    set({ steps: [] });
+    set({});
     try {
-      set({ steps: await run((steps) => set({ steps })), isDone: true });
+      set({ report: await run((percent) => set({ percent })) });
     } catch (error) {
-      set({ steps: [], error });
+      set({ error });
     }
   };
-  const verdict = state?.isDone ? verdictOf(state.steps) : undefined;
-  const result = state?.steps.find((step) => step.result)?.result;
+  const verdict = state?.report && verdictOf(state.report);
+  const result = state?.report?.status;
   const report = (
     <>
       <div class="verdict" role="status">
-        {verdict && <strong class={`state ${verdict.kind}`}>{verdict.told}</strong>}
+        {verdict && <strong class={`state ${verdict.kind}`}>{verdict.text}</strong>}
         {result && (
           <p>
             Status of the request: <State is={result} />
@@ -37,9 +39,10 @@ export function useCheck() {
         {state?.error !== undefined ? <Problem error={state.error} /> : state && !verdict && <State is="checking" />}
       </div>
       {verdict && <p>{verdict.meaning}</p>}
-      {state && (
+      {state?.percent !== undefined && <p>{state.percent} % read</p>}
+      {state?.report && (
         <ol class="steps">
-          {state.steps.map((step) => (
+          {stepsOf(state.report).map((step) => (
             <StepItem step={step} />
           ))}
         </ol>
@@ -50,12 +53,12 @@ export function useCheck() {
   return { start, report };
 }
 
-function StepItem({ step: { told, status, detail, path } }: { step: Step }) {
+function StepItem({ step: { text, status, detail, path = [] } }: { step: Step }) {
   return (
     <li class={status}>
-      <State is={SAID[status]} /> {status === "open" ? <Sentence text={told} /> : told}
+      <State is={SAID[status]} /> {text.replace(/`([^`]*)`/g, "“$1”")}
       {detail && <p class="detail">{detail}</p>}
-      {path && (
+      {path.length > 0 && (
         <Folded summary="The leaf, its siblings, and the root">
           <ol>
             {path.map((hash) => (

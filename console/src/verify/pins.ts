@@ -1,20 +1,19 @@
 // The sequencers' public keys that a person has told this browser to remember, and the checkpoints that were proven with them.
 // Both are public. Nothing is stored before the person asks for it.
 
-import type { Bytes, Stream } from "bowline-ves";
+import type { Stream } from "bowline-ves";
 import { hex, unhex } from "bowline-ves/signing";
 import { followSuccessions } from "bowline-ves/succession";
+import type { Checkpoint, Policy } from "bowline-ves/verifier";
 import { get, type Options } from "../api/client";
 import { base } from "../api/connection";
-import type { Checkpoint } from "./checkpoints";
-import { bare, type Trusted } from "./steps";
 
 /** Streams whose checkpoints are kept; the one that was checked longest ago makes room. */
 const CHECKPOINTS_MAX = 1_000;
 
 interface Pins {
   keys: string[];
-  checkpoints: [string, Checkpoint][];
+  checkpoints: [string, { end: number; stateRoot: string }][];
 }
 
 const name = () => `bowline pins ${base().pathname}`;
@@ -44,24 +43,30 @@ export function hashesOf(text = ""): string[] {
   return words;
 }
 
-/** What a check is held against. Checkpoints count only under keys that are all remembered. */
-export async function trustedWith(options: Options, keys = pinnedKeys(), roots: string[] = []): Promise<Trusted> {
-  const pinned = pinnedKeys();
-  const isRemembered = keys.length > 0 && keys.every((key) => pinned.includes(key));
-  const checkpoints = {
-    get: (stream: Stream) => new Map(read().checkpoints).get(nameOf(stream)),
-    set: (stream: Stream, checkpoint: Checkpoint) => {
-      const others = read().checkpoints.filter(([other]) => other !== nameOf(stream));
-      const all = [...others, [nameOf(stream), checkpoint]].slice(-CHECKPOINTS_MAX);
-      localStorage.setItem(name(), JSON.stringify({ keys: pinned, checkpoints: all }));
-    },
-  };
-  return {
-    keys,
-    roots,
-    nodeKeys: keys.length > 0 ? new Map() : await keysOfNode(options),
-    checkpoints: isRemembered ? checkpoints : undefined,
-  };
+export function bare(text: string): string {
+  return text.toLowerCase().replace(/^0x/, "");
+}
+
+/** The policy for these keys and roots. Checkpoints count only under keys that are all remembered. */
+export async function trustedWith(options: Options, keys = pinnedKeys(), roots: string[] = []): Promise<Policy> {
+  const pins = read();
+  const isRemembered = keys.length > 0 && keys.every((key) => pins.keys.includes(key));
+  const checkpoints = pins.checkpoints.map(([stream, { end, stateRoot }]) => {
+    const [tenant_id = "", store_id = ""] = stream.split("/");
+    return { tenant_id, store_id, sequence_end: end, state_root: stateRoot };
+  });
+  const unpinned_keys = keys.length > 0 ? [] : await keysOfNode(options);
+  return { sequencer_keys: keys, no_successions: true, roots, unpinned_keys, ...(isRemembered && { checkpoints }) };
+}
+
+export function saveCheckpoints(checkpoints: readonly Checkpoint[]): void {
+  const pins = read();
+  const all = new Map(pins.checkpoints);
+  for (const one of checkpoints) {
+    all.delete(nameOf(one));
+    all.set(nameOf(one), { end: one.sequence_end, stateRoot: bare(one.state_root) });
+  }
+  localStorage.setItem(name(), JSON.stringify({ ...pins, checkpoints: [...all].slice(-CHECKPOINTS_MAX) }));
 }
 
 /** These keys and their signed successors. A person must ask for them, because a leaked key can sign a successor too. */
@@ -71,8 +76,8 @@ export async function withSuccessors(options: Options, keys: string[]): Promise<
   return (await followSuccessions(pinned, key_successions)).map(hex);
 }
 
-async function keysOfNode(options: Options): Promise<Map<string, Bytes>> {
+async function keysOfNode(options: Options): Promise<string[]> {
   // Files are checked also while the node does not answer; then only their own keys count.
   const { keys } = await get("sequencer/keys", {}, options).catch(() => ({ keys: [] }));
-  return new Map(keys.map((one) => [`${one.sequencer_id}:${one.key_version}`, unhex(one.public_key, 32)]));
+  return keys.map((one) => one.public_key);
 }

@@ -33,6 +33,11 @@ const TEXT: &str = "text/plain; charset=utf-8";
 #[folder = "console"]
 struct Built;
 
+/// The verifier's WebAssembly module, which `cargo xtask verifier` builds.
+#[derive(RustEmbed)]
+#[folder = "../../clients/python/src/bowline_ves/wasm"]
+struct Verifier;
+
 /// For the page, and for names without the hash of this node's file: a browser checks for changes each time.
 const ASK_AGAIN: &str = "no-cache";
 /// For names that change with the content.
@@ -41,7 +46,10 @@ const KEEP: &str = "public, max-age=31536000, immutable";
 /// Scripts and styles are files of this node, no text becomes markup, and a form that a script does not take is not
 /// sent: the key would stand in the address.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-    form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+    form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types verifier";
+
+/// Only the verifier's worker may compile WebAssembly.
+const WORKER_POLICY: &str = "default-src 'none'; script-src 'wasm-unsafe-eval'; connect-src 'self'";
 
 /// The files, made at the first request.
 static CONSOLE: OnceCell<Console> = OnceCell::const_new();
@@ -52,6 +60,7 @@ pub(crate) fn routes() -> Router {
         .route("/", get(root))
         .route("/console", get(page))
         .route("/console/", get(async || Redirect::permanent("../console")))
+        .route("/console/verifier.wasm", get(verifier))
         .route("/console/{file}", get(file))
 }
 
@@ -78,11 +87,21 @@ async fn file(PathParams(name): PathParams<String>, headers: HeaderMap) -> Resul
     Ok(file.answer(&headers, if is_own { KEEP } else { ASK_AGAIN }))
 }
 
+async fn verifier(headers: HeaderMap) -> Result<Response, ApiError> {
+    static MODULE: OnceCell<File> = OnceCell::const_new();
+    let make = || Some(File::new("application/wasm", Verifier::get("verifier.wasm")?.data.into_owned()));
+    let missing =
+        || ApiError::new(Code::InternalError, "the verifier is missing: run `cargo xtask verifier`");
+    let module =
+        MODULE.get_or_try_init(async || compute(make).await.ok().flatten().ok_or_else(missing)).await?;
+    Ok(module.answer(&headers, ASK_AGAIN))
+}
+
 /// The page, and the files that it names, each with the beginning and the end of its name.
 #[derive(Debug)]
 struct Console {
     page: File,
-    files: [(&'static str, &'static str, File); 4],
+    files: [(&'static str, &'static str, File); 5],
 }
 
 impl Console {
@@ -106,6 +125,7 @@ impl Console {
             file("console", ".css", CSS)?,
             file("icon", ".svg", SVG)?,
             file("licences", ".txt", TEXT)?,
+            ("worker", ".js", File { policy: WORKER_POLICY, ..File::new(SCRIPT, text("worker.js")?) }),
         ];
         let page = files.iter().fold(text("index.html")?, |page, (name, end, file)| {
             page.replace(&format!("console/{name}{end}"), &format!("console/{name}-{}{end}", file.hash))
@@ -128,6 +148,7 @@ impl Console {
 #[derive(Debug)]
 struct File {
     kind: &'static str,
+    policy: &'static str,
     /// The hash of the text, in hex.
     hash: String,
     text: Bytes,
@@ -136,13 +157,14 @@ struct File {
 }
 
 impl File {
-    fn new(kind: &'static str, text: String) -> Self {
+    fn new(kind: &'static str, text: impl Into<Bytes>) -> Self {
+        let text: Bytes = text.into();
         let mut hasher = DefaultHasher::new();
-        hasher.write(text.as_bytes());
+        hasher.write(&text);
         let hash = format!("{:016x}", hasher.finish());
         let mut packer = GzEncoder::new(Vec::new(), Compression::best());
-        let packed = packer.write_all(text.as_bytes()).and_then(|()| packer.finish());
-        Self { kind, hash, packed: packed.ok().map(Bytes::from), text: Bytes::from(text) }
+        let packed = packer.write_all(&text).and_then(|()| packer.finish());
+        Self { kind, policy: POLICY, hash, packed: packed.ok().map(Bytes::from), text }
     }
 
     /// The text, compressed if the browser accepts that, or the answer that it has not changed.
@@ -151,7 +173,7 @@ impl File {
         let tag = format!("W/\"{}\"", self.hash);
         let headers = [
             (header::CONTENT_TYPE, self.kind),
-            (header::CONTENT_SECURITY_POLICY, POLICY),
+            (header::CONTENT_SECURITY_POLICY, self.policy),
             (header::REFERRER_POLICY, "no-referrer"),
             (header::CACHE_CONTROL, kept),
             (header::ETAG, tag.as_str()),

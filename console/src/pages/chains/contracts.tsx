@@ -15,16 +15,16 @@ import { Checkbox, Field, Form, TextArea, type Values } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
 import { Timeline } from "../../ui/Timeline";
 import { CommandLine, Heading, Id, Json, Link, Sentence, State } from "../../ui/values";
-import { bytesOf, checkBlockReceipt, textOrHex } from "../../verify/chain";
-import { checkFiles } from "../../verify/evidence";
-import { bare, type Show, type Trusted } from "../../verify/steps";
+import { checkFiles, type Progress } from "../../verify/evidence";
+import { bare } from "../../verify/pins";
+import { bytesOf, textOrHex } from "./bytes";
 import { AccountLink, ContractLink, HeightLink, RpcCommandLine, TransactionLink } from "./links";
 
 const LAST = { newestFirst: true, limit: 20 };
 /** Receipts of one block that are read to check one of them, and those of one request. */
 const [BLOCK_RECEIPTS_MAX, READ_MAX] = [10_000, 1_000];
 /** The chain's sequencer has a key of its own, so the keys that are remembered for the line do not count. */
-const NOTHING_KNOWN: Trusted = { keys: [], roots: [], nodeKeys: new Map() };
+const NOTHING_KNOWN = {};
 
 type Receipt = Schema["ChainReceipt"];
 
@@ -126,7 +126,7 @@ function Reports({ events }: { events: Receipt["events"] }) {
 }
 
 /** Checks that the signed header of the transaction's block commits to its receipt. */
-async function checkReceipt(receipt: Receipt, show: Show) {
+async function checkReceipt(receipt: Receipt, show: Progress) {
   const { height } = receipt;
   const { signedHeader: header, txCount } = await rpc("getBlockHeader", { height });
   if (txCount > BLOCK_RECEIPTS_MAX)
@@ -138,7 +138,7 @@ async function checkReceipt(receipt: Receipt, show: Show) {
     receipts.push(...data);
     cursor = next ?? undefined;
   } while (cursor !== undefined && receipts.length <= BLOCK_RECEIPTS_MAX);
-  return checkBlockReceipt({ header, receipts, receipt }, NOTHING_KNOWN, show);
+  return checkFiles([new File([writeExact({ header, receipts, receipt })], "receipt.json")], NOTHING_KNOWN, show);
 }
 
 function LastTransactions({ receipts }: { receipts: Receipt[] }) {

@@ -1,6 +1,6 @@
 // One event: its life as a timeline, its envelope, payload and receipt, and a check of all of it in this browser.
 
-import { parseStored } from "bowline-ves";
+import type { Policy } from "bowline-ves/verifier";
 import { address, get, getBytes, type Options } from "../../api/client";
 import { unless } from "../../api/error";
 import { parseExact } from "../../api/json";
@@ -16,9 +16,8 @@ import { Facts } from "../../ui/lists";
 import { Story } from "../../ui/Story";
 import { Timeline } from "../../ui/Timeline";
 import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, Time } from "../../ui/values";
-import { checkEvent, type ProvenEvent } from "../../verify/evidence";
+import { checkFiles, type Progress } from "../../verify/evidence";
 import { trustedWith } from "../../verify/pins";
-import type { Show, Trusted } from "../../verify/steps";
 
 interface Loaded {
   life: Schema["Explanation"];
@@ -143,10 +142,8 @@ function missingPayload(stored: LineEvent, { chapters }: Loaded["life"]): string
   return `The payload was erased, and only its hash remains. Reason: ${erasure.details.reason}`;
 }
 
-async function check(text: string, isCommitted: boolean, show: Show) {
-  // Numbers and names are read strictly, since the signature is over their values.
-  const warnings: string[] = [];
-  const stored = parseStored(text, (problem) => warnings.push(problem)) as unknown as ProvenEvent;
+async function check(text: string, isCommitted: boolean, show: Progress) {
+  const stored = JSON.parse(text) as Schema["SequencedEvent"];
   const stream = streamOf(stored);
   const ofKey = { agent_id: stored.source_agent_id, key_id: stored.agent_key_id, tenant_id: stream.tenant_id };
   const [trusted, key, proof] = await Promise.all([
@@ -156,14 +153,23 @@ async function check(text: string, isCommitted: boolean, show: Show) {
   ]);
   const commitment = proof && (await get("ves/commitments/{batch_id}", { batch_id: proof.batch_id }));
   const chain = commitment && (await chainToCheckpoint(commitment, trusted));
-  return checkEvent({ event: stored, proof, commitment, chain, warnings }, { ...trusted, agentKey: key?.public_key }, show);
+  const documents = [text, ...(proof ? [proof, ...(chain ?? [commitment])] : []).map((one) => JSON.stringify(one))];
+  const agent_keys = key ? [{ agent_id: ofKey.agent_id, key_id: ofKey.key_id, public_key: key.public_key }] : [];
+  return checkFiles(
+    documents.map((one) => new File([one], "")),
+    { ...trusted, agent_keys },
+    show,
+  );
 }
 
 /** The commitments between this one and the person's checkpoint, unless they are more than one page. */
-async function chainToCheckpoint(commitment: Schema["Commitment"], { checkpoints }: Trusted) {
-  const known = checkpoints?.get(commitment);
+async function chainToCheckpoint(commitment: Schema["Commitment"], { checkpoints }: Policy) {
+  const known = checkpoints?.find((one) => one.tenant_id === commitment.tenant_id && one.store_id === commitment.store_id);
   if (known === undefined) return undefined;
-  const [from, to] = [Math.min(known.end + 1, commitment.sequence_start), Math.max(known.end, commitment.sequence_end)];
+  const [from, to] = [
+    Math.min(known.sequence_end + 1, commitment.sequence_start),
+    Math.max(known.sequence_end, commitment.sequence_end),
+  ];
   const { commitments } = await get("ves/commitments", { ...streamOf(commitment), from, limit: READ_MAX });
   const chain = commitments.filter((one) => one.sequence_start <= to);
   return chain.some((one) => one.batch_id === commitment.batch_id) ? chain : undefined;

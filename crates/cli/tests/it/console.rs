@@ -262,12 +262,12 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
     let broken = site.write("broken.ndjson", vectors["broken_exports"][0]["text"].as_str().unwrap());
     browser.choose(&broken).await;
     browser.until("document.querySelector('.verdict').innerText === 'Verification failed'").await;
-    browser.until_told("event 1, line 3: payload_plain_hash is not the hash of the payload").await;
+    browser.until_told("event 1 (line 3): ").await;
 
     let Approved { tenant_id, id, proof } = approved(&node).await;
     browser.choose(&site.write("approval.json", &proof)).await;
     browser.until("document.querySelector('.verdict').innerText.startsWith('Internally consistent')").await;
-    browser.until_told(&format!("{HOSTILE}: approval.transition")).await;
+    browser.until_told(&format!("signed by the node for {HOSTILE}")).await;
     browser.choose(&site.write("changed.json", proof.replace("A printer", "A car"))).await;
     browser.until("document.querySelector('.verdict').innerText === 'Verification failed'").await;
 

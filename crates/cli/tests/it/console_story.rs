@@ -33,7 +33,7 @@ pub(crate) async fn a_story_is_drawn_and_its_bundle_is_checked(site: Arc<TestSit
     }
 
     let genuine: Value = serde_json::from_slice(&std::fs::read(site.path(file)).unwrap()).unwrap();
-    let last = format!("Step {} (", genuine["events"].as_array().unwrap().len());
+    let last = format!("step {} (", genuine["events"].as_array().unwrap().len());
     let [mut changed, mut reordered, mut shortened] = [genuine.clone(), genuine.clone(), genuine];
     changed["events"][0]["event"]["payload"]["amount"] = json!(7);
     reordered["events"].as_array_mut().unwrap().swap(1, 2);
@@ -41,10 +41,10 @@ pub(crate) async fn a_story_is_drawn_and_its_bundle_is_checked(site: Arc<TestSit
     let mut unlisted = shortened.clone();
     unlisted["manifest"]["steps"].as_array_mut().unwrap().pop();
     let copies = [
-        (changed, "Step 1 (order.created"),
-        (reordered, "Step 2 (approval.started"),
+        (changed, "step 1 (order.created"),
+        (reordered, "step 2 (approval.started"),
         (shortened, last.as_str()),
-        (unlisted, "list of steps"),
+        (unlisted, "the manifest is invalid"),
     ];
     for (index, (copy, named)) in copies.iter().enumerate() {
         browser.choose(&site.write(&format!("{index}.json"), copy.to_string())).await;
