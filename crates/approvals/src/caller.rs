@@ -149,7 +149,7 @@ impl Caller {
         }
         let mut objection = Objection::NoTransition(to_state);
         for voter in self.voters() {
-            match instance.matching_rules(to_state, voter) {
+            match self.authorize_vote(instance, voter, to_state) {
                 Ok(rules) => return Ok((voter.principal, rules)),
                 // The objection to the absent person says more than that the caller lacks the role.
                 Err(other) if matches!(objection, Objection::NoTransition(_) | Objection::Role { .. }) => {

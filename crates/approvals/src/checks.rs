@@ -5,6 +5,7 @@
 //! the node tells of its calls.
 
 pub(crate) mod requests;
+mod timeline;
 
 use std::collections::HashMap;
 

@@ -40,7 +40,9 @@ mod trail;
 mod yaml;
 
 pub use archive::{DocumentArchive, DocumentsConfig, OpenArchive};
-use bowline_workflow::{condition, definition, fields, instance, objection, record, registration, wallet};
+use bowline_workflow::{
+    condition, definition, fields, instance, objection, objects, record, registration, wallet,
+};
 pub use caller::Caller;
 pub use casper::CasperConfig;
 pub use condition::{Comparison, Condition};
@@ -49,7 +51,7 @@ pub use definition::{Approvers, Definition, EXAMPLE, InferredOutcome, Outcome, P
 pub use desk::{Challenge, Desk, NewInstance, RebuildProgress, SignedIn, WalletAnswer};
 pub use entity::{NODE_AGENT, STORE_ID, Workflow, stream_of};
 pub use fields::{Field, FieldType};
-pub use instance::{Document, EventPosition, Instance, Named, SummaryLine, Vote};
+pub use instance::{Document, EventPosition, Instance, Named, Seat, SummaryLine, Vote};
 pub use messages::{Mailbox, NewSender, Topic};
 pub use objection::Objection;
 pub use openid::OpenIdConfig;

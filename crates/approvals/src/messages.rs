@@ -228,7 +228,8 @@ impl News {
             parse_foreign(event.envelope.payload.text().as_bytes()).ok()?;
         let state = instance.here()?;
         let title: String = instance.title.chars().take(TITLE_CHARS_MAX).collect();
-        let has_moved = instance.visit != seen.visit && !instance.is_draft();
+        let has_moved =
+            instance.visit != seen.visit && (!instance.is_draft() || instance.is_reviewed_as_draft());
         let (topic, audience, told) = match (&action, instance.outcome()) {
             (Action::Assign { person, .. }, _) => {
                 (Topic::Asked, BTreeSet::from([of_person(*person)]), asked(&actor.name, &title))
@@ -255,7 +256,7 @@ impl News {
                 let told = format!("{title}, which you requested, was {outcome} by {}", actor.name);
                 (Topic::Decided, BTreeSet::from([of_person(instance.requester.id)]), told)
             }
-            (_, None) if has_moved => {
+            (_, None) if has_moved || matches!(action, Action::Reroute { .. }) => {
                 let told = format!("{title} is awaiting a decision in the state {}", state.name);
                 (Topic::Waiting, instance.awaited(), told)
             }

@@ -32,7 +32,7 @@ const OF_THE_CHAIN: [(&str, &str); 7] = [
 ];
 
 /// The types of events that are counted.
-const TYPES: [&str; 29] = [
+const TYPES: [&str; 30] = [
     "approval.started",
     "approval.transition",
     "approval.withdrawn",
@@ -44,6 +44,7 @@ const TYPES: [&str; 29] = [
     "approval.breached",
     "approval.escalated",
     "approval.reassigned",
+    "approval.rerouted",
     "approval.terminated",
     "approval.approved",
     "approval.rejected",

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::definition::Outcome;
 use crate::instance::{Document, Instance, Named};
-use crate::record::{Actor, Method, Record};
+use crate::record::{Action, Actor, Method, Record};
 
 /// The entity type of these events. Their entity id is the request's id.
 pub(crate) const ENTITY_TYPE: &str = names::APPROVAL_OUTCOME;
@@ -37,6 +37,8 @@ pub(crate) struct OutcomeEvent {
     proof_hash: Hash,
     /// The actor of the deciding event.
     pub(crate) actor: Actor,
+    /// The comment of the deciding vote, or the reason for a cancellation.
+    reason: Option<String>,
     pub(crate) decided_at: Timestamp,
     deciding_event_id: EventId,
     #[serde(default, rename = "caused_by")]
@@ -61,6 +63,11 @@ impl OutcomeEvent {
             workflow_version: instance.workflow_version,
             proof_hash: instance.fingerprint(),
             actor: record.actor,
+            reason: match record.action {
+                Action::Transition { comment, .. } => comment,
+                Action::Cancel { reason } => Some(reason),
+                _ => None,
+            },
             decided_at: instance.entered_at,
             deciding_event_id: event.envelope.event_id,
             caused_by: CausedBy::event(event),

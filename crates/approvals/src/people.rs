@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 use utoipa::ToSchema;
 
-use crate::definition::{Problem, is_role, problem_of_name};
+use crate::definition::{Problem, hash_of, is_role, problem_of_name};
 use crate::instance::{Candidate, Named};
 use crate::messages::Mailbox;
 use crate::record::{Absent, Affiliation, Roles};
@@ -91,6 +91,13 @@ impl Person {
     /// Whether the person signs in with a Casper wallet, which can also sign decisions.
     pub(crate) fn has_wallet(&self) -> bool {
         wallet_key(&self.login).is_ok()
+    }
+
+    /// A digest of what administrators edit. It is not stored, so it also reflects changes by nodes of earlier releases, and
+    /// its 48 bits fit a JavaScript number.
+    pub(crate) fn version(&self) -> u64 {
+        let hash = hash_of(&(&self.name, &self.roles, self.is_active, self.manager_id, &self.department));
+        hash.as_bytes()[..6].iter().fold(0, |version, byte| (version << 8) | u64::from(*byte))
     }
 
     /// The person by name.
@@ -204,7 +211,7 @@ pub fn normalized(text: &str) -> String {
 }
 
 /// [`normalized`], and also equal for letters that only match in upper case, such as `ß` and `ss`.
-fn case_folded(text: &str) -> String {
+pub(crate) fn case_folded(text: &str) -> String {
     normalized(&normalized(text).to_uppercase())
 }
 

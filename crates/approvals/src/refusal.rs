@@ -64,6 +64,16 @@ impl Refusal {
         Self::new(403, "FORBIDDEN", message)
     }
 
+    /// An edit was based on an earlier version of a person or workflow.
+    pub(crate) fn stale(what: &str, current: u64) -> Self {
+        Self::new(
+            409,
+            "VERSION_CONFLICT",
+            format!("the {what} has changed since you read it; reload and try again"),
+        )
+        .with(json!({ "currentVersion": current }))
+    }
+
     pub(crate) fn unauthorized(message: impl Into<String>) -> Self {
         Self::new(401, "UNAUTHORIZED", message)
     }
@@ -74,9 +84,11 @@ impl Refusal {
 
     /// An action that is not allowed, with the transitions that are.
     pub(crate) fn objected(objection: &Objection, allowed: &[AllowedTransition]) -> Self {
-        let (status, code) = match objection.is_of_the_person() {
-            true => (403, "FORBIDDEN"),
-            false => (409, "TRANSITION_NOT_ALLOWED"),
+        let (status, code) = match objection {
+            Objection::WorkflowReplaced => (409, "WORKFLOW_NOT_PUBLISHED"),
+            Objection::RequesterDeactivated => (409, "REQUESTER_DEACTIVATED"),
+            _ if objection.is_of_the_person() => (403, "FORBIDDEN"),
+            _ => (409, "TRANSITION_NOT_ALLOWED"),
         };
         Self::new(status, code, objection.to_string()).with(json!({ "allowedTransitions": allowed }))
     }

@@ -111,6 +111,22 @@ pub struct Transition {
     pub requester_only: Option<bool>,
 }
 
+impl Transition {
+    /// The rule in words, such as "`Approve` (2 of FINANCE)".
+    pub fn description(&self) -> String {
+        let roles = self.required_roles.iter().map(String::as_str).collect::<Vec<_>>().join(" or ");
+        let roles = if roles.is_empty() { "the participants" } else { &roles };
+        let Self { name, quorum, .. } = self;
+        match self.approvers {
+            Some(Approvers::Manager) => format!("`{name}` (the requester's manager)"),
+            Some(Approvers::Department) => {
+                format!("`{name}` ({quorum} of {roles} in the requester's department)")
+            }
+            None => format!("`{name}` ({quorum} of {roles})"),
+        }
+    }
+}
+
 const fn one() -> u32 {
     1
 }
@@ -256,6 +272,11 @@ impl Definition {
                     || rule.requester_only.is_some()
                     || !edges.insert((rule.from_state, rule.to_state))
             })
+    }
+
+    /// Whether a condition has a path, which the first release would read as a JSON pointer.
+    pub fn uses_paths(&self) -> bool {
+        self.transitions.iter().flat_map(|rule| &rule.conditions).any(|one| !one.field.starts_with('/'))
     }
 
     /// Whether a transition depends on the requester's manager or department.

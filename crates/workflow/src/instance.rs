@@ -5,9 +5,12 @@
 
 mod audience;
 mod blocked;
+mod concerns;
 mod deadlines;
 mod extensions;
 mod intent;
+mod seats;
+mod standing;
 mod summary;
 mod votes;
 
@@ -23,15 +26,15 @@ use uuid::Uuid;
 pub use self::audience::{of_person, of_role};
 pub use self::blocked::Candidate;
 pub use self::intent::Intent;
+pub use self::seats::Seat;
+pub use self::standing::Standing;
 pub use self::summary::SummaryLine;
-use self::votes::Tier;
-pub use self::votes::Vote;
-pub use self::votes::Voter;
-use crate::ADMIN;
+pub use self::votes::{Tier, Vote, Voter};
 use crate::definition::{Analysis, AnalysisCache, Definition, Outcome, State, Transition, hash_of};
 use crate::objection::Objection;
 use crate::record::{Action, Affiliation, Method, Record, ReviewedState};
 use crate::registration::Registration;
+use crate::{ADMIN, NODE_AGENT};
 
 const DOCUMENTS_MAX: usize = 100;
 /// The maximum number of assignees, and of stand-ins.
@@ -39,7 +42,7 @@ pub const ASSIGNEES_MAX: usize = 32;
 /// Events after which there are only steps: a proof has all of them.
 const EVENTS_MAX: u64 = 1_000;
 /// The version of the stored row. An earlier release drops the marker when it rewrites a row.
-pub const ROW_FORMAT: u32 = 2;
+pub const ROW_FORMAT: u32 = 3;
 
 /// An event's position in its approval and in the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,14 +151,28 @@ pub struct Instance {
     /// People whom an administrator named as approvers in this state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reassigned_to: Vec<Named>,
-    /// The requester's manager and department at submission, if the workflow uses them.
+    /// The requester's manager and department, if the workflow uses them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affiliation: Option<Affiliation>,
     #[serde(default)]
     data_hash: Option<Hash>,
     /// The states on the path from the draft to this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    tiers: Vec<Tier>,
+    pub tiers: Vec<Tier>,
+    /// The number of the last event that submitted, reopened or edited it.
+    #[serde(default)]
+    pub submitted_number: u64,
+    /// What the node knows beyond the history. Replay ignores it.
+    #[serde(skip)]
+    pub standing: Standing,
+    /// The rules under which stand-ins vote, if the reassignment lists them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reassigned_rules: Option<BTreeSet<usize>>,
+    /// An API key that changed it, although another key or a trigger requested it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    foreign_editor: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    needs_format_3: bool,
     /// Whether an administrator cancelled it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_cancelled: bool,
@@ -217,6 +234,11 @@ impl Instance {
             affiliation: record.affiliation.clone(),
             data_hash: Some(hash_of(data)),
             tiers: Vec::new(),
+            submitted_number: position.number,
+            standing: Standing::default(),
+            reassigned_rules: None,
+            foreign_editor: None,
+            needs_format_3: false,
             is_cancelled: false,
             uses_extensions: false,
             analysis: AnalysisCache::default(),
@@ -266,11 +288,6 @@ impl Instance {
     pub fn is_status_corrected(&self) -> bool {
         !self.is_cancelled
             && self.outcome().is_some_and(|outcome| self.here().is_some_and(|state| state.outcome != outcome))
-    }
-
-    /// Whether a verifier of proof format 1 would reject or misread its history.
-    pub fn needs_proof_format_2(&self) -> bool {
-        self.uses_extensions || self.definition.uses_extensions() || self.is_status_corrected()
     }
 
     /// Whether it is open and in the initial state.
@@ -347,7 +364,12 @@ impl Instance {
             Action::Reassign { .. } | Action::Cancel { .. } => {
                 // A record does not include the permissions of an API key; the node has checked them.
                 let is_admin = record.actor.roles.contains(ADMIN) || record.actor.method == Method::ApiKey;
-                require(is_admin, Objection::RestrictedTo("an administrator"))
+                require(is_admin, Objection::RestrictedTo("an administrator"))?;
+                require(self.has_valid_seats(&record.action), Objection::WrongState)
+            }
+            Action::Reroute { .. } => {
+                let is_node = record.actor.id == NODE_AGENT && record.actor.method == Method::Node;
+                require(is_node, Objection::RestrictedTo("the node"))
             }
             Action::Withdraw => require(self.vote_of(record.actor.id).is_some(), Objection::NoVote),
             Action::Document { name, .. } => {
@@ -377,6 +399,8 @@ impl Instance {
     /// Its action is not allowed; nothing is changed.
     pub fn take(&mut self, record: &Record, position: EventPosition) -> Result<(), Objection> {
         self.judge(record)?;
+        self.note_authorship(record, position);
+        self.needs_format_3 |= record.action.needs_format_3();
         let is_requesters_draft = self.is_draft() && record.principal() == self.requester.id;
         match &record.action {
             Action::Start { .. } | Action::Comment { .. } => {}
@@ -402,9 +426,8 @@ impl Instance {
                     self.votes.clear();
                 }
             }
-            Action::Reassign { approvers, .. } => {
-                (self.reassigned_to, self.uses_extensions) = (approvers.clone(), true)
-            }
+            Action::Reassign { approvers, rules, .. } => self.reassign(approvers, rules.as_ref()),
+            Action::Reroute { affiliation } => self.reroute(affiliation.clone()),
             Action::Cancel { .. } => self.cancel(position),
             Action::Resubmit { data } => {
                 self.uses_extensions |= self.is_status_corrected();
@@ -450,7 +473,8 @@ impl Instance {
     }
 
     fn enter(&mut self, state: u8, position: EventPosition) {
-        self.record_tier(state);
+        self.record_tier(state, position);
+        self.reassigned_rules = None;
         self.reassigned_to.clear();
         (self.state, self.entered_at) = (state, position.at);
         self.visit = self.visit.saturating_add(1);

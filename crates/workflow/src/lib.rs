@@ -11,7 +11,7 @@ pub mod definition;
 pub mod fields;
 pub mod instance;
 pub mod objection;
-mod objects;
+pub mod objects;
 pub mod record;
 pub mod registration;
 pub mod wallet;

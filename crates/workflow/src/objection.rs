@@ -70,6 +70,17 @@ pub enum Objection {
     /// The workflow has `distinctApprovers`, and the person approved an earlier tier.
     #[error("this person approved an earlier tier, and the workflow requires a different approver for each")]
     EarlierTier,
+    /// The requester may no longer sign in.
+    #[error("the requester has been deactivated")]
+    RequesterDeactivated,
+    /// The request's rules are no longer those of the published workflow.
+    #[error("the workflow was retired or has a newer version, so a new request is needed")]
+    WorkflowReplaced,
+    /// A reassignment by an earlier release lets a stand-in vote under several rules.
+    #[error(
+        "the reassignment does not say under which rule its stand-ins vote; an administrator must reassign the request again"
+    )]
+    AmbiguousSeat,
 }
 
 impl Objection {

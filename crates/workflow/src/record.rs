@@ -191,6 +191,14 @@ pub enum Action {
         approvers: Vec<Named>,
         /// The administrator's reason.
         reason: String,
+        /// The indexes of the transitions under which they vote, at most one per target state. If absent, all of the state's.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        rules: Option<BTreeSet<usize>>,
+    },
+    /// The node recorded that the requester's manager or department has changed.
+    Reroute {
+        /// The current manager and department.
+        affiliation: Affiliation,
     },
     /// An administrator cancelled the request outside the workflow's transitions.
     Cancel {
@@ -228,6 +236,7 @@ impl Action {
             Self::Change { .. } => "approval.changed",
             Self::Resubmit { .. } => "approval.resubmitted",
             Self::Reassign { .. } => "approval.reassigned",
+            Self::Reroute { .. } => "approval.rerouted",
             Self::Cancel { .. } => "approval.terminated",
             Self::Breach => "approval.breached",
             Self::Escalate { .. } => "approval.escalated",
@@ -255,10 +264,13 @@ impl Action {
             Self::AssignRole { role } => format!("asked the people with the role {role} to look at it"),
             Self::Change { .. } => "changed the data".to_owned(),
             Self::Resubmit { .. } => "took it up again".to_owned(),
-            Self::Reassign { approvers, reason } => {
+            Self::Reassign { approvers, reason, rules } => {
                 let names: Vec<&str> = approvers.iter().map(|person| person.name.as_str()).collect();
-                format!("reassigned it to {}: {reason}", names.join(", "))
+                let seats = rules.iter().flatten().filter_map(|index| definition?.transitions.get(*index));
+                let seats: String = seats.map(|rule| format!(", under {}", rule.description())).collect();
+                format!("reassigned it to {}{seats}: {reason}", names.join(", "))
             }
+            Self::Reroute { .. } => "routed it to the requester's current manager and department".to_owned(),
             Self::Cancel { reason } => format!("cancelled it as an administrator: {reason}"),
             Self::Breach => "found the time for this state over".to_owned(),
             Self::Escalate { to_state } => {

@@ -3,6 +3,8 @@
 //! They are checked before an event is written, and never when one is replayed. Being able to read every request, as an auditor
 //! is, does not permit any action.
 
+use std::collections::BTreeSet;
+
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::{AllowedTransition, Caller};
 use crate::definition::Definition;
-use crate::instance::{Instance, Intent};
+use crate::instance::{Instance, Intent, Voter, of_person};
 use crate::objection::Objection;
 use crate::people::AUDITOR;
 use crate::record::Action;
@@ -50,15 +52,44 @@ impl Caller {
         let (is_allowed, who) = match action {
             Action::Reassign { .. } | Action::Cancel { .. } => (self.is_admin(), "an administrator"),
             Action::Assign { .. } | Action::AssignRole { .. } if instance.outcome().is_none() => {
-                let may_assign = self.actor.id == instance.requester.id
+                // Being asked to review a draft does not permit sharing it.
+                let is_private = instance.is_draft() && !instance.is_reviewed_as_draft();
+                let owners = instance
+                    .reassigned_to
+                    .iter()
+                    .chain([&instance.requester])
+                    .map(|person| of_person(person.id));
+                let deciders = if is_private { owners.collect() } else { instance.awaited() };
+                let may_assign = instance.is_requested_by(&self.actor)
                     || self.is_admin()
                     || (self.is_machine() && !instance.is_draft())
-                    || self.is_among(&instance.awaited());
+                    || self.is_among(&deciders);
                 (may_assign, "the requester, the current approvers and administrators")
             }
             _ => (self.takes_part(instance), "participants of the request"),
         };
-        if is_allowed { Ok(()) } else { Err(Objection::RestrictedTo(who)) }
+        if is_allowed {
+            instance.check_new_edit(&self.actor, action)
+        } else {
+            Err(Objection::RestrictedTo(who))
+        }
+    }
+
+    /// The rules toward which a new vote counts. An API key takes the requester's steps of another only as an administrator.
+    pub(crate) fn authorize_vote(
+        &self,
+        instance: &Instance,
+        voter: Voter<'_>,
+        to_state: u8,
+    ) -> Result<BTreeSet<usize>, Objection> {
+        let rules = instance.check_new_vote(&self.actor, voter, to_state)?;
+        let is_other_key = self.is_machine() && !self.is_admin() && !instance.is_requested_by(&self.actor);
+        if is_other_key
+            && rules.iter().any(|index| instance.is_own_step(&instance.definition.transitions[*index], voter))
+        {
+            return Err(Objection::NotRequester);
+        }
+        Ok(rules)
     }
 
     /// `transitions` are those that the caller may take.

@@ -1,6 +1,6 @@
-//! Checks that name individual requests: those that nobody can approve, and those whose status was corrected.
+//! Checks that name individual requests: those that nobody can approve, and those whose result is in doubt.
 //!
-//! They evaluate the rows' bodies, so they give the right result before legacy rows are upgraded and without a running node.
+//! They evaluate the rows' bodies, and need no running node. A legacy row shows only a corrected status until it is upgraded.
 
 use std::collections::HashMap;
 
@@ -10,11 +10,13 @@ use bowline_store::{Diagnostics, StoreError};
 use bowline_types::TenantId;
 use uuid::Uuid;
 
-use crate::entity::Workflow;
+use super::timeline::Timeline;
+use crate::desk::stuck_reason;
+use crate::entity::{Entity as _, Workflow};
 use crate::instance::Instance;
 use crate::people::Person;
 use crate::registration::{Registration, Settled};
-use crate::tables::inspection::{PENDING, PEOPLE, POSSIBLY_CORRECTED, WORKFLOWS, scan};
+use crate::tables::inspection::{PENDING, PEOPLE, REQUESTS, WORKFLOWS, scan};
 
 /// Entries that one finding names. Further ones are counted.
 const LISTED_MAX: usize = 100_000;
@@ -33,6 +35,8 @@ pub(crate) const OUTCOME_CHECKS: &[Check<Fact<Report>>] = &[Check {
 pub(crate) struct Report {
     examined: usize,
     found: usize,
+    /// Rows of earlier releases, which lack the facts for a full check.
+    legacy: usize,
     entries: Vec<(Uuid, String)>,
 }
 
@@ -48,6 +52,9 @@ impl Report {
 
     fn attach(&self, finding: Finding, name: &str) -> Finding {
         let mut finding = finding.held_against(name, self.found, 0);
+        if self.legacy > 0 {
+            finding = finding.with("not fully checked", self.legacy);
+        }
         if self.found > self.entries.len() {
             finding = finding.with("not listed", self.found - self.entries.len());
         }
@@ -81,8 +88,8 @@ async fn find_blocked(inspector: &dyn Diagnostics) -> Result<Report, StoreError>
         people.entry(tenant_id).or_default().extend(person.is_active.then_some(person));
     });
     let state = (Report::default(), people.await?);
-    let scanned = scan(inspector, PENDING, state, |(report, people), tenant_id, instance: Instance| {
-        let reason = instance.blocked_reason(people.entry(tenant_id).or_default());
+    let scanned = scan(inspector, PENDING, state, |(report, people), tenant_id, mut instance: Instance| {
+        let reason = stuck_reason(&mut instance, people.entry(tenant_id).or_default());
         report.record(tenant_id, instance.id, reason.map(|reason| format!("{:?}: {reason}", instance.title)));
     });
     Ok(scanned.await?.0)
@@ -100,11 +107,16 @@ async fn find_corrected(inspector: &dyn Diagnostics) -> Result<Report, StoreErro
             format!("workflow {:?} has no outcome for state {}", definition.name, states.join(", "));
         report.record(tenant_id, workflow.id, (!states.is_empty()).then_some(problem));
     });
-    let scanned =
-        scan(inspector, POSSIBLY_CORRECTED, report.await?, |report, tenant_id, instance: Instance| {
-            report.record(tenant_id, instance.id, correction(&instance));
-        });
-    scanned.await
+    let state = (report.await?, Timeline::read(inspector).await?);
+    let scanned = scan(inspector, REQUESTS, state, |(report, timeline), tenant_id, instance: Instance| {
+        let mut concerns = instance.concerns();
+        concerns.extend(timeline.concerns(tenant_id, &instance).into_iter().map(str::to_owned));
+        let doubt = (!concerns.is_empty())
+            .then(|| format!("{:?} is {}. {}", instance.title, instance.status(), concerns.join(" ")));
+        report.legacy += usize::from(!instance.is_current());
+        report.record(tenant_id, instance.id, correction(&instance).or(doubt));
+    });
+    Ok(scanned.await?.0)
 }
 
 fn correction(instance: &Instance) -> Option<String> {
@@ -147,10 +159,13 @@ fn outcomes(facts: &Fact<Report>) -> Finding {
     };
     let finding = match (report.found, report.examined) {
         (_, 0) => return Finding::nothing("no workflow is published"),
-        (0, _) => Finding::ok("no status was corrected, and every outcome is determined"),
+        (0, _) if report.legacy > 0 => {
+            Finding::skipped("a running node has yet to upgrade the requests of an earlier release")
+        }
+        (0, _) => Finding::ok("no status was corrected, and no outcome is in doubt"),
         _ => Finding::warn(
-            "some outcomes were corrected or cannot be determined",
-            "review what was done on the basis of each request; add `outcome` to each workflow with `bowline approvals templates --publish FILE --update`",
+            "some outcomes were corrected, are in doubt or cannot be determined",
+            "review what was done on the basis of each request; add `outcome` to each listed workflow with `bowline approvals templates --publish FILE --update`",
         ),
     };
     report.attach(finding, "affected")

@@ -11,7 +11,7 @@ use super::{Desk, HISTORY_BYTES_MAX, RACES_MAX, Statement, Written, busy, payloa
 use crate::caller::{Caller, Signer};
 use crate::definition::{Outcome, Problem, problem_of_name};
 use crate::entity::{APPROVAL, Workflow, stream_of};
-use crate::instance::{ASSIGNEES_MAX, EventPosition, Instance};
+use crate::instance::{ASSIGNEES_MAX, EventPosition, Instance, Voter};
 use crate::metrics;
 use crate::objection::Objection;
 use crate::record::{Action, Record};
@@ -50,14 +50,17 @@ impl Desk {
         self.act_on(caller, instance, action, version).await
     }
 
-    /// A request that the caller may read, if it is at `version`.
+    /// A request on which the caller is about to act, if they may read it and it is at `version`.
     pub(crate) async fn instance_at(
         &self,
         caller: &Caller,
         id: Uuid,
         version: Option<u64>,
     ) -> Result<Instance, Refusal> {
-        let instance = self.instance(caller, id).await?;
+        let instance = Box::pin(self.up_to_date(caller.tenant_id, id)).await?;
+        if !caller.may_read(&instance) {
+            return Err(Refusal::not_found("approval"));
+        }
         match version.is_none_or(|version| version == instance.version) {
             true => Ok(instance),
             false => Err(version_conflict(caller, &instance)),
@@ -65,34 +68,29 @@ impl Desk {
     }
 
     /// Applies an action to the result of [`Self::instance_at`]. Without a version, it is retried after a concurrent event, but
-    /// a decision never carries over to other content or to another state.
+    /// a decision or an edit never carries over to other content or to another state.
     pub(crate) async fn act_on(
         &self,
         caller: &Caller,
         mut instance: Instance,
-        action: Action,
+        mut action: Action,
         version: Option<u64>,
     ) -> Result<Instance, Refusal> {
         self.check(caller, &action).await?;
-        let basis = |instance: &Instance| {
-            let own_vote = instance.vote_of(caller.actor.id).map(|vote| vote.number);
-            (instance.visit, instance.data_hash(), instance.documents.clone(), own_vote)
-        };
-        let is_decision =
-            matches!(action, Action::Transition { .. } | Action::Withdraw | Action::Reassign { .. });
-        let (id, first_basis) = (instance.id, basis(&instance));
+        if let Action::Reassign { rules: rules @ None, .. } = &mut action {
+            *rules = instance.rules_for_stand_ins(None);
+        }
+        let (id, first_basis) = (instance.id, basis(caller, &instance, &action));
         for attempt in 0..RACES_MAX {
             let record = caller.record(&instance, action.clone());
             let record = record.and_then(|record| instance.judge(&record).map(|()| record));
             let record = record.map_err(|objection| caller.objected(&objection, &instance))?;
-            if attempt > 0 && is_decision && basis(&instance) != first_basis {
+            if attempt > 0 && basis(caller, &instance, &action) != first_basis {
                 return Err(version_conflict(caller, &instance));
             }
             require_version(&instance, &record, version)?;
-            check_against(&instance, &record.action)?;
             let statement = statement(id, &record);
-            require_room(caller, &instance, &record.action, statement.payload.len())?;
-            self.require_step_support(&instance, &record).await?;
+            self.admit_step(caller, &instance, &record, statement.payload.len()).await?;
             if let Some(written) = self.write(caller, EventId::random(), statement).await? {
                 return done(caller, instance, &record, &written);
             }
@@ -151,7 +149,7 @@ impl Desk {
             let written = self.append(envelope).await?;
             return begun(id, &record, &written.ok_or_else(busy)?);
         }
-        let instance = self.instance(caller, id).await?;
+        let instance = self.instance_at(caller, id, None).await?;
         if record.is_legacy()
             || record.affiliation != caller.affiliation(record.principal(), &instance.definition)
         {
@@ -159,9 +157,7 @@ impl Desk {
         }
         let verdict = caller.authorize(&instance, &record.action).and_then(|()| instance.judge(&record));
         verdict.map_err(|objection| caller.objected(&objection, &instance))?;
-        check_against(&instance, &record.action)?;
-        require_room(caller, &instance, &record.action, envelope.payload.text().len())?;
-        self.require_step_support(&instance, &record).await?;
+        self.admit_step(caller, &instance, &record, envelope.payload.text().len()).await?;
         match self.append(envelope).await? {
             Some(written) => done(caller, instance, &record, &written),
             None => {
@@ -169,6 +165,28 @@ impl Desk {
                 Err(caller.objected(&Objection::Stale, &now))
             }
         }
+    }
+
+    /// The last checks before a step is written, whoever signs it. `bytes` is the size of its payload.
+    pub(super) async fn admit_step(
+        &self,
+        caller: &Caller,
+        instance: &Instance,
+        record: &Record,
+        bytes: usize,
+    ) -> Result<(), Refusal> {
+        if let Action::Transition { to_state, .. } = record.action {
+            let verdict = caller.authorize_vote(instance, Voter::of(record), to_state);
+            verdict.map_err(|objection| caller.objected(&objection, instance))?;
+        }
+        check_against(instance, &record.action)?;
+        require_room(caller, instance, &record.action, bytes)?;
+        self.require_step_support(instance, record).await?;
+        self.require_same_access(caller, record.on_behalf_of.as_ref()).await?;
+        if self.is_overdue(instance) {
+            return Err(caller.objected(&Objection::Stale, instance));
+        }
+        Ok(())
     }
 
     /// Writes an action of the node itself, as which `who` acts; `false` if another event came first.
@@ -181,6 +199,7 @@ impl Desk {
     ) -> Result<bool, Refusal> {
         let (actor, seen) = (who.actor.clone(), instance.seen());
         let record = Record::new(actor, seen, action);
+        self.require_step_support(instance, &record).await?;
         let is_written = self.write(who, event_id, statement(instance.id, &record)).await?.is_some();
         if is_written {
             metrics::count(record.action.event_type());
@@ -194,6 +213,7 @@ impl Desk {
         match action {
             Action::Start { workflow_id, workflow_version, definition, data, .. } => {
                 caller.authorize_start(definition)?;
+                self.require_same_access(caller, None).await?;
                 let found: Option<Workflow> = self.at_head(caller.tenant_id, *workflow_id).await?;
                 let is_published = |workflow: &Workflow| {
                     !workflow.is_retired
@@ -242,6 +262,20 @@ impl Desk {
     }
 }
 
+/// The part of a request that must not change between the attempts to write an action.
+fn basis(caller: &Caller, instance: &Instance, action: &Action) -> Value {
+    let content = || json!([instance.visit, instance.data_hash(), instance.documents]);
+    match action {
+        Action::Transition { .. } | Action::Withdraw => {
+            json!([content(), instance.vote_of(caller.actor.id).map(|vote| vote.number)])
+        }
+        Action::Reassign { .. } => json!([content(), instance.reassigned_to]),
+        Action::Change { .. } | Action::Resubmit { .. } => json!([instance.visit, instance.data_hash()]),
+        Action::Document { name, .. } => json!(instance.documents.get(name)),
+        _ => Value::Null,
+    }
+}
+
 fn version_conflict(caller: &Caller, instance: &Instance) -> Refusal {
     let message =
         format!("the request has changed and is now at version {}; review it again", instance.version);
@@ -271,8 +305,17 @@ fn check_against(instance: &Instance, action: &Action) -> Result<(), Refusal> {
         Action::Change { data } | Action::Resubmit { data: Some(data) } => {
             Refusal::unless_valid(&instance.definition.data_problems(data))
         }
-        Action::Reassign { approvers, .. } if !instance.is_draft() => {
-            match approvers.iter().find(|person| instance.authors.contains(&person.id)) {
+        Action::Reassign { approvers, rules, .. } => {
+            let listed = instance
+                .seats()
+                .into_iter()
+                .map(|seat| seat.rule)
+                .filter(|seat| rules.iter().flatten().any(|rule| rule == seat));
+            if !listed.map(Some).chain([None]).any(|seat| instance.rules_for_stand_ins(seat) == *rules) {
+                return Err(Refusal::field("rule", "a stand-in votes under one of the request's `seats`"));
+            }
+            let is_decision = !instance.is_draft() || instance.is_reviewed_as_draft();
+            match approvers.iter().find(|person| is_decision && instance.authors.contains(&person.id)) {
                 Some(author) => Err(Refusal::field(
                     "userIds",
                     format!("{} requested or changed it and cannot approve it", author.name),
@@ -296,12 +339,7 @@ pub(super) fn statement(id: Uuid, record: &Record) -> Statement<'static> {
 
 /// Refuses an action if the approval has no room for its event. The last quarter of the room is reserved for decisions,
 /// so that comments and data can't prevent an approval's end.
-pub(super) fn require_room(
-    caller: &Caller,
-    instance: &Instance,
-    action: &Action,
-    bytes: usize,
-) -> Result<(), Refusal> {
+fn require_room(caller: &Caller, instance: &Instance, action: &Action, bytes: usize) -> Result<(), Refusal> {
     // An administrator can always end a request.
     if matches!(action, Action::Cancel { .. }) {
         return Ok(());
@@ -355,6 +393,7 @@ fn problems(action: &Action) -> Vec<Problem> {
         | Action::Cancel { .. }
         | Action::Assign { .. }
         | Action::AssignRole { .. }
+        | Action::Reroute { .. }
         | Action::Breach
         | Action::Escalate { .. }
         | Action::Send(_)

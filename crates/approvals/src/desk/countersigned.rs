@@ -7,7 +7,7 @@ use bowline_types::EventId;
 use uuid::Uuid;
 
 use super::Desk;
-use super::acts::{done, require_room, require_version, statement};
+use super::acts::{done, require_version, statement};
 use crate::caller::Caller;
 use crate::instance::Instance;
 use crate::objection::Objection;
@@ -57,8 +57,7 @@ impl Desk {
         let record = Record { wallet: Some(WalletSignature { public_key, signature }), ..record };
         instance.judge(&record).map_err(|objection| caller.objected(&objection, &instance))?;
         let statement = statement(id, &record);
-        require_room(caller, &instance, &record.action, statement.payload.len())?;
-        self.require_step_support(&instance, &record).await?;
+        self.admit_step(caller, &instance, &record, statement.payload.len()).await?;
         match self.write(caller, EventId::random(), statement).await? {
             Some(written) => done(caller, instance, &record, &written),
             None => Err(caller.objected(&Objection::Stale, &self.instance(caller, id).await?)),

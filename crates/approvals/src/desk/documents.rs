@@ -27,6 +27,17 @@ impl Desk {
         name: String,
         content: Vec<u8>,
     ) -> Result<Instance, Refusal> {
+        self.put_document_at(caller, id, (name, content), None).await
+    }
+
+    /// The same, but only if the request is still at `version`.
+    pub(crate) async fn put_document_at(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        (name, content): (String, Vec<u8>),
+        version: Option<u64>,
+    ) -> Result<Instance, Refusal> {
         let kib_max = self.0.config.document_kib_max;
         if content.len() > kib_max.saturating_mul(1_024) {
             let message = format!("a document is limited to {kib_max} KiB");
@@ -35,7 +46,7 @@ impl Desk {
         let (sha256, bytes) = (hash_of_document(&content), content.len() as u64);
         let action = Action::Document { name, sha256, bytes };
         // Only a caller who may add a document to the approval now may use room in the store.
-        let instance = self.instance(caller, id).await?;
+        let instance = self.instance_at(caller, id, version).await?;
         let may_add = caller.record(&instance, action.clone());
         may_add.map_err(|objection| caller.objected(&objection, &instance))?;
         match &self.0.archive {
@@ -48,7 +59,7 @@ impl Desk {
                 tables::add_document(&self.0.engine, caller.tenant_id, sha256, content).await?;
             }
         }
-        self.act(caller, id, action).await
+        self.act_at(caller, id, action, version).await
     }
 
     /// The bytes of a document. They are compared with their hash, so that none are given out which were changed in the store.

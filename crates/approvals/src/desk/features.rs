@@ -14,12 +14,7 @@ use crate::record::Record;
 
 impl Desk {
     pub(super) async fn require_workflow_support(&self, definition: &Definition) -> Result<(), StoreError> {
-        let has_path = definition
-            .transitions
-            .iter()
-            .flat_map(|rule| &rule.conditions)
-            .any(|one| !one.field.starts_with('/'));
-        self.require_extensions(has_path || definition.uses_extensions()).await
+        self.require_extensions(definition.uses_paths() || definition.uses_extensions()).await
     }
 
     pub(super) async fn require_step_support(
@@ -27,6 +22,9 @@ impl Desk {
         instance: &Instance,
         record: &Record,
     ) -> Result<(), StoreError> {
+        if record.action.needs_format_3() {
+            features::require(&self.0.engine, Feature::APPROVAL_SEATS).await?;
+        }
         self.require_extensions(instance.is_extended_by(record)).await
     }
 

@@ -12,7 +12,7 @@ use bowline_store::StoreError;
 use bowline_types::{TenantId, Timestamp};
 
 pub(crate) use self::text::TextQuery;
-use super::Desk;
+use super::{Desk, stuck_reason};
 use crate::caller::Caller;
 use crate::entity::Workflow;
 use crate::instance::Instance;
@@ -71,7 +71,7 @@ impl Matcher {
     /// A row's key, and its request if it matches.
     fn check(&self, body: &str) -> Result<(u64, Option<Match>), StoreError> {
         let Self { caller, filter, status, people } = self;
-        let instance: Instance = tables::parse(body)?;
+        let mut instance: Instance = tables::parse(body)?;
         // The status and the readers are checked again because the columns of a legacy row may be wrong.
         let fits = status.as_deref().is_none_or(|status| status == instance.status())
             && filter.created_from.is_none_or(|from| instance.created_at >= from)
@@ -79,7 +79,8 @@ impl Matcher {
             && caller.may_read(&instance)
             && (!filter.is_inbox || caller.is_awaited_at(&instance))
             && filter.text.as_ref().is_none_or(|text| text.matches(&instance));
-        let blocked_reason = if fits && filter.is_blocked { instance.blocked_reason(people) } else { None };
+        let blocked_reason =
+            if fits && filter.is_blocked { stuck_reason(&mut instance, people) } else { None };
         let fits = fits && filter.is_blocked == blocked_reason.is_some();
         Ok((instance.first_number, fits.then_some(Match { instance, blocked_reason })))
     }
@@ -129,6 +130,26 @@ impl Desk {
 
     /// A page of the requests that the caller may read.
     pub(crate) async fn instances(
+        &self,
+        caller: &Caller,
+        listing: Listing,
+        filter: Filter,
+    ) -> Result<Matches, StoreError> {
+        let (is_inbox, mut directory) = (filter.is_inbox, self.directory(caller.tenant_id));
+        let mut page = self.scan(caller, listing, filter).await?;
+        for mut item in std::mem::take(&mut page.items) {
+            if let Some(affiliation) = directory.assess(&mut item.instance).await? {
+                item.instance.reroute(affiliation);
+                if !caller.may_read(&item.instance) || (is_inbox && !caller.is_awaited_at(&item.instance)) {
+                    continue;
+                }
+            }
+            page.items.push(item);
+        }
+        Ok(page)
+    }
+
+    async fn scan(
         &self,
         caller: &Caller,
         mut listing: Listing,

@@ -23,6 +23,7 @@ mod prove;
 mod rebuild;
 mod register;
 mod sessions;
+mod standing;
 mod start;
 mod time;
 mod trail;
@@ -53,6 +54,7 @@ pub(crate) use self::rebuild::Projecting;
 pub use self::rebuild::RebuildProgress;
 pub(crate) use self::register::Registrations;
 pub use self::sessions::SignedIn;
+pub(crate) use self::standing::stuck_reason;
 pub use self::start::NewInstance;
 pub(crate) use self::time::Deadlines;
 pub use self::wallets::{Challenge, WalletAnswer};
@@ -228,7 +230,12 @@ impl Desk {
     /// # Errors
     /// There is none, or the store failed.
     pub async fn instance(&self, caller: &Caller, id: Uuid) -> Result<Instance, Refusal> {
-        let found: Option<Instance> = self.at_head(caller.tenant_id, id).await?;
+        let mut found: Option<Instance> = self.at_head(caller.tenant_id, id).await?;
+        if let Some(instance) = &mut found
+            && let Some(affiliation) = self.directory(caller.tenant_id).assess(instance).await?
+        {
+            instance.reroute(affiliation);
+        }
         found.filter(|instance| caller.may_read(instance)).ok_or_else(|| Refusal::not_found("approval"))
     }
 

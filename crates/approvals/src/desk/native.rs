@@ -39,8 +39,8 @@ impl ActionHandler for StartApproval {
         let (tenant_id, id, caused_by) =
             (request.tenant_id, request.key.uuid(), &request.provenance.caused_by);
         let name = caused_by.via.as_ref().map_or_else(|| "the node".to_owned(), ToString::to_string);
-        let caller = self.desk.node(tenant_id, Method::ApiKey, name, Roles::from([MACHINE.to_owned()]));
-        let instance = match self.desk.at_head(tenant_id, id).await? {
+        let mut caller = self.desk.node(tenant_id, Method::ApiKey, name, Roles::from([MACHINE.to_owned()]));
+        let instance: Instance = match self.desk.at_head(tenant_id, id).await? {
             Some(instance) => instance,
             None => {
                 let Arguments { workflow, title, data } = parse_arguments(&request.arguments)?;
@@ -53,6 +53,8 @@ impl ActionHandler for StartApproval {
                 self.desk.start_with_id(&caller, id, new, Some(caused_by)).await?.ok_or_else(super::busy)?
             }
         };
+        // The trigger may have been renamed since an interrupted attempt.
+        caller.actor.name.clone_from(&instance.requester.name);
         let instance = self.submit(&caller, instance).await?;
         Ok(json!({ "approval_id": id, "status": instance.status() }))
     }

@@ -181,7 +181,7 @@ impl Desk {
     /// # Errors
     /// There is no such person, a field has no right value, or the store failed.
     pub async fn change_person(&self, by: &Caller, id: AgentId, new: PersonChange) -> Result<(), Refusal> {
-        self.change_affiliated_person(by, id, new, AffiliationChange::default()).await
+        self.change_affiliated_person(by, id, new, AffiliationChange::default(), None).await
     }
 
     /// Replaces a person's manager and department.
@@ -197,7 +197,7 @@ impl Desk {
     ) -> Result<(), Refusal> {
         by.require_admin()?;
         let affiliation = AffiliationChange { manager_id: Some(manager), department: Some(department) };
-        self.change_affiliated_person(by, id, PersonChange::default(), affiliation).await
+        self.change_affiliated_person(by, id, PersonChange::default(), affiliation, None).await
     }
 
     pub(crate) async fn change_affiliated_person(
@@ -206,6 +206,7 @@ impl Desk {
         id: AgentId,
         new: PersonChange,
         affiliation: AffiliationChange,
+        version: Option<u64>,
     ) -> Result<(), Refusal> {
         let PersonChange { name, roles, is_active, password } = new;
         let problems = problems(name.as_deref(), roles.as_ref(), password.as_deref());
@@ -215,6 +216,9 @@ impl Desk {
         let password = self.hash_password(password.as_deref()).await?;
         let mut lock = self.lock_people_as(by).await?;
         let mut person = lock.load(id).await?;
+        if version.is_some_and(|version| version != person.version()) {
+            return Err(Refusal::stale("profile", person.version()));
+        }
         let details = self.check_affiliation(by.tenant_id, id, &affiliation).await?;
         let has_new_password = password.is_some();
         let deed = Deed::Changed { name: name.clone(), roles: roles.clone(), is_active, has_new_password };
@@ -226,7 +230,14 @@ impl Desk {
         person.invitation = person.invitation.filter(|_| person.is_active && !has_new_password);
         person.manager_id = affiliation.manager_id.unwrap_or(person.manager_id);
         person.department = details.department.clone().unwrap_or(person.department);
-        lock.save(&person, Some(PersonRecord { details, ..event })).await
+        lock.save(&person, Some(PersonRecord { details, ..event })).await?;
+        // The change has taken effect either way: the next step on a request reroutes it.
+        if (affiliation.manager_id.is_some() || affiliation.department.is_some())
+            && let Err(refusal) = Box::pin(self.reroute_requests(by.tenant_id, &person)).await
+        {
+            tracing::warn!(component = "approvals", person = %id, code = refusal.code(), "Open requests were not rerouted");
+        }
+        Ok(())
     }
 
     /// Saves the hash of a password that the person chose, which also ends an open invitation.

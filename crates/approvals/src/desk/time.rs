@@ -14,8 +14,10 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::Desk;
+use crate::definition::Outcome;
 use crate::instance::Instance;
-use crate::record::{Method, Roles};
+use crate::people::ADMIN;
+use crate::record::{Action, Method, Roles};
 use crate::refusal::Refusal;
 use crate::tables::{self, Due};
 
@@ -112,12 +114,22 @@ impl Desk {
         }
     }
 
-    async fn tick(&self, tenant_id: TenantId, id: Uuid, now: Timestamp) -> Result<bool, Refusal> {
+    pub(super) async fn tick(&self, tenant_id: TenantId, id: Uuid, now: Timestamp) -> Result<bool, Refusal> {
         // The row may be behind: the approval itself tells whether it is late.
-        let Some(instance) = self.at_head::<Instance>(tenant_id, id).await? else { return Ok(false) };
+        let Some(mut instance) = self.at_head::<Instance>(tenant_id, id).await? else { return Ok(false) };
         let is_due = instance.due_at().is_some_and(|due| due <= now);
-        let Some(action) = instance.next_of_time().filter(|_| is_due) else { return Ok(false) };
-        let clock = self.node(tenant_id, Method::Clock, "the clock".to_owned(), Roles::new());
+        let Some(mut action) = instance.next_of_time().filter(|_| is_due) else { return Ok(false) };
+        let mut clock = self.node(tenant_id, Method::Clock, "the clock".to_owned(), Roles::new());
+        if matches!(action, Action::Escalate { to_state } if instance.analysis().outcome(to_state) == Some(Outcome::Approved))
+        {
+            self.directory(tenant_id).assess(&mut instance).await?;
+            if let Some(hold) = instance.hold() {
+                // Replay accepts a cancellation outside the workflow only from this role.
+                clock.actor.roles.insert(ADMIN.to_owned());
+                action =
+                    Action::Cancel { reason: format!("the deadline would have approved it, but {hold}") };
+            }
+        }
         let name = format!("{}/{}", instance.visit, action.event_type());
         let event_id = EventId::new(Uuid::new_v5(&id, name.as_bytes()));
         self.note(&clock, &instance, event_id, action).await

@@ -124,15 +124,38 @@ impl Desk {
         Ok(found)
     }
 
-    /// Retires a workflow: no approval can begin with it any more, and those that have go on.
+    /// Retires a workflow: requests can no longer be started, submitted or reopened. Submitted ones continue.
     ///
     /// # Errors
     /// The caller is no administrator, there is no such workflow, or the line refuses.
     pub async fn retire(&self, caller: &Caller, id: Uuid) -> Result<Workflow, Refusal> {
-        caller.require_admin()?;
-        let before = self.workflow(caller.tenant_id, id).await?;
+        self.retire_at(caller, id, None).await
+    }
+
+    pub(crate) async fn retire_at(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        version: Option<u64>,
+    ) -> Result<Workflow, Refusal> {
+        let before = self.workflow_to_edit(caller, id, version).await?;
         let version = before.version;
         self.put_workflow(caller, id, Some(before), version, None).await
+    }
+
+    /// A workflow that an administrator is about to change. With a `version`, that version must still be published.
+    pub(crate) async fn workflow_to_edit(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        version: Option<u64>,
+    ) -> Result<Workflow, Refusal> {
+        caller.require_admin()?;
+        let workflow = self.workflow(caller.tenant_id, id).await?;
+        if version.is_some_and(|version| workflow.is_retired || version != u64::from(workflow.version)) {
+            return Err(Refusal::stale("workflow", workflow.version.into()));
+        }
+        Ok(workflow)
     }
 
     pub(crate) async fn workflow(&self, tenant_id: TenantId, id: Uuid) -> Result<Workflow, Refusal> {
@@ -152,6 +175,7 @@ impl Desk {
         if let Some(definition) = &definition {
             self.require_workflow_support(definition).await?;
         }
+        self.require_same_access(caller, None).await?;
         let publication = Publication { actor: caller.actor.clone(), version, definition };
         let annotated = AnnotatedPublication { publication, inferred_outcomes };
         let payload = payload(&annotated);

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::caller::{AllowedTransition, Caller, Permissions};
 use crate::fields::Field;
-use crate::instance::{Document, Instance, Named, SummaryLine, Vote};
+use crate::instance::{Document, Instance, Named, Seat, SummaryLine, Vote};
 use crate::registration::{Registration, ShownRegistration};
 
 /// An approval as the caller sees it.
@@ -92,9 +92,16 @@ pub struct Approval {
     /// The data as labelled text. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<Vec<SummaryLine>>,
-    /// Why nobody can approve it. Reported when one request is read, and in lists with `blocked=true`.
+    /// Why nobody can approve it. Reported when one request is read, and in lists with `blocked=true`. A deactivated
+    /// requester and a replaced workflow are reported in all lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked_reason: Option<String>,
+    /// The rules under which a stand-in can vote. Absent in lists, and if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seats: Vec<Seat>,
+    /// Reasons to doubt a result that an earlier release accepted. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub concerns: Vec<String>,
 }
 
 /// The state of an approval.
@@ -134,11 +141,11 @@ impl Approval {
     /// The approval with its fields and summary.
     pub(super) fn detailed(caller: &Caller, instance: Instance) -> Self {
         let (fields, summary) = (Some(instance.definition.fields.clone()), Some(instance.summary()));
-        Self { fields, summary, ..Self::of(caller, instance) }
+        Self { fields, summary, seats: instance.seats(), ..Self::of(caller, instance) }
     }
 
     pub(super) fn with_blocked_reason(self, blocked_reason: Option<String>) -> Self {
-        Self { blocked_reason, ..self }
+        Self { blocked_reason: blocked_reason.or(self.blocked_reason), ..self }
     }
 
     /// The approval as an item of the caller's lists.
@@ -154,10 +161,12 @@ impl Approval {
             permissions: caller.permissions(&instance, &available_transitions),
             require_version: instance.definition.require_version,
             data_hash: instance.data_hash(),
+            blocked_reason: instance.hold().map(|hold| hold.to_string()),
+            concerns: instance.concerns(),
             reassigned_to: instance.reassigned_to,
             fields: None,
             summary: None,
-            blocked_reason: None,
+            seats: Vec::new(),
             id: instance.id,
             title: instance.title,
             status: status.to_owned(),

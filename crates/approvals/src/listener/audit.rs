@@ -212,7 +212,7 @@ async fn verified(
     caller.require_all()?;
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(HISTORY_BYTES).await?;
-    judged(written(&desk.prove(&caller, id, false).await?)?).await
+    judged(&desk, &caller, written(&desk.prove(&caller, id, false).await?)?).await
 }
 
 /// An approval event with its inclusion proof. The members are the input files for `bowline verify proof`.

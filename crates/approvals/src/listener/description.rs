@@ -26,7 +26,8 @@ const OF_STEPS: [(&str, &str); 4] = [
     ("404", "`NOT_FOUND`: the resource does not exist or is not visible to the caller"),
     (
         "409",
-        "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `VERSION_CONFLICT`: it has changed; `BUSY`: retry",
+        "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `VERSION_CONFLICT`: it has changed; `BUSY`: retry; \
+         `WORKFLOW_NOT_PUBLISHED`: the workflow was replaced or retired; `REQUESTER_DEACTIVATED`",
     ),
     (
         "428",

@@ -21,6 +21,9 @@ use super::answer::{Answer, Done, Whole, done, whole};
 use super::approval::Approval;
 #[cfg(test)]
 use super::description::StepRefusals;
+use super::instances::if_match::IfMatch;
+#[cfg(test)]
+use super::instances::if_match::IfMatchHeader;
 use crate::caller::Caller;
 use crate::desk::Desk;
 use crate::instance::Document;
@@ -93,20 +96,24 @@ struct Named {
 /// Upload a document as the raw body or as the only file in a form. Pending votes are withdrawn because they did not cover it.
 #[utoipa::path(post, path = "/{id}/documents", operation_id = "add_approval_document", tag = "approvals",
     request_body(content((Content = "application/octet-stream"), (DocumentForm = "multipart/form-data"))),
-    params(("id" = Uuid, Path, description = "The approval"), Named), responses(
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader, Named), responses(
     (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
 async fn add(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
     Params(Named { name }): Params<Named>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let (name, content) = upload::read(&headers, name, body).await?;
-    Ok(done(Approval::detailed(&caller, desk.put_document(&caller, id, name, content.into()).await?)))
+    Ok(done(Approval::detailed(
+        &caller,
+        desk.put_document_at(&caller, id, (name, content.into()), if_match.or(None)?).await?,
+    )))
 }
 
 /// The bytes of a document.

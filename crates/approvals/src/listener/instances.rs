@@ -199,7 +199,7 @@ struct TextForWallet {
     text: String,
 }
 
-/// Get the text that the caller's wallet must sign for a transition. This has no side effects.
+/// Get the text that the caller's wallet must sign for a transition. This casts no vote.
 #[utoipa::path(post, path = "/{id}/transition/text", operation_id = "write_transition_text", tag = "approvals",
     request_body = Intention, params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
     (status = 200, description = "The text", body = Done<TextForWallet>), StepRefusals))]
@@ -247,7 +247,7 @@ async fn withdraw_one(
     _: NoMembers,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let instance = desk.instance(&caller, id).await?;
+    let instance = desk.instance_at(&caller, id, None).await?;
     match instance.vote_of(caller.actor.id).is_some_and(|vote| vote.number == number) {
         true => Ok(done(Approval::detailed(
             &caller,
@@ -269,6 +269,8 @@ struct NewData {
 }
 
 /// Reopen a rejected request as a draft. If `data` is omitted, the data is unchanged.
+///
+/// If the workflow has been changed or retired, the response is 409 `WORKFLOW_NOT_PUBLISHED`.
 #[utoipa::path(post, path = "/{id}/resubmit", operation_id = "resubmit_approval", tag = "approvals",
     request_body = NewData,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(

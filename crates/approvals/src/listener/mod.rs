@@ -196,13 +196,13 @@ impl Caller {
         let member = Member::from_request_parts(parts, desk).await?;
         let permission = if parts.method.is_safe() { Permission::Read } else { Permission::Write };
         let tenant_id = member.one(permission)?;
+        let has_admin_key = member.principal.require_whole_tenant(Permission::Admin, tenant_id).is_ok();
         let key = member.principal.api_keys.last().map(|maker| maker.key_hash.to_string());
         let name = match &key {
             Some(hash) => format!("API key {}", hash.chars().take(8).collect::<String>()),
-            None if member.principal.person.is_some() => member.who(),
+            None if member.principal.person.is_some() || !has_admin_key => member.who(),
             None => "the node's administrator".to_owned(),
         };
-        let has_admin_key = member.principal.require_whole_tenant(Permission::Admin, tenant_id).is_ok();
         let roles = Roles::from([MACHINE.to_owned()]);
         Ok(Self { has_admin_key, ..desk.node(tenant_id, Method::ApiKey, name, roles) })
     }

@@ -125,7 +125,12 @@ async fn take(
     };
     let action = match meant(&instance, &allowed)[..] {
         [to_state] => Action::Transition { to_state, comment },
-        [] => return Err(refuse("no transition for this action is currently available to the caller")),
+        [] => {
+            let hold = instance.hold().map(|hold| Refusal::objected(&hold, &allowed));
+            return Err(hold.unwrap_or_else(|| {
+                refuse("no transition for this action is currently available to the caller")
+            }));
+        }
         _ => {
             return Err(refuse(
                 "several transitions match this action; specify the state with `…/transition`",

@@ -14,6 +14,9 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 
 use super::answer::{Answer, Done, done};
+use super::instances::if_match::IfMatch;
+#[cfg(test)]
+use super::instances::if_match::IfMatchHeader;
 use super::{WithoutQuery, sought};
 use crate::caller::Caller;
 use crate::desk::Desk;
@@ -68,6 +71,10 @@ pub struct Details {
     /// When the person was added.
     #[schema(value_type = String, format = "date-time")]
     pub created_at: Timestamp,
+    /// An opaque number that changes with the name, roles, status, manager or department.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub version: u64,
 }
 
 /// A person's basic profile, visible to everyone in the organization.
@@ -112,6 +119,7 @@ impl<'de> Deserialize<'de> for ShownPerson {
 impl From<Person> for Details {
     fn from(person: Person) -> Self {
         Self {
+            version: person.version(),
             delegate: person.delegation(),
             id: person.id,
             login: person.login,
@@ -184,6 +192,8 @@ struct PersonChangeBody {
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<String>)]
     department: Option<Option<String>>,
+    /// The `version` that the caller read. If it has changed, the response is 409 `VERSION_CONFLICT`.
+    version: Option<u64>,
 }
 
 /// Parameters for listing people.
@@ -285,22 +295,30 @@ async fn add(
 
 /// Update a person. Omitted fields are unchanged.
 #[utoipa::path(patch, path = "/{id}", operation_id = "change_person", tag = "people", request_body = PersonChangeBody,
-    params(("id" = Uuid, Path, description = "The person")), responses(
+    params(("id" = Uuid, Path, description = "The person"), IfMatchHeader), responses(
     (status = 200, description = "The updated person", body = Done<Details>),
     (status = 404, description = "`NOT_FOUND`"),
-    (status = 409, description = "`BUSY`: it was modified concurrently")))]
+    (status = 409, description = "`VERSION_CONFLICT` or `BUSY`: it was modified concurrently")))]
 async fn change(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<AgentId>,
+    if_match: IfMatch,
     JsonBody(new): JsonBody<PersonChangeBody>,
 ) -> Answer<Details> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
-    let PersonChangeBody { name, roles, is_active, password, manager_id, department } = new;
+    let PersonChangeBody { name, roles, is_active, password, manager_id, department, version } = new;
     let new = PersonChange { name, roles, is_active, password };
-    desk.change_affiliated_person(&caller, id, new, AffiliationChange { manager_id, department }).await?;
+    desk.change_affiliated_person(
+        &caller,
+        id,
+        new,
+        AffiliationChange { manager_id, department },
+        if_match.or(version)?,
+    )
+    .await?;
     Ok(done(details(&desk, &caller, id).await?))
 }
 

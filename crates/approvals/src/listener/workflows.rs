@@ -22,6 +22,9 @@ use self::template::Template;
 use super::answer::{Answer, Done, done};
 #[cfg(test)]
 use super::description::StepRefusals;
+use super::instances::if_match::IfMatch;
+#[cfg(test)]
+use super::instances::if_match::IfMatchHeader;
 use super::page::{Listed, PageRequest};
 use super::{WithoutQuery, sought};
 use crate::caller::Caller;
@@ -284,21 +287,22 @@ async fn publish(
     Ok((StatusCode::CREATED, publish_after(&desk, &caller, None, definition).await?))
 }
 
-/// Publish a new version of a workflow. Existing approvals keep their version.
+/// Publish a new version of a workflow. Submitted requests keep their version; older drafts can no longer be submitted.
 #[utoipa::path(put, path = "/{id}", operation_id = "publish_workflow_version", tag = "workflows",
     request_body(content = Definition, description = "JSON, or YAML with `Content-Type: application/yaml`"),
-    params(("id" = Uuid, Path, description = "The workflow")), responses(
+    params(("id" = Uuid, Path, description = "The workflow"), IfMatchHeader), responses(
     (status = 200, description = "The updated workflow", body = Done<Published>), StepRefusals))]
 async fn publish_next(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
     Template(definition): Template,
 ) -> Answer<Published> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    caller.require_admin()?;
-    publish_after(&desk, &caller, Some(desk.workflow(caller.tenant_id, id).await?), definition).await
+    let before = desk.workflow_to_edit(&caller, id, if_match.or(None)?).await?;
+    publish_after(&desk, &caller, Some(before), definition).await
 }
 
 /// Fields to replace in a workflow's latest version.
@@ -335,22 +339,24 @@ struct Changes {
 
 /// Publish a new version with some fields changed. For legacy clients, sending only `status` retires the workflow.
 #[utoipa::path(patch, path = "/{id}", operation_id = "change_workflow", tag = "workflows", request_body = Changes,
-    params(("id" = Uuid, Path, description = "The workflow")), responses(
+    params(("id" = Uuid, Path, description = "The workflow"), IfMatchHeader), responses(
     (status = 200, description = "The updated workflow", body = Done<Published>), StepRefusals))]
 async fn change(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
     JsonBody(mut changes): JsonBody<Map<String, Value>>,
 ) -> Answer<Published> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let has_status = changes.contains_key("status");
     match changes.remove("status") {
         None => {}
         // Each version is published at once.
         Some(status) if status == "PUBLISHED" => {}
         Some(status) if changes.is_empty() && (status == "DEPRECATED" || status == "ARCHIVED") => {
-            return Ok(done(desk.retire(&caller, id).await?.into()));
+            return Ok(done(desk.retire_at(&caller, id, if_match.or(None)?).await?.into()));
         }
         Some(_) => {
             return Err(Refusal::field(
@@ -359,7 +365,11 @@ async fn change(
             ));
         }
     }
-    let before = desk.workflow(caller.tenant_id, id).await?;
+    let before = desk.workflow_to_edit(&caller, id, if_match.or(None)?).await?;
+    if before.is_retired && !has_status {
+        let message = "the workflow was retired; to publish it again, also set `status` to PUBLISHED";
+        return Err(Refusal::new(409, "WORKFLOW_NOT_PUBLISHED", message));
+    }
     let mut definition =
         json!(Definition { states: before.definition.effective_states(), ..before.definition.clone() });
     for (name, value) in changes {
@@ -372,14 +382,15 @@ async fn change(
     publish_after(&desk, &caller, Some(before), definition).await
 }
 
-/// Retire a workflow. It accepts no new requests, and existing ones continue.
+/// Retire a workflow. It accepts no new requests, and submitted ones continue.
 #[utoipa::path(delete, path = "/{id}", operation_id = "retire_workflow", tag = "workflows",
-    params(("id" = Uuid, Path, description = "The workflow")), responses(
+    params(("id" = Uuid, Path, description = "The workflow"), IfMatchHeader), responses(
     (status = 200, description = "The updated workflow", body = Done<Published>), StepRefusals))]
 async fn retire(
     State(desk): State<Desk>,
     caller: Caller,
     PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
 ) -> Answer<Published> {
-    Ok(done(desk.retire(&caller, id).await?.into()))
+    Ok(done(desk.retire_at(&caller, id, if_match.or(None)?).await?.into()))
 }

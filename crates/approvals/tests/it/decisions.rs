@@ -17,7 +17,7 @@ pub(crate) async fn a_purchase_needs_its_quorum_and_other_eyes(database: Arc<Tes
     let rig = Rig::new(&database).await;
     let ann = rig.person("ann", &["REQUESTER", "APPROVER"]).await;
     let (bob, cat) = (rig.person("bob", &["APPROVER"]).await, rig.person("cat", &["APPROVER"]).await);
-    let eve = rig.person("eve", &["REQUESTER"]).await;
+    let eve = rig.person("eve", &["SENIOR"]).await;
     let workflow = rig.publish().await;
     let id = rig.submitted(&ann, &workflow).await.id;
 
@@ -134,17 +134,18 @@ pub(crate) async fn what_was_rejected_comes_again_and_keeps_its_workflow(databas
     let id = rig.submitted(&ann, &workflow).await.id;
     assert_eq!(rig.decide(&bob, id, REJECTED).await.unwrap().status(), "REJECTED");
 
+    let again = Action::Resubmit { data: Some(json!({ "amount": 500 })) };
+    assert_eq!(rig.desk.act(&bob, id, again.clone()).await.unwrap_err().status(), 403);
+    let draft = rig.desk.act(&ann, id, again).await.unwrap();
+    assert_eq!((draft.status(), &draft.data["amount"], draft.workflow_version), ("DRAFT", &json!(500), 1));
+    rig.decide(&ann, id, PENDING).await.unwrap();
+
     let mut changed = purchase();
     changed["transitions"][1]["quorum"] = json!(1);
     let admin = rig.sign_in("admin").await;
     let next = rig.desk.publish(&admin, Some(workflow.id), definition(changed)).await.unwrap();
     assert_eq!(next.version, 2);
 
-    let again = Action::Resubmit { data: Some(json!({ "amount": 500 })) };
-    assert_eq!(rig.desk.act(&bob, id, again.clone()).await.unwrap_err().status(), 403);
-    let draft = rig.desk.act(&ann, id, again).await.unwrap();
-    assert_eq!((draft.status(), &draft.data["amount"], draft.workflow_version), ("DRAFT", &json!(500), 1));
-    rig.decide(&ann, id, PENDING).await.unwrap();
     assert_eq!(rig.decide(&bob, id, APPROVED).await.unwrap().status(), "PENDING_APPROVAL", "two are needed");
     assert_eq!(rig.decide(&cat, id, APPROVED).await.unwrap().status(), "APPROVED");
 
@@ -164,7 +165,7 @@ pub(crate) async fn a_role_that_was_taken_away_counts_no_more(database: Arc<Test
     let token = rig.desk.sign_in(rig.tenant_id, ("bob", crate::rig::PASSWORD), here).await.unwrap().token;
     let bob = rig.desk.caller(token.reveal()).await.unwrap();
     assert_eq!(rig.desk.instance(&bob, id).await.unwrap().status(), "PENDING_APPROVAL", "bob has opened it");
-    let change = PersonChange { roles: Some(["REQUESTER".to_owned()].into()), ..PersonChange::default() };
+    let change = PersonChange { roles: Some(["SENIOR".to_owned()].into()), ..PersonChange::default() };
     let operator = rig.desk.operator(rig.tenant_id);
     rig.desk.change_person(&operator, bob_id, change).await.unwrap();
     // The same session, as the next request has it.

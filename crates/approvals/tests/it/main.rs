@@ -13,6 +13,7 @@ mod outcomes;
 mod people;
 mod proofs;
 mod rig;
+mod standing;
 mod time;
 
 bowline_conformance::conformance! {
@@ -28,6 +29,13 @@ bowline_conformance::conformance! {
         a_group_that_is_asked_sees_it,
         what_was_just_done_is_on_the_next_list,
         a_crowd_at_one_approval_hears_what_it_may_do,
+    }
+    standing {
+        the_service_agrees_with_a_model_of_a_changing_organization,
+        rights_that_ended_after_the_call_arrived_do_not_count,
+        a_deadline_does_not_approve_for_a_deactivated_requester,
+        a_request_follows_its_requester_to_another_department,
+        a_request_without_a_submission_step_reaches_its_approvers,
     }
     limits {
         a_full_history_has_room_for_decisions_and_is_proven,

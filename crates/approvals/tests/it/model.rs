@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use bowline_approvals::{
-    Absent, Action, Actor, Affiliation, EventPosition, Instance, Method, Named, Record, ReviewedState, Roles,
+    Absent, Action, Actor, Affiliation, EventPosition, Instance, Method, NODE_AGENT, Named, Record,
+    ReviewedState, Roles,
 };
 use bowline_conformance::events::{agent_key, at};
 use bowline_types::AgentId;
@@ -24,10 +25,10 @@ const MANAGER: u8 = 1;
 const CANCELLED: u8 = 30;
 const ROLES: [&str; 2] = ["BUYER", "FINANCE"];
 
-struct Random(u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    fn below(&mut self, bound: u8) -> u8 {
+    pub(crate) fn below(&mut self, bound: u8) -> u8 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         ((self.0 >> 33) % u64::from(bound)) as u8
     }
@@ -55,7 +56,9 @@ struct Ballot {
     actor: u8,
     principal: u8,
     content: Content,
-    is_reassigned: bool,
+    /// The index, within the tier, of the rule in which the principal was a stand-in.
+    seat: Option<usize>,
+    manager: u8,
 }
 
 fn id(person: u8) -> AgentId {
@@ -125,28 +128,39 @@ impl Policy {
         (1..).zip(&self.tiers).all(|(state, rules)| {
             let of_tier =
                 || ballots.iter().filter(|ballot| ballot.state == state && ballot.content == content);
-            let is_approved = rules.iter().filter(|rule| content.0 <= rule.amount_max).any(|rule| {
-                let mut used = if self.is_distinct { earlier.clone() } else { BTreeSet::new() };
-                used.insert(REQUESTER);
-                let distinct = of_tier().filter(|ballot| self.is_entitled(ballot, rule)).filter(|ballot| {
-                    let is_new = !used.contains(&ballot.actor) && !used.contains(&ballot.principal);
-                    used.extend([ballot.actor, ballot.principal]);
-                    is_new
-                });
-                distinct.count() >= rule.quorum
-            });
+            let is_approved = rules.iter().enumerate().filter(|(_, rule)| content.0 <= rule.amount_max).any(
+                |(index, rule)| {
+                    let mut used = if self.is_distinct { earlier.clone() } else { BTreeSet::new() };
+                    used.insert(REQUESTER);
+                    let distinct = of_tier()
+                        .filter(|ballot| ballot.seat == Some(index) || self.is_entitled(ballot, rule))
+                        .filter(|ballot| {
+                            let is_new = !used.contains(&ballot.actor) && !used.contains(&ballot.principal);
+                            used.extend([ballot.actor, ballot.principal]);
+                            is_new
+                        });
+                    distinct.count() >= rule.quorum
+                },
+            );
             earlier.extend(of_tier().flat_map(|ballot| [ballot.actor, ballot.principal]));
             is_approved
         })
     }
 
+    /// The applicable rule with the highest quorum; among equals, the manager's or else the first.
+    fn seat(&self, state: u8, amount: u8) -> Option<usize> {
+        let rules = self.tiers.get(usize::from(state).checked_sub(1)?)?;
+        let applicable = (0..rules.len()).rev().filter(|index| amount <= rules[*index].amount_max);
+        applicable.max_by_key(|index| (rules[*index].quorum, rules[*index].approvers == Some("manager")))
+    }
+
     fn is_entitled(&self, ballot: &Ballot, rule: &Rule) -> bool {
         let is_related = match rule.approvers {
-            Some("manager") => ballot.principal == MANAGER,
+            Some("manager") => ballot.principal == ballot.manager,
             Some(_) => department(ballot.principal) == department(REQUESTER),
             None => true,
         };
-        ballot.is_reassigned || (is_related && self.roles[usize::from(ballot.principal)].contains(rule.role))
+        is_related && self.roles[usize::from(ballot.principal)].contains(rule.role)
     }
 
     fn record(&self, [actor, principal]: [u8; 2], seen: ReviewedState, action: Action) -> Record {
@@ -156,7 +170,10 @@ impl Policy {
         } else {
             Method::Password
         };
-        let signer = Actor { id: id(actor), name: String::new(), roles: roles(actor), key: *KEY, method };
+        let mut signer = Actor { id: id(actor), name: String::new(), roles: roles(actor), key: *KEY, method };
+        if matches!(action, Action::Reroute { .. }) {
+            (signer.id, signer.method) = (NODE_AGENT, Method::Node);
+        }
         Record {
             on_behalf_of: (actor != principal).then(|| Absent {
                 id: id(principal),
@@ -199,11 +216,18 @@ impl Policy {
             6..12 => Action::Change { data: json!({"amount": random.below(4)}) },
             12..20 => Action::Document { name: "offer".to_owned(), sha256: Hash::new([step; 32]), bytes: 1 },
             20..26 => Action::Resubmit { data: Some(json!({"amount": random.below(4)})) },
-            26..29 => Action::Reassign {
-                approvers: vec![Named { id: id(random.below(PEOPLE)), name: String::new() }],
-                reason: String::new(),
+            26..30 => {
+                let approvers = vec![Named { id: id(random.below(PEOPLE)), name: String::new() }];
+                let actor = if random.below(2) == 0 { PEOPLE - 1 } else { actor };
+                return ([actor; 2], Action::Reassign { approvers, reason: String::new(), rules: None });
+            }
+            30 => Action::Reroute {
+                affiliation: Affiliation {
+                    manager: Some(id(1 + step % 3)),
+                    department: Some(department(REQUESTER).to_owned()),
+                },
             },
-            29..36 => return ([actor, random.below(PEOPLE)], vote(self.next(state))),
+            31..37 => return ([actor, random.below(PEOPLE)], vote(self.next(state))),
             _ => vote(self.next(state)),
         };
         ([actor; 2], action)
@@ -219,27 +243,38 @@ fn position(version: u64) -> EventPosition {
 
 /// If the run ends APPROVED, whether the oracle agrees. `defect` changes the template behind the oracle's back.
 fn run(seed: u64, defect: impl Fn(&mut Value)) -> Option<bool> {
+    simulate(seed, true, defect).map(|(is_satisfied, _)| is_satisfied)
+}
+
+/// Also returns the request. Without `lists_rules`, reassignments are written as by release 0.3.0.
+fn simulate(seed: u64, lists_rules: bool, defect: impl Fn(&mut Value)) -> Option<(bool, Instance)> {
     let mut random = Random(seed);
     let policy = Policy::random(&mut random);
     let (mut template, mut content) = (policy.template(), (random.below(4), 0));
     defect(&mut template);
     let mut instance = policy.start(template, content.0);
     let (mut ballots, mut reassigned, mut view) = (Vec::<Ballot>::new(), None, (instance.seen(), content));
+    let mut manager = MANAGER;
     for step in (1..).take(ACTIONS) {
         // Sometimes a person acts on what they saw earlier.
         if random.below(5) > 0 {
             view = (instance.seen(), content);
         }
         let state = instance.state;
-        let ([actor, principal], action) = policy.random_action(&mut random, state, step);
-        let record = policy.record([actor, principal], view.0.clone(), action);
+        let ([actor, principal], mut action) = policy.random_action(&mut random, state, step);
+        if let Action::Reassign { rules, .. } = &mut action {
+            *rules = instance.rules_for_stand_ins(None).filter(|_| lists_rules);
+        }
+        let mut record = policy.record([actor, principal], view.0.clone(), action);
+        record.affiliation.as_mut().unwrap().manager = Some(id(manager));
         if instance.take(&record, position(instance.version + 1)).is_err() {
             continue;
         }
         match record.action {
             Action::Transition { to_state, .. } if to_state == policy.next(state) => {
-                let is_reassigned = reassigned == Some((state, id(principal)));
-                ballots.push(Ballot { state, actor, principal, content: view.1, is_reassigned });
+                let seat =
+                    policy.seat(state, content.0).filter(|_| reassigned == Some((state, id(principal))));
+                ballots.push(Ballot { state, actor, principal, content: view.1, seat, manager });
             }
             Action::Transition { to_state, .. } if to_state < state => {
                 ballots.retain(|ballot| ballot.state < to_state)
@@ -250,6 +285,7 @@ fn run(seed: u64, defect: impl Fn(&mut Value)) -> Option<bool> {
             Action::Change { data } | Action::Resubmit { data: Some(data) } => {
                 content.0 = data["amount"].as_u64().unwrap() as u8
             }
+            Action::Reroute { .. } => manager = 1 + step % 3,
             Action::Document { .. } => content.1 = step,
             Action::Reassign { approvers, .. } if actor == PEOPLE - 1 => {
                 reassigned = Some((state, approvers[0].id))
@@ -259,14 +295,15 @@ fn run(seed: u64, defect: impl Fn(&mut Value)) -> Option<bool> {
         // The node continues from the stored row.
         instance = serde_json::from_str(&serde_json::to_string(&instance).unwrap()).unwrap();
     }
-    (instance.status() == "APPROVED").then(|| policy.is_satisfied(&ballots, content))
+    (instance.status() == "APPROVED").then(|| (policy.is_satisfied(&ballots, content), instance))
 }
 
 #[test]
 fn approved_means_that_the_required_people_approved_this_content() {
     let mut approved = 0;
     for seed in 0..SEEDS {
-        let verdict = run(seed, |_| {});
+        let verdict = simulate(seed, true, |_| {})
+            .map(|(is_satisfied, instance)| is_satisfied && instance.concerns().is_empty());
         assert_ne!(verdict, Some(false), "seed {seed}");
         approved += u64::from(verdict.is_some());
     }
@@ -295,4 +332,33 @@ fn the_oracle_finds_each_rule_that_is_not_enforced() {
         is_found(&|template| template["explicitOutcomes"] = json!(true)),
         "rejections count as approvals"
     );
+}
+
+#[test]
+fn a_history_has_a_concern_exactly_if_a_stand_in_defeated_its_quorum() {
+    let mut defeated = 0;
+    for seed in 0..SEEDS {
+        let Some((is_satisfied, instance)) = simulate(seed, false, |_| {}) else { continue };
+        assert_eq!(instance.concerns().is_empty(), is_satisfied, "seed {seed}");
+        defeated += u32::from(!is_satisfied);
+    }
+    assert!(defeated > 0, "no run reproduced the fault");
+}
+
+#[test]
+fn a_decision_after_the_deadline_replays_with_a_concern() {
+    let rule = Rule { role: "BUYER", approvers: None, quorum: 1, amount_max: 1 };
+    let roles = ["REQUESTER", "BUYER"].map(|role| Roles::from([role.to_owned()])).into();
+    let policy = Policy { tiers: vec![vec![rule]], is_distinct: false, roles };
+    for (days, concerns) in [(13, 0), (15, 1)] {
+        let mut instance = policy.start(policy.template(), 1);
+        for (person, to_state, day) in [(REQUESTER, 1, 0), (1, APPROVED, days)] {
+            let record =
+                policy.record([person; 2], instance.seen(), Action::Transition { to_state, comment: None });
+            instance
+                .take(&record, EventPosition { at: at(day * 86_400), ..position(instance.version + 1) })
+                .unwrap();
+        }
+        assert_eq!((instance.status(), instance.concerns().len()), ("APPROVED", concerns));
+    }
 }

@@ -46,8 +46,9 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
 pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
     let call = match &plan.stored {
         Some(stored) => {
-            let id = response::read::<Published>(stored)?.id.to_string();
-            Call::put(&["approvals", "api", "v1", "workflows", &id], &plan.body)?
+            let Published { id, version, .. } = response::read(stored)?;
+            Call::put(&["approvals", "api", "v1", "workflows", &id.to_string()], &plan.body)?
+                .header("if-match", format!("\"{version}\""))
         }
         None => Call::post(&["approvals", "api", "v1", "workflows"], &plan.body)?,
     };

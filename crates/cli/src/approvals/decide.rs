@@ -134,9 +134,27 @@ pub(super) async fn act_on(
     body["version"] = current.version.into();
     let call = listener.post(&["workflow-instances", &current.id.to_string(), route], &body)?;
     let is_typed = |id, record: &Record| {
-        id == current.id && record.action == action && review::is_covered_by(current, &record.seen)
+        id == current.id
+            && is_same_action(&action, &record.action)
+            && review::is_covered_by(current, &record.seen)
     };
     acted(context, listener, &call, is_typed).await
+}
+
+/// Whether the node asks to sign what the person typed. It adds the rules for rejecting and returning to a reassignment.
+fn is_same_action(typed: &Action, asked: &Action) -> bool {
+    match (typed, asked) {
+        (Action::Reassign { approvers, reason, rules: seat }, Action::Reassign { rules, .. }) => {
+            seat.iter().zip(rules).all(|(seat, rules)| seat.is_subset(rules))
+                && *asked
+                    == Action::Reassign {
+                        approvers: approvers.clone(),
+                        reason: reason.clone(),
+                        rules: rules.clone(),
+                    }
+        }
+        _ => typed == asked,
+    }
 }
 
 /// Makes the call of an action on an approval, and signs the action where the person has the key.

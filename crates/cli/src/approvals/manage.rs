@@ -36,6 +36,9 @@ pub(super) struct ReassignOptions {
     /// The reason
     #[arg(long, value_name = "TEXT")]
     reason: String,
+    /// The rule under which they vote, as numbered by `instances ID` [default: the one with the highest quorum]
+    #[arg(long, value_name = "NUMBER")]
+    rule: Option<usize>,
 }
 
 /// `bowline approvals edit`.
@@ -82,8 +85,14 @@ pub(super) async fn reassign(context: &Context, listener: &Listener, options: Re
     approvers.sort_by_key(|person| person.id);
     approvers.dedup();
     let ids: Vec<_> = approvers.iter().map(|person| person.id).collect();
-    let body = json!({ "userIds": ids, "reason": options.reason });
-    let action = Action::Reassign { approvers, reason: options.reason };
+    let mut body = json!({ "userIds": ids, "reason": options.reason });
+    if let Some(rule) = options.rule {
+        body["rule"] = rule.into();
+    }
+    let seat =
+        options.rule.or_else(|| current.seats.iter().find(|seat| seat.is_default).map(|seat| seat.rule));
+    let action =
+        Action::Reassign { approvers, reason: options.reason, rules: seat.map(|rule| [rule].into()) };
     let response = act_on(context, listener, &current, ("reassign", body), action).await?;
     warn_if_blocked(context, listener, current.id).await;
     reviews.display(context, &response, View::Result)

@@ -97,7 +97,12 @@ pub(super) fn instances(data: Vec<Approval>) -> Result<(), Failure> {
         [
             plain(&instance.id),
             plain(&instance.title),
-            plain(&instance.status),
+            // The mark comes first, because a narrow terminal shortens the column.
+            format!(
+                "{}{}",
+                if instance.blocked_reason.is_some() { "(blocked) " } else { "" },
+                plain(&instance.status)
+            ),
             plain(&instance.requester.name),
             plain(&instance.due_at),
             joined(instance.available_transitions.iter().map(|one| one.name.clone())),
@@ -127,6 +132,12 @@ pub(super) fn instance(data: Approval) -> Result<(), Failure> {
         ("you may", joined(transitions)),
     ];
     output::fields(lines.into_iter().filter(|(_, value)| !value.is_empty()))?;
+    data.concerns.iter().try_for_each(|concern| output::line(&format!("warning: {}", whole(concern))))?;
+    let seats = data.seats.iter().filter(|_| data.seats.len() > 1).map(|seat| {
+        let mark = if seat.is_reassigned { ", with stand-ins" } else { "" };
+        (seat.rule.to_string(), format!("{}{mark}", whole(&seat.description)))
+    });
+    section("rules", seats.collect())?;
     content(data.summary.as_deref().unwrap_or_default(), &data.documents)
 }
 

@@ -32,6 +32,9 @@ pub(super) struct Options {
     /// Publish it as the next version of this workflow (name or id) [default: the name in the file]
     #[arg(long, value_name = "WORKFLOW", requires = "publish", conflicts_with_all = ["check", "example"])]
     update: Option<Option<String>>,
+    /// Update the workflow only if this version is still the published one
+    #[arg(long, value_name = "N", requires = "update")]
+    if_version: Option<u64>,
     /// Validate the workflow in this YAML or JSON file without publishing it
     #[arg(long, value_name = "FILE", conflicts_with = "publish")]
     check: Option<PathBuf>,
@@ -43,7 +46,7 @@ pub(super) struct Options {
 }
 
 pub(super) async fn run(context: &Context, listener: &Listener, options: Options) -> Outcome {
-    let Options { publish, update, check, example, page } = options;
+    let Options { publish, update, if_version, check, example, page } = options;
     if example {
         output::raw(EXAMPLE.as_bytes())?;
         return Ok(Exit::Done);
@@ -62,7 +65,10 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
         None if is_check => listener.post(&["workflows", "check"], &Value::Null)?,
         None => listener.post(&["workflows"], &Value::Null)?,
     };
-    let call = call.with_body(content_type, template.into()).shown_as_file(&file);
+    let mut call = call.with_body(content_type, template.into()).shown_as_file(&file);
+    if let Some(version) = if_version {
+        call = call.header("if-match", format!("\"{version}\""));
+    }
     let Some(response) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
     if !is_check {
         let workflow: Published = data_of(&response)?;

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 
 use crate::approvals::{Office, SETTINGS, decide, purchase};
 use crate::client::Api;
-use crate::node::Node;
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Node};
 use crate::site::{TestSite, until};
 
 pub(crate) const REQUESTS: &str = "/api/v1/workflow-instances";
@@ -79,12 +80,12 @@ async fn submitted(who: &Api, workflow: &Value, data: Value) -> String {
 }
 
 /// The request's status after an action, or the error code.
-async fn act(who: &Api, id: &str, action: &str, body: Value) -> String {
+pub(crate) async fn act(who: &Api, id: &str, action: &str, body: Value) -> String {
     let response = who.post(&format!("{REQUESTS}/{id}/{action}"), body.to_string()).await.body();
     response["data"]["status"].as_str().or(response["error"]["code"].as_str()).unwrap().to_owned()
 }
 
-async fn vote(who: &Api, id: &str, to_state: u8) -> String {
+pub(crate) async fn vote(who: &Api, id: &str, to_state: u8) -> String {
     act(who, id, "transition", json!({"toState": to_state})).await
 }
 
@@ -204,7 +205,7 @@ pub(crate) async fn the_end_of_a_request_is_announced_once(site: Arc<TestSite>) 
         "CANCELLED"
     );
     let id = submitted(requester, &workflow, json!({"amount": 900})).await;
-    vote(first, &id, 11).await;
+    act(first, &id, "customer/reject", json!({"comment": "Over budget"})).await;
     act(requester, &id, "resubmit", json!({"data": {"amount": 700}})).await;
     for (who, state) in [(requester, 1), (first, 10), (second, 10)] {
         vote(who, &id, state).await;
@@ -230,16 +231,27 @@ pub(crate) async fn the_end_of_a_request_is_announced_once(site: Arc<TestSite>) 
                     event["event_type"],
                     event["entity_id"],
                     event["payload"]["title"],
-                    event["payload"]["data"]["amount"]
+                    event["payload"]["data"]["amount"],
+                    event["payload"]["reason"]
                 ])
             })
             .collect()
     };
     until(async || announced().await.len() >= 3).await;
-    let expected = [("cancelled", &cancelled, 1), ("rejected", &id, 900), ("approved", &id, 700)];
+    let expected = [
+        ("cancelled", &cancelled, 1, Some("Duplicate")),
+        ("rejected", &id, 900, Some("Over budget")),
+        ("approved", &id, 700, None),
+    ];
     assert_eq!(
         announced().await,
-        expected.map(|(outcome, id, amount)| json!([format!("approval.{outcome}"), id, "A desk", amount]))
+        expected.map(|(outcome, id, amount, reason)| json!([
+            format!("approval.{outcome}"),
+            id,
+            "A desk",
+            amount,
+            reason
+        ]))
     );
 }
 
@@ -359,5 +371,101 @@ pub(crate) async fn the_documented_template_routes_by_manager_department_and_amo
             company.read(&id).await["summary"][1],
             json!({"name": "supplier", "label": "Supplier", "value": "Example Ltd"})
         );
+    }
+}
+
+pub(crate) async fn a_stand_in_fills_one_seat_of_one_rule(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let (office, operator) = (&company.office, Person::with_key(&site, &company.node, ADMIN_KEY));
+    let approvals = format!(
+        "approvals --approvals-url {} --organization {}",
+        office.beside.address(),
+        office.organization
+    );
+    office.add("cfo", "cfo", &["CFO"]).await;
+    let deputy = hire(office, "deputy", &[]).await.1;
+    // The CFO's rule leads to the same state, or to one of its own.
+    for target in [10, 12] {
+        let mut template = purchase(2);
+        let state = json!({"id": 12, "name": "Granted", "isTerminal": true, "outcome": "approved"});
+        template["states"].as_array_mut().unwrap().extend((target == 12).then_some(state));
+        let rule = json!({"fromState": 1, "toState": target, "name": "Approve", "requiredRoles": ["CFO"]});
+        template["transitions"].as_array_mut().unwrap().push(rule);
+        let id =
+            submitted(&company.requester, &company.publish(template).await, json!({"amount": 90_000})).await;
+        let reassign = format!("{approvals} reassign {id} deputy --reason Absence");
+        operator.types(&reassign).await.must(0);
+        assert_eq!(vote(&deputy, &id, 10).await, "PENDING_APPROVAL");
+        assert_ne!(vote(&deputy, &id, target).await, "APPROVED");
+        act(&deputy, &id, "withdraw", json!({})).await;
+        let invalid = operator.types(&format!("{reassign} --rule 2")).await;
+        assert!(invalid.stderr.contains("3 for `Approve` (1 of CFO)"), "{invalid:?}");
+        operator.types(&format!("{reassign} --rule 3")).await.must(0);
+        assert_eq!(vote(&deputy, &id, target).await, "APPROVED");
+        let (status, proof) = company.prove(&id).await;
+        assert_eq!((status, &proof["format"]), ("APPROVED", &json!("bowline-approval-proof/3")));
+    }
+}
+
+pub(crate) async fn an_api_key_changes_only_its_own_requests(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let key = async || {
+        let path = format!("/api/v1/agents/{}/api-keys", uuid::Uuid::new_v4());
+        let made = company
+            .node
+            .api()
+            .post(&path, json!({"tenantId": company.office.organization}).to_string())
+            .await;
+        company.office.beside.with_key(made.json()["apiKey"].as_str().unwrap())
+    };
+    let (owner, other, mut template) = (key().await, key().await, purchase(1));
+    template["transitions"][0]["requiredRoles"] = json!(["MACHINE"]);
+    let id = draft(&owner, &company.publish(template).await, json!({"amount": 5})).await;
+    for (action, body, status) in [
+        ("update-data", json!({"data": {"amount": 50_000}}), "DRAFT"),
+        ("documents?name=offer", json!(1), "DRAFT"),
+        ("transition", json!({"toState": 1}), "PENDING_APPROVAL"),
+        ("resubmit", json!({}), "DRAFT"),
+    ] {
+        assert_eq!(act(&other, &id, action, body.clone()).await, "FORBIDDEN", "{action}");
+        assert_eq!(act(&owner, &id, action, body).await, status, "{action}");
+        // Takes effect once it has been submitted.
+        vote(&company.approvers[0], &id, 11).await;
+    }
+}
+
+pub(crate) async fn a_stale_edit_undoes_nothing(site: Arc<TestSite>) {
+    let company = Company::open(&site).await;
+    let (admin, workflow) = (company.office.admin(), company.publish(purchase(1)).await);
+    let send = async |method: &'static str, path: &str, version: &Value, body: Value| {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        admin.and("if-match", &format!("\"{version}\"")).ask(method, path, body).await.status
+    };
+    let (id, reviewed) =
+        (draft(&company.requester, &workflow, json!({})).await, company.requester.and("if-match", "\"1\""));
+    for result in ["DRAFT", "VERSION_CONFLICT"] {
+        assert_eq!(act(&reviewed, &id, "documents?name=offer", json!(result)).await, result);
+    }
+    let path = format!("{WORKFLOWS}/{}", workflow["id"].as_str().unwrap());
+    for (method, version, body, status) in [
+        ("PUT", 1, purchase(2), 200),
+        ("PUT", 1, purchase(1), 409),
+        ("PATCH", 1, json!({"slaDays": 1}), 409),
+        ("DELETE", 1, Value::Null, 409),
+        ("DELETE", 2, Value::Null, 200),
+        ("PUT", 2, purchase(1), 409),
+    ] {
+        assert_eq!(send(method, &path, &json!(version), body).await, status, "{method} at {version}");
+    }
+    assert_eq!(
+        admin.ask("PATCH", &path, r#"{"slaDays":1}"#).await.header("x-error-code"),
+        "WORKFLOW_NOT_PUBLISHED"
+    );
+    assert_eq!(act(&company.requester, &id, "submit", json!({})).await, "WORKFLOW_NOT_PUBLISHED");
+
+    let person = company.requester.get("/api/v1/users/me").await.json()["data"].take();
+    let path = format!("/api/v1/users/{}", person["id"].as_str().unwrap());
+    for (is_active, status) in [(false, 200), (true, 409)] {
+        assert_eq!(send("PATCH", &path, &person["version"], json!({"isActive": is_active})).await, status);
     }
 }

@@ -253,7 +253,7 @@ pub(crate) async fn a_rebuild_repairs_rows_on_a_running_node(site: Arc<TestSite>
     assert_eq!(inbox().await, before);
 
     // The projection does not build on a row in the legacy format.
-    let legacy = r#"UPDATE approval_entries SET body = replace(replace(body, '"rowFormat":2,', ''), '"wrong"', '"stale"')"#;
+    let legacy = r#"UPDATE approval_entries SET body = replace(replace(body, '"rowFormat":3,', ''), '"wrong"', '"stale"')"#;
     site.execute_past("data", legacy).await;
     let comments = format!("{REQUESTS}/{}/comments", column(&before, "id")[0]);
     company.requester.post(&comments, r#"{"text":"urgent"}"#).await.json();

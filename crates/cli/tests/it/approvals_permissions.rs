@@ -16,14 +16,14 @@ use crate::site::TestSite;
 const MATRIX: [(&str, &[&str], [&str; 3]); 13] = [
     ("owner",     &["REQUESTER"],             OF_OWNERS),
     ("owner",     &["REQUESTER", "APPROVER"], OF_OWNERS),
-    ("other",     &["REQUESTER"],             ["", "read comment", "read comment"]),
+    ("other",     &["REQUESTER"],             ["", "", ""]),
     ("other",     &["APPROVER"],              OF_APPROVERS),
     ("other",     &["AUDITOR"],               ["read", "read", "read"]),
-    ("other",     &["AUDITOR", "REQUESTER"],  ["read", "read comment", "read comment"]),
+    ("other",     &["AUDITOR", "REQUESTER"],  ["read", "read", "read"]),
     ("other",     &["ADMIN"],                 OF_ADMINISTRATORS),
     ("other",     &[],                        ["", "", ""]),
     ("assignee",  &[],                        ["read comment", "read comment assign", ""]),
-    ("assignee",  &["REQUESTER"],             ["read comment", "read comment assign", "read comment"]),
+    ("assignee",  &["REQUESTER"],             ["read comment", "read comment assign", ""]),
     ("delegate",  &[],                        OF_APPROVERS),
     ("admin key", &[],                        OF_ADMINISTRATORS),
     ("outsider",  &["ADMIN", "APPROVER"],     ["", "", ""]),
@@ -119,11 +119,8 @@ pub(crate) async fn each_role_and_relation_permits_only_its_actions(site: Arc<Te
     let recall = json!({"fromState": 1, "toState": 0, "name": "Recall", "requiredRoles": ["STAFF"], "fourEyes": false});
     renamed["transitions"].as_array_mut().unwrap().push(recall);
     let id = draft(&owner, &company.publish(renamed).await, json!({})).await;
-    for (state, denial) in [(1, 404), (0, 403), (1, 404), (30, 403)] {
-        assert_eq!(
-            (decide(&colleague, &id, state).await.0, decide(&owner, &id, state).await.0),
-            (denial, 200)
-        );
+    for state in [1, 0, 1, 30] {
+        assert_eq!((decide(&colleague, &id, state).await.0, decide(&owner, &id, state).await.0), (404, 200));
     }
     let auditor = hire(office, "auditor", &["AUDITOR"]).await.1;
     assert_eq!(

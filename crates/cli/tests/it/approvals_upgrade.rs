@@ -2,6 +2,7 @@
 //!
 //! `tests/fixtures/legacy-outcomes` holds that binary's SQLite file, the same scenario as `pg_dump --inserts` wrote it, and
 //! its proof of the rejected request. Each request's title says what happened to it. The files never change.
+//! `tests/fixtures/doubtful-results` holds the same for commit 56ddd547, which has the approval rules of release 0.3.0.
 
 use std::io::Read as _;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use flate2::read::GzDecoder;
 use serde_json::json;
 
 use crate::approvals::{Office, SETTINGS, decide};
+use crate::approvals_decisions::{act, vote};
 use crate::approvals_lists::{REQUESTS, column, doctor_command, titles};
 use crate::node::bowline;
 use crate::site::{TestSite, until};
@@ -23,16 +25,21 @@ fn unpack(packed: &[u8]) -> Vec<u8> {
     bytes
 }
 
-pub(crate) async fn legacy_outcomes_are_corrected(site: Arc<TestSite>) {
+async fn restore(site: &TestSite, sqlite: &[u8], postgres: &[u8]) {
     if site.database_url().is_some() {
         site.start_unmigrated().await;
-        let dump = unpack(include_bytes!("../fixtures/legacy-outcomes/bowline.sql.gz"));
+        let dump = unpack(postgres);
         site.execute(&String::from_utf8(dump).unwrap()).await;
         site.leases_run_out().await;
     } else {
         std::fs::create_dir_all(site.path("data")).unwrap();
-        site.write("data/bowline.db", unpack(include_bytes!("../fixtures/legacy-outcomes/bowline.db.gz")));
+        site.write("data/bowline.db", unpack(sqlite));
     }
+}
+
+pub(crate) async fn legacy_outcomes_are_corrected(site: Arc<TestSite>) {
+    let sqlite = include_bytes!("../fixtures/legacy-outcomes/bowline.db.gz");
+    restore(&site, sqlite, include_bytes!("../fixtures/legacy-outcomes/bowline.sql.gz")).await;
     let node = site.node("data").config(&format!("{SETTINGS}{SECRET}")).start().await;
     let office = Office::at(&node, ORGANIZATION.parse().unwrap()).await;
     let admin = office.admin();
@@ -85,4 +92,63 @@ pub(crate) async fn legacy_outcomes_are_corrected(site: Arc<TestSite>) {
     let verified = run("verify approval proof.json").await;
     assert!(verified.must(0).stdout.contains("APPROVED for this request; it is REJECTED"), "{verified:?}");
     assert!(verified.stdout.contains("amount: 300"), "{verified:?}");
+}
+
+pub(crate) async fn doubtful_results_are_kept_and_flagged(site: Arc<TestSite>) {
+    let sqlite = include_bytes!("../fixtures/doubtful-results/bowline.db.gz");
+    restore(&site, sqlite, include_bytes!("../fixtures/doubtful-results/bowline.sql.gz")).await;
+    let node = site.node("data").config(&format!("{SETTINGS}{SECRET}")).start().await;
+    let office = Office::at(&node, ORGANIZATION.parse().unwrap()).await;
+    let admin = office.admin();
+    let doctor = async |check: &str| {
+        let line = format!("--url {} {}", node.address(), doctor_command(&site, check));
+        bowline(&site.path(""), &line.split_whitespace().collect::<Vec<_>>()).await.stdout
+    };
+    until(async || doctor("approvals_outcome").await.contains("stand-in")).await;
+    let report = doctor("approvals_outcome").await;
+    let flagged = [
+        ("seats", "a stand-in counted under several rules"),
+        ("reopened", "replaced or retired"),
+        ("old-draft", "replaced or retired"),
+        ("leaver", "requester was deactivated"),
+        ("manager", "previous manager"),
+        ("other-key", "changed or reopened by API key"),
+    ];
+    for (title, concern) in flagged {
+        let start = format!("{title:?} is APPROVED");
+        assert!(
+            report.lines().any(|line| line.contains(&start) && line.contains(concern)),
+            "{title}: {report}"
+        );
+    }
+    assert!(!report.contains("sound-") && !report.contains("open-"), "{report}");
+    let stuck = doctor("approvals_stuck").await;
+    assert!(stuck.contains("open-leaver") && stuck.contains("open-manager"), "{stuck}");
+
+    // Requests that were open at the upgrade follow the current rules.
+    let id =
+        async |title: &str| column(&admin.get(&format!("{REQUESTS}?q={title}")).await.json(), "id").concat();
+    let (seats, deputy, finance) =
+        (id("open-seats").await, office.person("deputy").await, office.person("finance-1").await);
+    assert_eq!(vote(&deputy, &seats, 10).await, "TRANSITION_NOT_ALLOWED");
+    let me = deputy.get("/api/v1/users/me").await.json();
+    act(&admin, &seats, "reassign", json!({"userIds": [me["data"]["id"]], "reason": "Absence"})).await;
+    assert_eq!(
+        [vote(&deputy, &seats, 10).await, vote(&finance, &seats, 10).await],
+        ["PENDING_APPROVAL", "APPROVED"]
+    );
+
+    let inbox = finance.get(&format!("{REQUESTS}/my-assigned?q=open-leaver")).await.json();
+    assert_eq!(column(&inbox, "blockedReason"), ["the requester has been deactivated"]);
+    let leaver = id("open-leaver").await;
+    assert_eq!(
+        [vote(&finance, &leaver, 10).await, vote(&finance, &leaver, 11).await],
+        ["REQUESTER_DEACTIVATED", "REJECTED"]
+    );
+
+    let moved = id("open-manager").await;
+    assert_eq!(vote(&office.person("previous").await, &moved, 10).await, "NOT_FOUND");
+    assert_eq!(vote(&office.person("current").await, &moved, 10).await, "APPROVED");
+    assert_eq!(act(&admin, &id("open-trigger").await, "update-data", json!({"data": {}})).await, "FORBIDDEN");
+    assert!(!doctor("approvals_outcome").await.contains("open-"));
 }

@@ -1,8 +1,7 @@
 //! The outcome of each terminal state: declared, inferred at publication, or recovered from a stored workflow.
 //!
 //! Earlier releases stored `approved` for every state without an outcome. That value is signed and cannot be changed, so it is
-//! trusted only where it is unambiguous or the workflow has `explicitOutcomes`. The console's verifier implements
-//! [`Definition::outcome_of`] too, and both are tested with `tests/outcomes.json`.
+//! trusted only where it is unambiguous or the workflow has `explicitOutcomes`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

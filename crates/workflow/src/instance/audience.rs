@@ -1,13 +1,14 @@
 //! Who can read a request, and whose decision it waits for.
 //!
 //! Both are sets of keys: `user:ID`, `role:NAME`, and `department:ROLE:NAME`, in which the role may be empty. A person matches
-//! if one of their own keys is in the set. A draft is hidden from the roles that cannot act on it.
+//! if one of their own keys is in the set. A role that acts only on its own requests reads only those.
 
 use std::collections::BTreeSet;
 
 use bowline_types::AgentId;
 
 use super::{Instance, Voter};
+use crate::NODE_AGENT;
 use crate::definition::{Approvers, Outcome, Transition};
 
 impl Instance {
@@ -23,9 +24,7 @@ impl Instance {
         readers.extend(self.definition.document_roles.iter().map(|role| of_role(role)));
         let (is_private, initial) = (self.is_private(), self.definition.initial().map(|state| state.id));
         for rule in &self.definition.transitions {
-            if !is_private && rule.approvers.is_none() {
-                readers.extend(rule.required_roles.iter().map(|role| of_role(role)));
-            } else if !is_private || Some(rule.from_state) == initial {
+            if !is_private || Some(rule.from_state) == initial {
                 readers.extend(self.audience(rule));
             }
         }
@@ -37,13 +36,10 @@ impl Instance {
         if self.outcome().is_some() {
             return BTreeSet::new();
         }
-        if self.is_draft() {
-            return self
-                .reassigned_to
-                .iter()
-                .chain([&self.requester])
-                .map(|person| of_person(person.id))
-                .collect();
+        let requester = self.is_draft().then(|| of_person(self.requester.id));
+        // The draft of an integration may be waiting for a person to submit it.
+        if self.is_draft() && !self.is_reviewed_as_draft() && self.requester.id != NODE_AGENT {
+            return self.invited().chain(requester).collect();
         }
         let (mut approvers, mut objectors, mut bypassed) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
@@ -57,7 +53,7 @@ impl Instance {
         }
         // A request that is routed to others does not wait for a role just because that role could reject it.
         objectors.retain(|key| approvers.is_empty() || !bypassed.contains(key));
-        approvers.into_iter().chain(objectors).chain(self.invited()).collect()
+        approvers.into_iter().chain(objectors).chain(self.invited()).chain(requester).collect()
     }
 
     /// [`Self::awaited`] in words.

@@ -37,6 +37,9 @@ impl Instance {
         if self.outcome().is_some() {
             return None;
         }
+        if let Some(hold) = self.hold() {
+            return Some(hold.to_string());
+        }
         let (mut visited, mut queue) = (BTreeSet::from([self.state]), VecDeque::from([self.state]));
         let mut obstacles = Vec::new();
         // A state without a way forward, such as one that waits for more information, only needs a way back.

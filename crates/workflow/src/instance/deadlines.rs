@@ -12,11 +12,20 @@ const HOUR_MICROS: i64 = 3_600_000_000;
 impl Instance {
     /// The next deadline.
     pub fn due_at(&self) -> Option<Timestamp> {
+        self.deadline(self.is_late)
+    }
+
+    /// When the request leaves its state without a decision, whether or not it has been marked as late.
+    pub fn escalates_at(&self) -> Option<Timestamp> {
+        self.deadline(true)
+    }
+
+    fn deadline(&self, is_late: bool) -> Option<Timestamp> {
         let state = self.here().filter(|state| !state.is_initial && self.outcome().is_none())?;
         let hours_or = |hours: Option<u32>, days: u32| hours.map_or(i64::from(days) * 24, i64::from);
         let late = hours_or(state.sla_hours, self.definition.sla_days);
         let late = state.escalation_hours.map_or(late, |hours| late.min(hours.into()));
-        let hours = match (self.is_late, state.escalate_to) {
+        let hours = match (is_late, state.escalate_to) {
             (false, _) => late,
             (true, Some(_)) => hours_or(state.escalation_hours, self.definition.escalation_days).max(late),
             (true, None) => return None,

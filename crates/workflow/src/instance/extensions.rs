@@ -1,13 +1,33 @@
-//! Whether a step would make a history unreadable for the first release of approvals.
+//! Which releases can read a history, and whether a step would change that.
 //!
 //! The state machine itself decides, on a copy, so this cannot disagree with the choice of a proof's format.
 
 use bowline_ves::Hash;
 
 use super::{EventPosition, Instance};
-use crate::record::Record;
+use crate::record::{Action, Record};
+
+impl Action {
+    /// Whether release 0.3.0 would reject or misread it.
+    pub const fn needs_format_3(&self) -> bool {
+        matches!(self, Self::Reroute { .. } | Self::Reassign { rules: Some(_), .. })
+    }
+}
 
 impl Instance {
+    /// The oldest approval proof format whose verifiers replay this history correctly: 1, 2 or 3.
+    pub fn proof_format(&self) -> u32 {
+        if self.needs_format_3 { 3 } else { 1 + u32::from(self.needs_proof_format_2()) }
+    }
+
+    /// Whether a verifier of proof format 1 would reject or misread its history.
+    fn needs_proof_format_2(&self) -> bool {
+        self.uses_extensions
+            || self.definition.uses_extensions()
+            || self.definition.uses_paths()
+            || self.is_status_corrected()
+    }
+
     /// Whether this is the first step that needs the extensions.
     pub fn is_extended_by(&self, record: &Record) -> bool {
         if self.uses_extensions || self.definition.uses_extensions() {

@@ -30,14 +30,25 @@ pub struct Vote {
     /// The indexes of the workflow's transitions toward whose quorum it counts.
     #[serde(default)]
     pub rules: BTreeSet<usize>,
+    /// Those of `rules` that the voter matches only through a reassignment that lists no rules.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) unlisted: BTreeSet<usize>,
 }
 
 /// A state that the request has passed, and the people who moved it on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Tier {
+pub struct Tier {
     pub(super) state: u8,
     approvers: BTreeSet<AgentId>,
     names: Vec<String>,
+    /// The number of the event that moved it on.
+    #[serde(default)]
+    pub number: u64,
+    /// The manager or the department on whose authority it moved on, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<Affiliation>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) concerns: Vec<String>,
 }
 
 /// A person who votes, in their own name or as a delegate.
@@ -131,7 +142,9 @@ impl Instance {
     pub(super) fn check_vote(&self, rule: &Transition, voter: Voter<'_>) -> Result<(), Objection> {
         let is_current = rule.from_state == self.state;
         let is_reassigned = self.reassigned_to.iter().any(|person| person.id == voter.principal);
-        if !(is_current && is_reassigned) || self.analysis().is_cancellation(rule) {
+        if !(is_current && is_reassigned && self.is_open_to_stand_ins(rule))
+            || self.analysis().is_cancellation(rule)
+        {
             self.check_entitlement(rule, voter)?;
         }
         if !self.is_own_step(rule, voter) {
@@ -178,7 +191,7 @@ impl Instance {
 
     /// The requester's manager, unless an administrator has reassigned the rule's state.
     pub(super) fn manager_for(&self, rule: &Transition) -> Option<AgentId> {
-        let is_replaced = rule.from_state == self.state && !self.reassigned_to.is_empty();
+        let is_replaced = rule.from_state == self.state && self.is_manager_replaced();
         self.affiliation.as_ref()?.manager.filter(|_| !is_replaced)
     }
 
@@ -209,16 +222,23 @@ impl Instance {
         let has_quorum =
             rules.iter().any(|index| self.votes_for(*index) + 1 >= transitions[*index].quorum as usize);
         let (people, name) = (record.people().collect(), record.actor.name.clone());
-        self.votes.push(Vote { to_state, people, name, number: position.number, rules });
+        let concerns =
+            if has_quorum { self.concerns_of_decision(&rules, voter, position) } else { Vec::new() };
+        let (state, authority, unlisted) =
+            (self.state, self.authority(&rules, voter), self.unlisted(&rules, voter));
+        self.votes.push(Vote { to_state, people, name, number: position.number, rules, unlisted });
         if has_quorum {
             self.is_decided = !self.is_draft();
             self.enter(to_state, position);
+            if let Some(tier) = self.tiers.last_mut().filter(|tier| tier.state == state) {
+                (tier.authority, tier.concerns) = (authority, concerns);
+            }
         }
         Ok(())
     }
 
     /// Extends the path as the request leaves its state. Returning to an earlier state voids the tiers from there on.
-    pub(super) fn record_tier(&mut self, to_state: u8) {
+    pub(super) fn record_tier(&mut self, to_state: u8, position: EventPosition) {
         if let Some(index) = self.tiers.iter().position(|tier| tier.state == to_state) {
             return self.tiers.truncate(index);
         }
@@ -226,17 +246,24 @@ impl Instance {
         let votes = self.votes.iter().filter(|vote| vote.to_state == to_state && !is_submission(vote));
         let names = votes.clone().map(|vote| vote.name.clone()).collect();
         let approvers = votes.flat_map(|vote| &vote.people).copied().collect();
-        self.tiers.push(Tier { state: self.state, approvers, names });
+        self.tiers.push(Tier {
+            state: self.state,
+            approvers,
+            names,
+            number: position.number,
+            authority: None,
+            concerns: Vec::new(),
+        });
     }
 
-    fn check_entitlement(&self, rule: &Transition, voter: Voter<'_>) -> Result<(), Objection> {
+    pub(super) fn check_entitlement(&self, rule: &Transition, voter: Voter<'_>) -> Result<(), Objection> {
         if !rule.required_roles.is_empty() && voter.roles.is_disjoint(&rule.required_roles) {
             let roles: Vec<&str> = rule.required_roles.iter().map(String::as_str).collect();
             return Err(Objection::Role { transition: rule.name.clone(), roles: roles.join(", ") });
         }
         match rule.approvers {
             Some(Approvers::Manager) if self.manager_for(rule) != Some(voter.principal) => {
-                let who = if self.reassigned_to.is_empty() {
+                let who = if !self.is_manager_replaced() {
                     "the requester's manager"
                 } else {
                     "the reassigned approvers"
@@ -266,7 +293,7 @@ impl Instance {
     }
 
     /// Whether the requester takes a step that is theirs, to which separation of duties does not apply.
-    fn is_own_step(&self, rule: &Transition, voter: Voter<'_>) -> bool {
+    pub fn is_own_step(&self, rule: &Transition, voter: Voter<'_>) -> bool {
         let mut roles = voter.roles.intersection(&rule.required_roles);
         !voter.is_legacy
             && voter.principal == self.requester.id

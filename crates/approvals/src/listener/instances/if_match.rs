@@ -34,7 +34,7 @@ impl<S: Sync> FromRequestParts<S> for IfMatch {
             value.to_str().ok().and_then(|tag| tag.trim_start_matches("W/").trim_matches('"').parse().ok());
         match version.filter(|_| values.next().is_none()) {
             Some(version) => Ok(Self(Some(version))),
-            None => Err(Refusal::field("If-Match", "expected one version of the request, such as \"3\"")),
+            None => Err(Refusal::field("If-Match", "expected one version, such as \"3\"")),
         }
     }
 }
@@ -45,7 +45,7 @@ impl<S: Sync> FromRequestParts<S> for IfMatch {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "it only describes the header")]
 pub(in crate::listener) struct IfMatchHeader {
-    /// The `ETag` of the request, as an alternative to `version` in the body.
+    /// The `version` that the caller read, in quotes. If it has changed, the response is 409 `VERSION_CONFLICT`.
     #[param(rename = "If-Match", pattern = "^\"[0-9]{1,18}\"$", nullable = false)]
     if_match: Option<String>,
 }

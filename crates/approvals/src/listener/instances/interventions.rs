@@ -13,7 +13,6 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use uuid::Uuid;
 
-use super::act_at;
 use super::if_match::IfMatch;
 #[cfg(test)]
 use super::if_match::IfMatchHeader;
@@ -101,14 +100,16 @@ struct Reassignment {
     user_ids: BTreeSet<AgentId>,
     /// The reason for the reassignment.
     reason: String,
+    /// The `rule` of one of the request's `seats`. Defaults to the approval rule with the highest quorum.
+    rule: Option<usize>,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,
 }
 
 /// As an administrator, name people who may decide in the current state, whatever their roles.
 ///
-/// They replace the requester's manager and any earlier reassignment. Holders of the required roles can still decide. The quorum,
-/// the conditions and the separation of duties still apply.
+/// Each fills one seat of one rule. They replace any earlier stand-ins, and the requester's manager if the rule is the manager's.
+/// Holders of the required roles can still decide. The quorum, the conditions and the separation of duties still apply.
 #[utoipa::path(post, path = "/{id}/reassign", operation_id = "reassign_approval", tag = "approvals",
     request_body = Reassignment,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
@@ -119,7 +120,7 @@ async fn reassign(
     access: Access,
     PathParams(id): PathParams<Uuid>,
     if_match: IfMatch,
-    JsonBody(Reassignment { user_ids, reason, version }): JsonBody<Reassignment>,
+    JsonBody(Reassignment { user_ids, reason, rule, version }): JsonBody<Reassignment>,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
@@ -129,5 +130,17 @@ async fn reassign(
         let person = desk.person(caller.tenant_id, user_id).await?;
         approvers.push(person.ok_or_else(|| Refusal::not_found("person"))?.named());
     }
-    act_at(&desk, &caller, id, Action::Reassign { approvers, reason }, if_match.or(version)?).await
+    let version = if_match.or(version)?;
+    let instance = desk.instance_at(&caller, id, version).await?;
+    let seats = instance.seats();
+    if instance.outcome().is_none() && rule.is_some_and(|rule| seats.iter().all(|seat| seat.rule != rule)) {
+        let choices: Vec<String> =
+            seats.iter().map(|seat| format!("{} for {}", seat.rule, seat.description)).collect();
+        return Err(Refusal::field(
+            "rule",
+            format!("expected a rule that moves this request forward: [{}]", choices.join(", ")),
+        ));
+    }
+    let action = Action::Reassign { approvers, reason, rules: instance.rules_for_stand_ins(rule) };
+    Ok(done(Approval::detailed(&caller, desk.act_on(&caller, instance, action, version).await?)))
 }

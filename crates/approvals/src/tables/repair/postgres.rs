@@ -13,7 +13,7 @@ use super::{Bodies, Entry, EntryKind, RowFormat};
 
 pub(super) async fn formats(pool: &Pool, after: RowFormat, limit: i64) -> Result<Vec<RowFormat>> {
     let select = sqlx::query_as(
-        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":2,'
+        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":3,'
          FROM approval_entries WHERE (tenant_id, kind, first_number) > ($1, $2, $3)
          ORDER BY tenant_id, kind, first_number LIMIT $4"#,
     );

@@ -11,7 +11,7 @@ use super::{Bodies, Entry, EntryKind, RowFormat};
 
 pub(super) fn formats(connection: &Connection, after: RowFormat, limit: i64) -> Result<Vec<RowFormat>> {
     let mut select = connection.prepare_cached(
-        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":2,'
+        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":3,'
          FROM approval_entries WHERE (tenant_id, kind, first_number) > (?1, ?2, ?3)
          ORDER BY tenant_id, kind, first_number LIMIT ?4"#,
     )?;

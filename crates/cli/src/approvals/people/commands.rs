@@ -45,6 +45,9 @@ pub(in crate::approvals) enum Command {
         /// Whether the person may sign in and act
         #[arg(long, value_name = "BOOL")]
         active: Option<bool>,
+        /// Change the person only if they still have this `version`, as shown by `people --output json`
+        #[arg(long, value_name = "N")]
+        if_version: Option<u64>,
         #[command(flatten)]
         profile: Profile,
     },
@@ -102,7 +105,7 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
             profile.add_to(&mut body, context, listener).await?;
             listener.told(context, &listener.post(&["users"], &body)?, |person| show(vec![person])).await
         }
-        Command::ChangePerson { person, active, profile } => {
+        Command::ChangePerson { person, active, if_version, profile } => {
             context.refuse_curl()?;
             let mut body = active.map_or_else(|| json!({}), |active| json!({ "isActive": active }));
             profile.add_to(&mut body, context, listener).await?;
@@ -110,6 +113,9 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
                 return Err(
                     Failure::usage("nothing to change").next("pass an option such as --roles or --manager")
                 );
+            }
+            if let Some(version) = if_version {
+                body["version"] = version.into();
             }
             let id = find(context, listener, &person).await?.id.to_string();
             let call = Call::patch(&[API.as_slice(), &["users", &id]].concat(), &body)?;

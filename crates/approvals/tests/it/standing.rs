@@ -1,0 +1,290 @@
+//! Requests in an organization that changes: new workflow versions, new managers, people who leave, and deadlines.
+//!
+//! No task applies deadlines here, so every rule must hold at the moment of the write.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bowline_approvals::{Action, Caller, Named, NewInstance, PersonChange};
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::at;
+use bowline_types::AgentId;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::model::Random;
+use crate::rig::{APPROVED, PENDING, REJECTED, Rig, definition, purchase};
+use crate::time::caught_up;
+
+const STEPS: usize = 600;
+const DAY_SECS: i64 = 86_400;
+const DRAFT: u8 = 0;
+const BUDGET: u8 = 2;
+const EXPIRED: u8 = 40;
+/// The role of each person. The first is the requester, and the next two take turns as the manager.
+const ROLES: [&str; 7] = ["REQUESTER", "STAFF", "STAFF", "FINANCE", "FINANCE", "FINANCE", "CFO"];
+
+/// The manager, and then either a quorum from finance or the CFO. Each has two days.
+fn template(quorum: usize) -> Value {
+    json!({
+        "name": "Access", "slaDays": 1, "escalationDays": 2,
+        "states": [
+            {"id": DRAFT, "name": "Draft", "isInitial": true},
+            {"id": PENDING, "name": "Manager", "escalateTo": EXPIRED},
+            {"id": BUDGET, "name": "Budget", "escalateTo": EXPIRED},
+            {"id": APPROVED, "name": "Approved", "isTerminal": true},
+            {"id": REJECTED, "name": "Rejected", "isTerminal": true},
+            {"id": EXPIRED, "name": "Expired", "isTerminal": true, "outcome": "expired"},
+        ],
+        "transitions": [
+            {"fromState": DRAFT, "toState": PENDING, "name": "Submit", "requiredRoles": ["REQUESTER"]},
+            {"fromState": PENDING, "toState": BUDGET, "name": "Approve", "approvers": "manager"},
+            {"fromState": PENDING, "toState": REJECTED, "name": "Reject", "approvers": "manager"},
+            {"fromState": BUDGET, "toState": APPROVED, "name": "Approve", "requiredRoles": ["CFO"]},
+            {"fromState": BUDGET, "toState": APPROVED, "name": "Approve", "requiredRoles": ["FINANCE"], "quorum": quorum},
+        ],
+    })
+}
+
+/// The organization and its latest request. It calls no code of the product.
+#[derive(Debug, Default)]
+struct Model {
+    day: i64,
+    /// The quorum of the published version; none while the workflow is retired.
+    published: Option<usize>,
+    manager: usize,
+    deactivated: Option<usize>,
+    quorum: usize,
+    state: u8,
+    entered: i64,
+    stand_in: Option<usize>,
+    votes: BTreeSet<usize>,
+}
+
+impl Model {
+    fn enter(&mut self, state: u8) {
+        (self.state, self.entered, self.stand_in) = (state, self.day, None);
+        self.votes.clear();
+    }
+
+    fn is_pending(&self) -> bool {
+        [PENDING, BUDGET].contains(&self.state)
+    }
+
+    /// Applies a vote, or a reopening if `to` is the draft. The error names the rule that forbids it.
+    fn step(&mut self, person: usize, to: u8) -> Result<(), &'static str> {
+        if self.is_pending() && self.day >= self.entered + 2 {
+            self.enter(EXPIRED);
+            return Err("deadline");
+        }
+        match self.state {
+            _ if self.deactivated == Some(person) => return Err("actor left"),
+            DRAFT | REJECTED if person != 0 => return Err("not entitled"),
+            DRAFT if self.published != Some(self.quorum) => return Err("old draft"),
+            REJECTED if self.published != Some(self.quorum) => return Err("old rejection"),
+            PENDING if person != self.stand_in.unwrap_or(self.manager) => return Err("not the manager"),
+            BUDGET if person < 3 && self.stand_in != Some(person) => return Err("not entitled"),
+            _ if to != REJECTED && self.deactivated == Some(0) => return Err("requester left"),
+            _ => {}
+        }
+        if !self.votes.insert(person) {
+            return Err("counted");
+        }
+        if self.state != BUDGET || ROLES[person] == "CFO" || self.votes.len() == self.quorum {
+            self.enter(to);
+        }
+        Ok(())
+    }
+}
+
+impl Rig {
+    fn operator(&self) -> Caller {
+        self.desk.operator(self.tenant_id)
+    }
+
+    async fn set_active(&self, id: AgentId, is_active: bool) {
+        let change = PersonChange { is_active: Some(is_active), ..PersonChange::default() };
+        self.desk.change_person(&self.operator(), id, change).await.unwrap();
+    }
+
+    async fn put(&self, id: Option<Uuid>, template: Value) -> Uuid {
+        self.desk.publish(&self.operator(), id, definition(template)).await.unwrap().id
+    }
+
+    async fn draft(&self, by: &Caller, workflow_id: Uuid) -> Uuid {
+        let new = NewInstance { workflow_id, title: "Access".to_owned(), data: json!({"amount": 5}) };
+        self.desk.start(by, new).await.unwrap().id
+    }
+
+    async fn inbox_size(&self, of: &Caller) -> usize {
+        caught_up(self).await;
+        self.desk.inbox(of, 10).await.unwrap().len()
+    }
+
+    /// A requester and two people who hold all other roles of the purchase workflow.
+    async fn team(&self) -> [(AgentId, Caller); 3] {
+        [
+            self.person_with("ann", &["REQUESTER"], None).await,
+            self.person_with("bob", &["APPROVER", "SENIOR"], None).await,
+            self.person_with("cat", &["APPROVER"], None).await,
+        ]
+    }
+}
+
+pub(crate) async fn the_service_agrees_with_a_model_of_a_changing_organization(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (admin, mut people, mut reporting_to) = (rig.operator(), Vec::new(), Vec::new());
+    for (index, role) in ROLES.into_iter().enumerate() {
+        people.push(rig.person_with(&index.to_string(), &[role], None).await);
+    }
+    // A workflow can be published only while someone can submit to it.
+    rig.person("colleague", &["REQUESTER"]).await;
+    for manager in [1, 2] {
+        rig.desk.set_affiliation(&admin, people[0].0, Some(people[manager].0), None).await.unwrap();
+        reporting_to.push(rig.sign_in("0").await);
+    }
+    let workflow = rig.put(None, template(2)).await;
+    let mut model = Model { published: Some(2), manager: 2, ..Model::default() };
+    let (mut random, mut request, mut seen) = (Random(1), None, BTreeSet::new());
+    for step in 0..STEPS {
+        people[0].1 = reporting_to[model.manager - 1].clone();
+        let anyone = usize::from(random.below(7));
+        match (random.below(24), request) {
+            (0, _) => {
+                model.day += 1;
+                rig.clock.set(at(model.day * DAY_SECS));
+            }
+            (1..3, _) => {
+                model.published = (anyone > 0).then_some(2 + anyone % 2);
+                match model.published {
+                    Some(quorum) => assert_eq!(rig.put(Some(workflow), template(quorum)).await, workflow),
+                    None => assert!(rig.desk.retire(&admin, workflow).await.unwrap().is_retired),
+                }
+            }
+            (3, _) if model.deactivated != Some(3 - model.manager) => {
+                model.manager = 3 - model.manager;
+                rig.desk
+                    .set_affiliation(&admin, people[0].0, Some(people[model.manager].0), None)
+                    .await
+                    .unwrap();
+            }
+            (4..6, _) => {
+                let person = model.deactivated.unwrap_or(anyone % 3);
+                rig.set_active(people[person].0, model.deactivated.is_some()).await;
+                model.deactivated = model.deactivated.xor(Some(person));
+            }
+            (6..9, Some(id)) if model.is_pending() && model.day < model.entered + 2 => {
+                let person = anyone % 3;
+                let approvers = vec![Named { id: people[person].0, name: person.to_string() }];
+                let result = rig
+                    .desk
+                    .act(&admin, id, Action::Reassign { approvers, reason: "Absent".to_owned(), rules: None })
+                    .await;
+                assert_eq!(result.is_ok(), person != 0 && model.deactivated != Some(person), "step {step}");
+                model.stand_in = result.ok().map(|_| person).or(model.stand_in);
+            }
+            (choice, Some(id)) => {
+                let (person, to) = match model.state {
+                    DRAFT => (anyone / 6, PENDING),
+                    REJECTED => (anyone / 6, DRAFT),
+                    PENDING => (anyone % 3, if choice % 3 == 0 { REJECTED } else { BUDGET }),
+                    _ => (anyone, APPROVED),
+                };
+                let action = if to == DRAFT {
+                    Action::Resubmit { data: None }
+                } else {
+                    Action::Transition { to_state: to, comment: None }
+                };
+                let (expected, error) =
+                    (model.step(person, to), rig.desk.act(&people[person].1, id, action).await.err());
+                let after = rig.desk.instance(&admin, id).await.unwrap();
+                assert_eq!(
+                    (error.is_none(), after.state),
+                    (expected.is_ok(), model.state),
+                    "step {step}: {expected:?} {error:?} {model:?}"
+                );
+                assert_eq!(after.concerns(), [""; 0], "step {step}");
+                seen.insert(expected.err().unwrap_or(after.status()));
+                let is_over = [APPROVED, EXPIRED].contains(&model.state)
+                    || expected.is_err_and(|rule| rule.starts_with("old"));
+                request = request.filter(|_| !is_over);
+            }
+            (_, None) => {
+                let Some(quorum) = model.published.filter(|_| model.deactivated != Some(0)) else { continue };
+                (request, model.quorum) = (Some(rig.draft(&people[0].1, workflow).await), quorum);
+                model.enter(DRAFT);
+            }
+        }
+    }
+    assert_eq!(seen.len(), 12, "four statuses and eight rules must occur: {seen:?}");
+}
+
+pub(crate) async fn rights_that_ended_after_the_call_arrived_do_not_count(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let [(_, ann), (bob_id, bob), _] = rig.team().await;
+    let id = rig.submitted(&ann, &rig.publish().await).await.id;
+    rig.desk.delegate(&bob, Some((rig.person_with("eve", &[], None).await.0, at(60)))).await.unwrap();
+    let eve = rig.sign_in("eve").await;
+    rig.clock.set(at(60));
+    assert_eq!(rig.decide(&eve, id, APPROVED).await.unwrap_err().status(), 403);
+    let demotion = PersonChange { roles: Some([].into()), ..PersonChange::default() };
+    rig.desk.change_person(&rig.operator(), bob_id, demotion).await.unwrap();
+    assert_eq!(rig.decide(&bob, id, APPROVED).await.unwrap_err().status(), 403);
+}
+
+pub(crate) async fn a_deadline_does_not_approve_for_a_deactivated_requester(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let [(ann_id, ann), (_, bob), _] = rig.team().await;
+    let mut template = purchase();
+    template["states"][2]["outcome"] = json!("approved");
+    template["states"][4]["escalateTo"] = json!(APPROVED);
+    let id = rig.draft(&ann, rig.put(None, template).await).await;
+    rig.decide(&ann, id, PENDING).await.unwrap();
+    rig.set_active(ann_id, false).await;
+    for (day, status) in [(15, "ESCALATED"), (30, "CANCELLED")] {
+        rig.clock.set(at(day * DAY_SECS));
+        let after = rig.desk.act(&bob, id, Action::Comment { text: "Still needed?".to_owned() }).await;
+        assert_eq!(after.unwrap().status(), status);
+    }
+}
+
+pub(crate) async fn a_request_follows_its_requester_to_another_department(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let [ann_id, bob_id, cat_id] = rig.team().await.map(|(id, _)| id);
+    let admin = rig.operator();
+    for (id, department) in [(ann_id, "Sales"), (bob_id, "Sales"), (cat_id, "Legal")] {
+        rig.desk.set_affiliation(&admin, id, None, Some(department.to_owned())).await.unwrap();
+    }
+    let (ann, bob, cat) = (rig.sign_in("ann").await, rig.sign_in("bob").await, rig.sign_in("cat").await);
+    let mut template = purchase();
+    for rule in [1, 2] {
+        template["transitions"][rule]["approvers"] = json!("department");
+    }
+    let id = rig.draft(&ann, rig.put(None, template).await).await;
+    rig.decide(&ann, id, PENDING).await.unwrap();
+    assert_eq!(rig.decide(&bob, id, APPROVED).await.unwrap().proof_format(), 2);
+    assert_eq!(rig.inbox_size(&cat).await, 0);
+    rig.desk.set_affiliation(&admin, ann_id, None, Some("Legal".to_owned())).await.unwrap();
+    assert_eq!((rig.inbox_size(&bob).await, rig.inbox_size(&cat).await), (0, 1));
+    let after = rig.decide(&cat, id, APPROVED).await.unwrap();
+    assert_eq!((after.state, after.votes.len(), after.proof_format()), (PENDING, 1, 3));
+}
+
+pub(crate) async fn a_request_without_a_submission_step_reaches_its_approvers(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let [(_, ann), (_, bob), _] = rig.team().await;
+    let template = json!({
+        "name": "Leave",
+        "states": [{"id": 0, "name": "Review", "isInitial": true}, {"id": 10, "name": "Approved", "isTerminal": true}],
+        "transitions": [{"fromState": 0, "toState": 10, "name": "Approve", "requiredRoles": ["APPROVER"]}],
+    });
+    let workflow = rig.put(None, template).await;
+    let id = rig.draft(&ann, workflow).await;
+    rig.draft(&ann, rig.put(None, purchase()).await).await;
+    assert_eq!(rig.inbox_size(&bob).await, 1);
+    // It counts as submitted, so it keeps its rules, but only for its current content.
+    rig.desk.retire(&rig.operator(), workflow).await.unwrap();
+    let edit = rig.desk.act(&ann, id, Action::Change { data: json!({"amount": 50_000}) }).await;
+    assert_eq!(edit.unwrap_err().code(), "WORKFLOW_NOT_PUBLISHED");
+    assert_eq!(rig.decide(&bob, id, APPROVED).await.unwrap().status(), "APPROVED");
+}
