@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { createReadStream, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { VerificationError, verifyApproval, verifyBundle, verifyFiles } from "bowline-ves";
+import { VerificationError, verifyApproval, verifyBundle, verifyExport, verifyFiles } from "bowline-ves";
 
 const root = process.env.REPOSITORY ?? fileURLToPath(new URL("../../..", import.meta.url));
 const cases = JSON.parse(readFileSync(`${root}/crates/verify/corpus/cases.json`, "utf8"));
@@ -25,7 +25,8 @@ test("bundles and approvals need their own kind of file and a pinned key", async
   ]) {
     const { files, policy } = cases.find((one) => one.name === name);
     const file = readFileSync(`${root}/${files[0]}`);
-    assert.equal((await verify(file, policy)).verdict, "verified");
+    assert.equal((await verify(file, policy)).status, "APPROVED");
+    await assert.rejects(verifyExport([file], policy), /would ignore/);
     assert.equal((await verify(file.toString(), { strict: false })).verdict, "unpinned");
     await assert.rejects(other(file, policy), VerificationError);
     for (const wrong of [{}, { strict: undefined }, { ...policy, tenantId: "misspelled" }]) {

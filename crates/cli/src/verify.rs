@@ -92,11 +92,12 @@ impl From<NewerFormat> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let cause = output::shown(&error.message, usize::MAX);
-        match error.code {
+        let failure = match error.code {
             ErrorCode::Invalid | ErrorCode::PolicyViolated => Self::no(cause),
             ErrorCode::NewerFormat => Self::usage(cause).next(UPGRADE),
             _ => Self::usage(cause),
-        }
+        };
+        Self { code: serde_json::json!(error.code).as_str().map(str::to_owned), ..failure }
     }
 }
 

@@ -36,6 +36,8 @@ pub fn remedy_of_code(code: &str) -> Option<&'static str> {
         "ALREADY_EXISTS" => {
             "the request conflicts with an existing resource; inspect it, or use a different name or id if you specified one"
         }
+        "WORKFLOW_NOT_PUBLISHED" => "start a new request with a published workflow",
+        "REQUESTER_DEACTIVATED" => "reject or cancel the request, or reactivate its requester",
         "DEAD_LETTER_NOT_FOUND" => "list the dead letters with `bowline dead-letters list`",
         "COMMITMENT_CORRECTED" => "see the commitment that replaces it with `bowline commitments show`",
         "COMMITMENT_INTACT" => "find the wrong commitments with `bowline commitments check --all`",

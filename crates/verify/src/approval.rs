@@ -24,6 +24,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::bundle::ProvenEvent;
+use crate::report::Position;
 use crate::{Error, Policy};
 
 /// A version follows. All versions have one layout; a higher one marks a history that older verifiers would misread.
@@ -146,6 +147,7 @@ pub struct ProvenAction {
 /// The proven state and actions of an approval.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Proven {
+    positions: Vec<Position>,
     /// The organization.
     pub tenant_id: TenantId,
     /// The keys that signed the receipts.
@@ -311,6 +313,13 @@ fn check_event(
     let pinned = of_file.filter(|key| trusted.sequencer_keys.contains(key));
     let key =
         pinned.or(trusted.sequencer_keys.first()).or(of_file).ok_or("the sequencer's key is missing")?;
+    if let Some(other) =
+        of_file.filter(|other| *other != key && receipt.verify(Some(&signing_hash), *other).is_ok())
+    {
+        return Err(format!(
+            "it was signed with the sequencer key {other}, which is not one of the trusted keys"
+        ));
+    }
     receipt.verify(Some(&signing_hash), key).map_err(|error| error.to_string())?;
     if of_file.is_some_and(|of_file| of_file != key) {
         return Err("the sequencer key in the file differs from the key that signed".to_owned());

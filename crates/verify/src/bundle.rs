@@ -10,7 +10,7 @@ mod report;
 mod summary;
 
 use bowline_records::{Link, names};
-use bowline_types::{Timestamp, public_tenant};
+use bowline_types::{EventId, Timestamp, public_tenant};
 use bowline_ves::erasure::{self, Erasure};
 use bowline_ves::{
     AgentPublicKey, Commitment, Envelope, InclusionProof, NewerFormat, Receipt, check_hashes,
@@ -26,6 +26,7 @@ pub use self::format::{
 pub use self::summary::Narrator;
 use crate::Error;
 use crate::approval::Proven;
+use crate::report::{Position, position_of};
 
 /// What a valid bundle does not prove.
 pub const UNPROVEN: &str = "who owns the keys, that nothing else happened, that a trigger or agent decided correctly, \
@@ -48,6 +49,7 @@ pub struct VerifiedBundle {
 /// A verified event.
 #[derive(Debug, Clone)]
 pub struct VerifiedStep {
+    position: Position,
     /// The event.
     pub envelope: Envelope,
     /// When it was sequenced.
@@ -137,6 +139,7 @@ pub fn verify(text: &str, trusted: &[AgentPublicKey]) -> Result<VerifiedBundle, 
         verify_link(&envelope, listed.cause, &steps).map_err(invalid)?;
         content.check(position, listed, &envelope, &receipt).map_err(invalid)?;
         steps.push(VerifiedStep {
+            position: position_of(&receipt),
             summary: narrator.summarize(&envelope),
             envelope,
             at: receipt.sequenced_at,
@@ -266,7 +269,7 @@ fn verify_link(envelope: &Envelope, cause: Option<usize>, earlier: &[VerifiedSte
     let is_erased =
         |event: &Envelope| event.payload.is_removed() && event.stream.tenant_id != public_tenant();
     let follows = |cause: &Envelope| match Link::of(envelope) {
-        None => is_erased(envelope),
+        None => is_erased(envelope) && listed_cause(envelope).is_none_or(|id| id == cause.event_id),
         Some(Link::Transaction(_)) if is_erased(cause) => cause.stream.store_id == names::JOURNAL_STORE,
         Some(_) => Link::joins(cause, envelope),
     };
@@ -275,6 +278,12 @@ fn verify_link(envelope: &Envelope, cause: Option<usize>, earlier: &[VerifiedSte
         None => earlier.is_empty() && matches!(Link::of(envelope), None | Some(Link::Transaction(_))),
     };
     require(is_linked, "the cause that it names does not precede it")
+}
+
+/// The cause under which the journal lists an event. It is signed, and survives the erasure of the payload.
+fn listed_cause(envelope: &Envelope) -> Option<EventId> {
+    let is_listed = envelope.stream.store_id == names::JOURNAL_STORE && envelope.entity_type == names::CAUSE;
+    envelope.entity_id.parse().ok().filter(|id| is_listed && *id != envelope.event_id)
 }
 
 fn require(holds: bool, problem: &str) -> Result<(), String> {

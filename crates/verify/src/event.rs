@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::inclusion::ProofFile;
+use crate::report::position_of;
 use crate::{Error, Policy, Report, checkpoint};
 
 pub(crate) const AMBIGUITY: &str = "Such a payload has a duplicate key, excess digits or an unknown encryption member, which \
@@ -162,6 +163,7 @@ impl EventEvidence {
         let mut number = event.sequence_number;
         for receipt in &receipts {
             event.check_receipt(receipt)?;
+            report.positions.push(position_of(receipt));
             report_receipt(receipt, Some(&event.signing_hash), policy, &mut report)?;
             if *number.get_or_insert(receipt.sequence_number) != receipt.sequence_number {
                 return Err(Error::invalid("the receipts give the event different sequence numbers"));

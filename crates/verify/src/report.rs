@@ -2,8 +2,10 @@
 //!
 //! A report about several files has the weakest of their verdicts. A failed report states nothing but its error.
 
-use bowline_types::TenantId;
-use bowline_ves::{AgentPublicKey, Hash};
+use std::collections::BTreeMap;
+
+use bowline_types::{StreamId, TenantId};
+use bowline_ves::{AgentPublicKey, Hash, Receipt};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -39,7 +41,7 @@ pub struct Report {
     pub error: Option<Error>,
     /// The organization, if all files belong to the same one. A chain's proofs have none.
     pub tenant_id: Option<TenantId>,
-    /// The status of the request, such as `APPROVED`, if the only file is an approval proof.
+    /// The status of the request, such as `APPROVED`, if the only file is an approval proof or a bundle with one request.
     pub status: Option<&'static str>,
     /// What was checked, in order.
     pub findings: Vec<Finding>,
@@ -53,6 +55,16 @@ pub struct Report {
     pub checkpoints: Vec<Checkpoint>,
     /// For a single export, bundle, approval proof or state proof, the members of `bowline verify --output json`.
     pub details: Value,
+    /// The events whose position a receipt proves, except those of exports.
+    #[serde(skip)]
+    pub(crate) positions: Vec<Position>,
+}
+
+/// An event's stream and sequence number, with the hash that the sequencer signed for them.
+pub(crate) type Position = ((StreamId, u64), Hash);
+
+pub(crate) fn position_of(receipt: &Receipt) -> Position {
+    ((receipt.stream, receipt.sequence_number), receipt.receipt_hash)
 }
 
 /// A check that passed.
@@ -107,6 +119,7 @@ impl Report {
             unproven: Vec::new(),
             checkpoints: Vec::new(),
             details: Value::Null,
+            positions: Vec::new(),
         };
         if let Some(tenant_id) = tenant_id {
             report.found(format!("It belongs to the organization {tenant_id}"), "");
@@ -169,11 +182,23 @@ impl Report {
         Err(Error::new(ErrorCode::PolicyViolated, violation))
     }
 
+    /// Rejects two different events under one number. Each file may be genuine, but they cannot both be the history.
+    pub(crate) fn reject_fork(self) -> Result<Self, Error> {
+        let mut seen = BTreeMap::new();
+        match self.positions.iter().find(|(place, hash)| *seen.entry(place).or_insert(hash) != hash) {
+            Some(((stream, number), _)) => Err(Error::invalid(format!(
+                "the files contradict each other: stream {stream} has two events with the number {number}, so it was restored or forked"
+            ))),
+            None => Ok(self),
+        }
+    }
+
     /// Combines the reports of two accepted files.
     pub(crate) fn merge(mut self, other: Self) -> Self {
         if self.verdict == Verdict::Verified || other.verdict == Verdict::Inconclusive {
             self.verdict = other.verdict;
         }
+        self.positions.extend(other.positions);
         self.findings.extend(other.findings);
         self.checkpoints.extend(other.checkpoints);
         other.keys.into_iter().for_each(|key| push_new(&mut self.keys, key));

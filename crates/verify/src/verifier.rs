@@ -117,8 +117,16 @@ impl Progress {
 
     fn finish(mut self) -> Result<Report, Error> {
         self.close()?;
+        let has_uncompared = !self.exports.is_empty() && self.exports.len() + self.documents.len() > 1;
         let reports = self.exports.into_iter().chain(selection::verify(&self.documents, &self.policy)?);
-        reports.reduce(Report::merge).ok_or_else(|| Error::incomplete("no file was selected"))
+        let mut report =
+            reports.reduce(Report::merge).ok_or_else(|| Error::incomplete("no file was selected"))?;
+        if has_uncompared {
+            report.not_proven(
+                "An export is not compared with the other files, so they may be from different histories.",
+            );
+        }
+        report.reject_fork()
     }
 }
 

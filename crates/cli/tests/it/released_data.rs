@@ -33,7 +33,8 @@ pub(crate) async fn every_release_opens_with_its_recorded_contents(site: Arc<Tes
             let words: Vec<_> = command.split(' ').chain(["--output", "json"]).collect();
             let report = bowline(&recording.folder, &words).await.json(0);
             // Earlier releases credited the actor with a signature that the node had made.
-            let report = report.to_string().replace("was signed by the node for ", "was signed by ").parse().unwrap();
+            let report =
+                report.to_string().replace("was signed by the node for ", "was signed by ").parse().unwrap();
             assert_eq!(losses(&verification["report"], &report, "", &[]), [""; 0], "{name}");
         }
     }

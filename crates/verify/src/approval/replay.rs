@@ -10,6 +10,7 @@ use bowline_workflow::{Actor, EventPosition, Instance, Method, Record};
 use uuid::Uuid;
 
 use super::{Proven, ProvenAction};
+use crate::report::position_of;
 
 pub(crate) fn parse_record(envelope: &Envelope) -> Result<Record, String> {
     parse_foreign(envelope.payload.text().as_bytes()).map_err(|error| error.to_string())
@@ -54,7 +55,14 @@ pub(crate) fn apply(
         None => {
             let instance =
                 Instance::begin(id, &record, position).map_err(|objection| objection.to_string())?;
-            Proven { tenant_id, sequencer_keys: Vec::new(), instance, steps: Vec::new(), anchors: Vec::new() }
+            Proven {
+                positions: Vec::new(),
+                tenant_id,
+                sequencer_keys: Vec::new(),
+                instance,
+                steps: Vec::new(),
+                anchors: Vec::new(),
+            }
         }
         Some(before) if before.tenant_id != tenant_id => {
             return Err("it belongs to another organization".to_owned());
@@ -67,6 +75,7 @@ pub(crate) fn apply(
             before
         }
     };
+    proven.positions.push(position_of(receipt));
     proven.steps.push(ProvenAction {
         number,
         at,

@@ -24,6 +24,7 @@ impl Proven {
             }
         }
         self.report_result(&mut report);
+        report.positions.clone_from(&self.positions);
         report.status = Some(self.instance.status());
         if policy.roots.is_empty() {
             report.not_proven(UNSIGNED_ROOTS);

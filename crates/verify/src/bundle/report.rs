@@ -39,6 +39,17 @@ impl VerifiedBundle {
             );
             report.found(format!("Step {number}: {}", step.summary), detail);
         }
+        report.positions.extend(steps.iter().map(|step| step.position));
+        report.status = approvals.first().filter(|_| approvals.len() == 1).map(|only| only.instance.status());
+        if let Some(cause) = steps
+            .first()
+            .filter(|first| first.erasure.is_some())
+            .and_then(|first| super::listed_cause(&first.envelope))
+        {
+            report.warn(format!(
+                "The story is incomplete: it lacks event {cause}, the cause of its first step."
+            ));
+        }
         approvals.iter().for_each(|approval| approval.report_result(&mut report));
         for (step, listed) in steps.iter().zip(&manifest.steps) {
             let key = listed.public_key.to_string();

@@ -337,6 +337,10 @@ impl Corpus {
                 self.case(&format!("genuine file {index} with {other}"), &files, json!({}), expected, says);
             }
         }
+        for other in ["approval-2", "bundle-finished"] {
+            let files = ["crates/verify/corpus/approval-signed-again.json", &proof(other)];
+            self.case(&format!("a fork of {other}"), &files, json!({}), "invalid", "contradict each other");
+        }
         let commitment = generated("commitment.json", &released("approval")["commitments"][0].to_string());
         self.case(
             "event with an unrelated commitment",
