@@ -16,7 +16,7 @@ use crate::model::Random;
 use crate::rig::{APPROVED, PENDING, REJECTED, Rig, definition, purchase};
 use crate::time::caught_up;
 
-const STEPS: usize = 600;
+const STEPS: usize = 1_500;
 const DAY_SECS: i64 = 86_400;
 const DRAFT: u8 = 0;
 const BUDGET: u8 = 2;
