@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bowline_cluster::{Reset, Service, reset_member};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::io::AsyncWriteExt as _;
+use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
@@ -31,16 +33,31 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Unlinked copies of this node's line that peers are reading, each with the time of its last use.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LineCopies(Arc<Mutex<Copies>>);
+pub(crate) struct LineCopies {
+    ready: Arc<Mutex<Copies>>,
+    begun: Arc<Mutex<BegunCopies>>,
+}
 
+type BegunCopies = HashMap<Uuid, (tokio::task::JoinHandle<Result<Uuid>>, Instant)>;
 type Copies = HashMap<Uuid, (File, Instant)>;
 
 impl LineCopies {
     fn lock(&self) -> MutexGuard<'_, Copies> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn begun(&self) -> MutexGuard<'_, BegunCopies> {
+        self.begun.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn finish(&self, ticket: Uuid) -> Result<Uuid> {
+        let (copying, _) =
+            self.begun().remove(&ticket).ok_or_else(|| Error::failed("the copy has expired"))?;
+        copying.await.map_err(Error::failed)?
     }
 
     pub(crate) fn expire(&self) {
+        self.begun().retain(|_, (_, began)| began.elapsed() < IDLE_TIME_MAX);
         self.lock().retain(|_, (_, used)| used.elapsed() < IDLE_TIME_MAX);
     }
 
@@ -68,7 +85,23 @@ impl Service for LineCopies {
 }
 
 impl Member {
-    pub(crate) async fn copy_line(&self) -> Result<Uuid> {
+    /// Fixes the moment of the peers' lines, and returns their tickets. Peers of earlier releases have none.
+    pub(crate) async fn begin_line_copies(&self) -> HashMap<String, Uuid> {
+        let mut peers = self.cluster.peers();
+        peers.retain(|node| self.own_store().is_some() && self.cluster.is_reachable(node));
+        self.ask_each(peers, &Request::BeginLineCopy).await.0.into_iter().collect()
+    }
+
+    pub(crate) async fn begin_line_copy(self: &Arc<Self>) -> Result<Uuid> {
+        let (member, ticket, (fixed, waiting)) = (Arc::clone(self), Uuid::new_v4(), oneshot::channel());
+        let copying = tokio::spawn(async move { member.copy_line(Some(fixed)).await });
+        self.copies.begun().insert(ticket, (copying, Instant::now()));
+        // Dropping the sender is the signal.
+        let _ = waiting.await;
+        Ok(ticket)
+    }
+
+    pub(crate) async fn copy_line(&self, fixed: Option<oneshot::Sender<()>>) -> Result<Uuid> {
         if self.copies.lock().len() >= COPIES_MAX {
             return Err(Error::conflict("too many backups are in progress"));
         }
@@ -77,13 +110,16 @@ impl Member {
         fs::create_dir_all(&scratch)?;
         let folder = tempfile::tempdir_in(scratch)?;
         let (id, path) = (Uuid::new_v4(), folder.path().join("line.db"));
-        self.host.services.copy_line(&path).await?;
+        self.host.services.copy_line(&path, fixed).await?;
         self.copies.lock().insert(id, (File::open(path)?, Instant::now()));
         Ok(id)
     }
 
-    async fn fetch_line(&self, node: &str, to: &Path) -> Result<()> {
-        let id: Uuid = self.ask(node, &Request::CopyLine).await?;
+    async fn fetch_line(&self, node: &str, ticket: Option<Uuid>, to: &Path) -> Result<()> {
+        if ticket.is_none() {
+            tracing::warn!(component = "cluster", node, "A member's line is copied later than the agents");
+        }
+        let id: Uuid = self.ask(node, &ticket.map_or(Request::CopyLine, Request::FinishLineCopy)).await?;
         let (mut file, mut offset) = (tokio::fs::File::create(to).await?, 0);
         loop {
             let request = serde_json::to_vec(&(id, offset))?;
@@ -98,7 +134,12 @@ impl Member {
 }
 
 /// Fills a backup's cluster folder. Returns `false` for an unclustered node.
-pub(crate) async fn archive(data: &Path, running: Option<&Member>, folder: &Path) -> Result<bool> {
+pub(crate) async fn archive(
+    data: &Path,
+    running: Option<&Member>,
+    tickets: &HashMap<String, Uuid>,
+    folder: &Path,
+) -> Result<bool> {
     let Some(saved) = saved_member(data)? else { return Ok(false) };
     fs::write(folder.join(ORIGIN), &saved.name)?;
     if let Some(organization) = files::read(&data.join(NAME).join(ORGANIZATION))? {
@@ -110,12 +151,15 @@ pub(crate) async fn archive(data: &Path, running: Option<&Member>, folder: &Path
         _ => Vec::new(),
     };
     fs::create_dir(folder.join(LINES))?;
-    for node in peers {
+    let fetches = peers.into_iter().map(|node: String| async move {
         let path = line_file(folder, &node);
         let fetched = match running {
-            Some(member) => member.fetch_line(&node, &path).await,
+            Some(member) => member.fetch_line(&node, tickets.get(&node).copied(), &path).await,
             None => Err(Error::failed("the backup was made from a stopped member")),
         };
+        (node, path, fetched)
+    });
+    for (node, path, fetched) in join_all(fetches).await {
         if let Err(error) = fetched {
             tracing::warn!(component = "cluster", node, %error, "The backup lacks a member's line");
             files::remove(&path)?;

@@ -48,8 +48,8 @@ pub trait NodeServices: Debug + Send + Sync {
     /// Audits this node's line, with `deep` including signatures, and describes the faults.
     async fn audit_line(&self, deep: bool) -> Result<Vec<String>>;
 
-    /// Writes a consistent and checked copy of this node's SQLite file.
-    async fn copy_line(&self, to: &Path) -> Result<()>;
+    /// Writes a consistent and checked copy of this node's SQLite file. It drops `fixed` once the copy's moment is fixed.
+    async fn copy_line(&self, to: &Path, fixed: Option<tokio::sync::oneshot::Sender<()>>) -> Result<()>;
 }
 
 #[derive(Debug)]

@@ -2,8 +2,9 @@
 //!
 //! It is built after the agents, which open the cluster. On an unclustered node it runs no task.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use axum::Router;
 use bowline_cluster::{ClusterNode, Standing};
 use bowline_http::openapi::Fragment;
 use bowline_part::{
-    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Look, Part, PartError, Role,
+    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Look, Part, PartError,
+    PendingArchive, Role,
 };
 use bowline_runtime::{Checked, Tasks};
 use bowline_store::StoreError;
@@ -101,12 +103,24 @@ impl Part for CoordinatorPart {
         true
     }
 
-    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
-        match backup::archive(&self.data, self.member.get().map(Arc::as_ref), folder).await {
-            Ok(true) => Ok(Archived::Copied),
-            Ok(false) => Ok(Archived::Unused),
-            Err(error) => Err(ArchiveError(error.to_string())),
-        }
+    fn shares_cut(&self) -> bool {
+        true
+    }
+
+    async fn begin_archive<'p>(&'p self, folder: PathBuf) -> Result<PendingArchive<'p>, ArchiveError> {
+        let member = self.member.get().map(Arc::as_ref);
+        let tickets = match member {
+            Some(member) => member.begin_line_copies().await,
+            None => HashMap::new(),
+        };
+        let copy = Box::pin(async move {
+            match backup::archive(&self.data, member, &tickets, &folder).await {
+                Ok(true) => Ok(Archived::Copied),
+                Ok(false) => Ok(Archived::Unused),
+                Err(error) => Err(ArchiveError(error.to_string())),
+            }
+        });
+        Ok(PendingArchive { resume: None, copy })
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {

@@ -36,6 +36,9 @@ pub(crate) enum Request {
         deep: bool,
     },
     CopyLine,
+    /// Like `CopyLine`, but responds with a ticket as soon as the copy's moment is fixed.
+    BeginLineCopy,
+    FinishLineCopy(uuid::Uuid),
     Evacuate,
     BeginRotation,
     FinishRotation(String),
@@ -50,7 +53,10 @@ pub(crate) enum Request {
 
 impl Request {
     fn time_max(&self) -> Duration {
-        let is_long = matches!(self, Self::AuditLine { .. } | Self::CopyLine | Self::Evacuate);
+        let is_long = matches!(
+            self,
+            Self::AuditLine { .. } | Self::CopyLine | Self::FinishLineCopy(_) | Self::Evacuate
+        );
         Duration::from_secs(if is_long { 3_600 } else { 8 })
     }
 }
@@ -133,7 +139,9 @@ impl Service for PeerService {
             Request::QueuedWrites => encode(Ok(member.workload.queued_writes())),
             Request::Diagnostics => encode(member.diagnostics()),
             Request::AuditLine { deep } => encode(member.host.services.audit_line(deep).await),
-            Request::CopyLine => encode(member.copy_line().await),
+            Request::CopyLine => encode(member.copy_line(None).await),
+            Request::BeginLineCopy => encode(member.begin_line_copy().await),
+            Request::FinishLineCopy(ticket) => encode(member.copies.finish(ticket).await),
             Request::Evacuate => encode(member.workload.evacuate().await.map_err(Into::into)),
             Request::BeginRotation => encode(credentials::begin_rotation(member.cluster.settings())),
             Request::FinishRotation(certificate) => encode(member.finish_rotation(&certificate)),

@@ -123,9 +123,13 @@ impl NodeServices for Services {
         Ok(spawn_blocking(move || runtime.block_on(services.faults(deep))).await.map_err(Error::failed)??)
     }
 
-    async fn copy_line(&self, to: &Path) -> Result<(), Error> {
+    async fn copy_line(
+        &self,
+        to: &Path,
+        mut fixed: Option<tokio::sync::oneshot::Sender<()>>,
+    ) -> Result<(), Error> {
         let (database, copy) = (self.database.clone(), to.to_owned());
-        spawn_blocking(move || copy_sqlite(&database, &copy, &mut |_, _| {}))
+        spawn_blocking(move || copy_sqlite(&database, &copy, &mut |_, _| drop(fixed.take())))
             .await
             .map_err(Error::failed)??;
         let damage = SqliteSnapshot::open(to, &schema()).await?.damage().await?;

@@ -22,7 +22,7 @@ use bowline_runtime::Checked;
 use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError};
 use bowline_types::{StoreId, StreamId};
 
-pub use archive::{ArchiveError, Archived};
+pub use archive::{ArchiveError, Archived, PendingArchive};
 pub use built::{
     Built, Dependencies, FactSource, KeyFileError, KeyFiles, Neighbour, PartError, PartTasks, Start,
     StoreFigures, TraceKeeper,
@@ -129,6 +129,23 @@ pub trait Part: Debug + Send + Sync {
     async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
         let _ = folder;
         Ok(Archived::Absent("it keeps no files".to_owned()))
+    }
+
+    /// Whether its files must show the same moment as the store. Other parts are copied before the store.
+    fn shares_cut(&self) -> bool {
+        false
+    }
+
+    /// Replaces [`Self::archive`] for a part that [shares the cut](Self::shares_cut). It MUST fix the copy's moment in a time
+    /// that does not depend on the store's size. The store's snapshot opens before the part resumes.
+    ///
+    /// # Errors
+    /// As [`Self::archive`].
+    async fn begin_archive<'p>(
+        &'p self,
+        folder: std::path::PathBuf,
+    ) -> Result<PendingArchive<'p>, ArchiveError> {
+        Ok(PendingArchive { resume: None, copy: Box::pin(async move { self.archive(&folder).await }) })
     }
 
     /// Faults in such a copy, `limit` at most. The check may change the files, but not the records in them.

@@ -232,7 +232,8 @@ pub(crate) async fn what_agents_keep_and_what_waits_for_them_is_in_a_backup(site
     let before = messages.so_far();
     let operator = Operator::new(&site, "data", &["--destination", backups.to_str().unwrap()]);
     let made = operator.creates().await;
-    assert_eq!(made["parts"], json!([{ "part": "agents" }]), "{made}");
+    let paused_ms = made["parts"][0]["paused_ms"].as_u64().unwrap();
+    assert_eq!(made["parts"], json!([{ "part": "agents", "paused_ms": paused_ms }]), "{made}");
     let second = worked(&node.api(), "/api/v1/backups").await["work"].take();
     assert!(second["outcome"].as_str().unwrap().contains("agents: in the backup"), "{second}");
     messages.is_over.store(true, Ordering::Relaxed);

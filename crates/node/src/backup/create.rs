@@ -1,9 +1,8 @@
 //! Makes a backup beside nodes that go on writing: one moment of the store, whole, with its manifest at the end.
 //!
 //! An SQLite file is copied first, into the destination's folder or a temporary one, and packed from there; a
-//! PostgreSQL database's tables are packed as they come. Files of parts are copied before the store, so the store's
-//! copy has all events that the parts have written by then. A failed backup is removed, and a killed one has no
-//! manifest.
+//! PostgreSQL database's tables are packed as they come. The moment of the parts' files comes first, and agents stay
+//! paused until the store's snapshot is open. A failed backup is removed, and a killed one has no manifest.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -52,6 +51,20 @@ pub struct CreateOptions {
     pub now: Timestamp,
 }
 
+/// The store at the backup's moment.
+enum OpenStore {
+    Sqlite(SqliteCopy),
+    Postgres(Box<PostgresSnapshot>),
+}
+
+/// A copy that is being made in the background.
+struct SqliteCopy {
+    _scratch: tempfile::TempDir,
+    path: PathBuf,
+    reports: tokio::sync::mpsc::UnboundedReceiver<(u64, u64)>,
+    task: tokio::task::JoinHandle<Result<(), StoreError>>,
+}
+
 /// Makes a backup and returns its manifest.
 ///
 /// # Errors
@@ -97,17 +110,28 @@ async fn write(
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
     let (mut parts, mut files) = (Vec::new(), Vec::new());
+    let mut opened = None;
     if let Some(from) = &options.files {
         let scratch = scratch_folder(target, &id).await?;
-        let fetched = Box::pin(from.fetch(scratch.path())).await?;
+        let cut = Box::pin(async {
+            opened = Some(open_store(target, &options.source, &id).await?);
+            Ok(())
+        });
+        let fetched = Box::pin(from.fetch(scratch.path(), cut)).await?;
         files = fetched.pack(target, &id, &mut *progress).await?;
         parts = fetched.marks;
     }
     let before: u64 = files.iter().map(|file| file.unpacked_size).sum();
     let mut onward = |done: u64, all: Option<u64>| progress(before + done, all.map(|all| before + all));
-    let mut manifest = match &options.source {
-        BackupSource::Sqlite(path) => write_sqlite(target, path, id, options.now, &mut onward).await?,
-        BackupSource::Postgres(url) => write_postgres(target, url, id, options.now, &mut onward).await?,
+    let opened = match opened {
+        Some(opened) => opened,
+        None => open_store(target, &options.source, &id).await?,
+    };
+    let mut manifest = match opened {
+        OpenStore::Sqlite(copy) => write_sqlite(target, copy, id, options.now, &mut onward).await?,
+        OpenStore::Postgres(snapshot) => {
+            write_postgres(target, *snapshot, id, options.now, &mut onward).await?
+        }
     };
     manifest.add_parts(parts, files);
     if let Some(data) = &options.keys_of {
@@ -123,14 +147,17 @@ async fn write(
 
 async fn write_sqlite(
     target: &Target<'_>,
-    source: &Path,
+    mut copying: SqliteCopy,
     id: BackupId,
     now: Timestamp,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
-    let scratch = scratch_folder(target, &id).await?;
-    let copy = scratch.path().join("bowline.db");
-    copy_beside(source, &copy, progress).await?;
+    // The copy is half of the work.
+    while let Some((done, all)) = copying.reports.recv().await {
+        progress(done, Some(2 * all));
+    }
+    copying.task.await.map_err(|error| StoreError::Internal(error.to_string()))??;
+    let copy = copying.path;
     let mut snapshot = SqliteSnapshot::open(&copy, &schema()).await?;
     // A copy of a damaged file would become the newest backup, and the good ones would be pruned.
     if let Some(damage) = snapshot.damage().await? {
@@ -151,20 +178,30 @@ async fn write_sqlite(
     Ok(manifest)
 }
 
-/// The copy is half of the work.
-async fn copy_beside(source: &Path, copy: &Path, progress: Progress<'_>) -> Result<(), BackupError> {
-    let (source, copy) = (source.to_owned(), copy.to_owned());
-    let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
-    let copying = tokio::task::spawn_blocking(move || {
+/// Returns as soon as the moment is fixed, whatever the store's size.
+async fn open_store(
+    target: &Target<'_>,
+    source: &BackupSource,
+    id: &BackupId,
+) -> Result<OpenStore, BackupError> {
+    let source = match source {
+        BackupSource::Sqlite(path) => path.clone(),
+        BackupSource::Postgres(url) => {
+            let snapshot = PostgresSnapshot::open(url.reveal(), "bowline backup", &schema()).await?;
+            return Ok(OpenStore::Postgres(Box::new(snapshot)));
+        }
+    };
+    let scratch = scratch_folder(target, id).await?;
+    let path = scratch.path().join("bowline.db");
+    let (copy, (report, mut reports)) = (path.clone(), tokio::sync::mpsc::unbounded_channel());
+    let task = tokio::task::spawn_blocking(move || {
         copy_sqlite(&source, &copy, &mut |done, all| {
             // A closed channel only means that progress is not shown.
             let _ = report.send((done, all));
         })
     });
-    while let Some((done, all)) = reports.recv().await {
-        progress(done, Some(2 * all));
-    }
-    Ok(copying.await.map_err(|error| StoreError::Internal(error.to_string()))??)
+    reports.recv().await;
+    Ok(OpenStore::Sqlite(SqliteCopy { _scratch: scratch, path, reports, task }))
 }
 
 /// A folder for the copy, on the disk of the backups if that is one of ours; gone when dropped.
@@ -193,12 +230,11 @@ pub(super) fn private_folder(parent: &Path) -> Result<tempfile::TempDir, BackupE
 
 async fn write_postgres(
     target: &Target<'_>,
-    url: &Secret,
+    mut snapshot: PostgresSnapshot,
     id: BackupId,
     now: Timestamp,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
-    let mut snapshot = PostgresSnapshot::open(url.reveal(), "bowline backup", &schema()).await?;
     let applied = snapshot.applied().await?;
     if let Some(missing) =
         optional::left_out().find(|part| part.migrations.iter().any(|n| applied.contains(n)))

@@ -9,8 +9,11 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use bowline_part::{ArchiveError, Archived, Part};
+use bowline_part::{ArchiveError, Archived, Part, PendingArchive};
+use bowline_store::StoreError;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::net::UnixStream;
 
 use super::destination::sync_folder;
@@ -25,6 +28,12 @@ use crate::audit::{FINDINGS_MAX, Findings};
 use crate::config::Config;
 use crate::data::{DataError, DataFolder};
 use crate::{optional, parts};
+
+/// How long parts stay paused for the store's snapshot to open.
+const CUT_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Opens the store's snapshot. It runs once the moment of every part's copy is fixed, before the parts resume.
+pub(super) type Cut<'c> = BoxFuture<'c, Result<(), BackupError>>;
 
 /// The source of parts' files.
 #[derive(Debug, Clone)]
@@ -50,25 +59,25 @@ pub(super) struct Fetched {
 
 impl PartFiles {
     /// Gets copies of the files: below `scratch`, or from the node in a folder of its own.
-    pub(super) async fn fetch(&self, scratch: &Path) -> Result<Fetched, BackupError> {
+    pub(super) async fn fetch(&self, scratch: &Path, cut: Cut<'_>) -> Result<Fetched, BackupError> {
         let config = match self {
-            Self::Own { parts, data } => return fetched(parts, data, scratch).await,
+            Self::Own { parts, data } => return fetched(parts, data, scratch, cut).await,
             Self::Folder(config) => config,
         };
         let (parts, data) = (parts::of(config), &config.data);
         let is_empty =
             !parts.iter().any(|part| part.has_files() && may_have_database(&data.join(part.name())));
         if is_empty && !is_pending(data)? {
-            return fetched(&parts, data, scratch).await;
+            return fetched(&parts, data, scratch, cut).await;
         }
         match DataFolder::open(data) {
             // While this process has the folder, no node can start on files that are being read.
             Ok(folder) => {
                 settle::<BackupError>(&folder, config.store.url.as_ref()).await?;
-                fetched(&parts, data, scratch).await
+                fetched(&parts, data, scratch, cut).await
             }
             Err(DataError::InUse(_)) => {
-                let mut fetched = handover::ask(data).await?;
+                let mut fetched = handover::ask(data, cut).await?;
                 for part in
                     parts.iter().filter(|part| part.has_files() && may_have_database(&data.join(part.name())))
                 {
@@ -76,9 +85,11 @@ impl PartFiles {
                     if part.name() != "cluster" && !fetched.marks.iter().any(|mark| mark.part == part.name())
                     {
                         let absent = "the running node did not provide these files; if it is an older release, stop it and repeat the backup";
-                        fetched
-                            .marks
-                            .push(PartMark { part: part.name().to_owned(), absent: Some(absent.to_owned()) });
+                        fetched.marks.push(PartMark {
+                            part: part.name().to_owned(),
+                            absent: Some(absent.to_owned()),
+                            paused_ms: None,
+                        });
                     }
                 }
                 Ok(fetched)
@@ -97,8 +108,13 @@ fn may_have_database(folder: &Path) -> bool {
     }
 }
 
-async fn fetched(parts: &[Box<dyn Part>], data: &Path, scratch: &Path) -> Result<Fetched, BackupError> {
-    let marks = copy_into(parts, data, scratch).await?;
+async fn fetched(
+    parts: &[Box<dyn Part>],
+    data: &Path,
+    scratch: &Path,
+    cut: Cut<'_>,
+) -> Result<Fetched, BackupError> {
+    let marks = copy_into(parts, data, scratch, cut).await?;
     Ok(Fetched { folder: scratch.to_owned(), marks, _node: None })
 }
 
@@ -107,27 +123,57 @@ pub(super) async fn copy_into(
     parts: &[Box<dyn Part>],
     data: &Path,
     into: &Path,
+    cut: Cut<'_>,
 ) -> Result<Vec<PartMark>, BackupError> {
-    let mut marks = Vec::new();
-    // In reverse, so that the other members' lines are copied after the agents, and have their events.
+    let (mut marks, mut sharing) = (Vec::new(), Vec::new());
+    // In reverse, so that the other members' lines are fixed while the agents are paused.
     for part in parts.iter().rev().filter(|part| part.has_files()) {
         let folder = into.join(part.name());
         // The copy may lie in the system's folder of temporary files, which all users can read.
         fs::DirBuilder::new().mode(0o700).create(&folder).map_err(BackupError::io(&folder))?;
-        let absent = match part.archive(&folder).await.map_err(unread(part.name()))? {
-            Archived::Copied => None,
-            Archived::Absent(reason) => Some(reason),
-            Archived::Unused => continue,
-        };
-        marks.push(PartMark { part: part.name().to_owned(), absent });
+        if part.shares_cut() {
+            sharing.push((part, folder));
+        } else {
+            marks.extend(mark(part.name(), part.archive(&folder).await, None)?);
+        }
+    }
+    let (began, mut pending, mut copies) = (Instant::now(), Vec::new(), Vec::new());
+    for (part, folder) in sharing {
+        pending.push((part.name(), part.begin_archive(folder).await.map_err(unread(part.name()))?));
+    }
+    let late = |_| StoreError::Unavailable(format!("its snapshot did not open within {CUT_TIME_MAX:?}"));
+    tokio::time::timeout(CUT_TIME_MAX, cut).await.map_err(late)??;
+    for (name, PendingArchive { resume, copy }) in pending {
+        let mut paused_ms = None;
+        if let Some(resume) = resume {
+            resume.await.map_err(unread(name))?;
+            paused_ms = u64::try_from(began.elapsed().as_millis()).ok();
+        }
+        copies.push(async move { mark(name, copy.await, paused_ms) });
+    }
+    for copied in join_all(copies).await {
+        marks.extend(copied?);
     }
     let left_out = optional::left_out().filter(|part| part.has_files && data.join(part.name).exists());
     marks.extend(left_out.map(|part| {
         let absent = format!("this build of bowline does not include `{}` and cannot copy them", part.name);
-        PartMark { part: part.name.to_owned(), absent: Some(absent) }
+        PartMark { part: part.name.to_owned(), absent: Some(absent), paused_ms: None }
     }));
     marks.sort_by(|one, other| one.part.cmp(&other.part));
     Ok(marks)
+}
+
+fn mark(
+    part: &'static str,
+    archived: Result<Archived, ArchiveError>,
+    paused_ms: Option<u64>,
+) -> Result<Option<PartMark>, BackupError> {
+    let absent = match archived.map_err(unread(part))? {
+        Archived::Copied => None,
+        Archived::Absent(reason) => Some(reason),
+        Archived::Unused => return Ok(None),
+    };
+    Ok(Some(PartMark { part: part.to_owned(), absent, paused_ms }))
 }
 
 /// Whether there is a part of that name with files of its own, in this build or another one.
@@ -224,7 +270,9 @@ async fn judge(names: &BTreeSet<&str>, folder: &Path) -> Result<Findings, Backup
 pub async fn audit_files(data: &Path) -> Result<Findings, BackupError> {
     let scratch = tempfile::tempdir().map_err(BackupError::io(std::env::temp_dir()))?;
     let config = Config { data: data.to_owned(), ..Config::default() };
-    let fetched = Box::pin(PartFiles::Folder(Box::new(config)).fetch(scratch.path())).await?;
+    let fetched =
+        Box::pin(PartFiles::Folder(Box::new(config)).fetch(scratch.path(), Box::pin(async { Ok(()) })))
+            .await?;
     let copied = fetched.marks.iter().filter(|mark| mark.absent.is_none());
     judge(&copied.map(|mark| mark.part.as_str()).collect(), &fetched.folder).await
 }

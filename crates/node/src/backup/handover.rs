@@ -21,13 +21,17 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::files::{Fetched, copy_into};
+use super::files::{Cut, Fetched, copy_into};
 use super::{BackupError, PartMark};
 use crate::disk::free_bytes;
 
 /// The socket in the data folder, and the folder there for copies.
 const SOCKET: &str = "bowline.sock";
 const COPIES: &str = "copies";
+/// Here the node first sends one byte when its parts are paused, and the client returns one when the store's snapshot is open.
+/// Commands and nodes of earlier releases know only [`SOCKET`].
+const CUT_SOCKET: &str = "backup.sock";
+const PAUSED: u8 = b'.';
 /// Bytes that the path of a socket may have on any system.
 const PATH_BYTES_MAX: usize = 100;
 /// Time until the next attempt to listen, or to accept a connection.
@@ -60,17 +64,23 @@ impl HandOver {
 
     /// Answers until the shutdown begins.
     pub(crate) async fn run(self, shutdown: Shutdown) -> Result<(), TaskError> {
-        let Some(listener) = self.listen(&shutdown).await else { return Ok(()) };
+        let Some((cutting, legacy)) = self.listen(&shutdown).await else { return Ok(()) };
         let mut copying: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
+            let accept = async {
+                tokio::select! {
+                    accepted = cutting.accept() => (accepted, true),
+                    accepted = legacy.accept() => (accepted, false),
+                }
+            };
             tokio::select! {
                 // The end of a copy is handled before the next connection, which would be refused otherwise.
                 biased;
                 () = shutdown.begun() => break,
                 Some(()) = copying.next() => {}
-                accepted = listener.accept() => match accepted {
+                (accepted, has_cut) = accept => match accepted {
                     Ok((stream, _)) if copying.is_empty() => {
-                        copying.push(Box::pin(self.hand_over(stream)));
+                        copying.push(Box::pin(self.hand_over(stream, has_cut)));
                     }
                     Ok((mut stream, _)) => {
                         let busy = "another copy is in use; try again later".to_owned();
@@ -84,18 +94,25 @@ impl HandOver {
             }
         }
         // A socket that stays is replaced at the next start.
-        drop(fs::remove_file(self.data.join(SOCKET)));
+        self.remove_sockets();
         Ok(())
     }
 
+    fn remove_sockets(&self) {
+        for name in [CUT_SOCKET, SOCKET] {
+            drop(fs::remove_file(self.data.join(name)));
+        }
+    }
+
     /// Listens, however long it takes until that is possible; none if the shutdown begins before.
-    async fn listen(&self, shutdown: &Shutdown) -> Option<UnixListener> {
+    async fn listen(&self, shutdown: &Shutdown) -> Option<(UnixListener, UnixListener)> {
         let mut is_said = false;
         loop {
             // Copies of a killed process are of no use, and only this process has the folder.
             drop(fs::remove_dir_all(self.data.join(COPIES)));
-            drop(fs::remove_file(self.data.join(SOCKET)));
-            match at_socket(&self.data, UnixListener::bind) {
+            self.remove_sockets();
+            let bind = |name| at_socket(&self.data, name, UnixListener::bind);
+            match bind(CUT_SOCKET).and_then(|cutting| Ok((cutting, bind(SOCKET)?))) {
                 Ok(listener) => return Some(listener),
                 Err(error) if !is_said => {
                     is_said = true;
@@ -111,8 +128,15 @@ impl HandOver {
     }
 
     /// Makes a copy, and keeps it until the other side is gone.
-    async fn hand_over(&self, mut stream: UnixStream) {
-        let (answer, copy) = match self.copy().await {
+    async fn hand_over(&self, mut stream: UnixStream, has_cut: bool) {
+        let cut = Box::pin(async {
+            if has_cut {
+                stream.write_u8(PAUSED).await.map_err(BackupError::io(CUT_SOCKET))?;
+                stream.read_u8().await.map_err(BackupError::io(CUT_SOCKET))?;
+            }
+            Ok(())
+        });
+        let (answer, copy) = match self.copy(cut).await {
             Ok((folder, parts)) => {
                 let name = folder.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
                 (Answer::Copied { folder: format!("{COPIES}/{name}"), parts }, Some(folder))
@@ -120,17 +144,17 @@ impl HandOver {
             Err(error) => (Answer::Refused(error.to_string()), None),
         };
         say(&mut stream, &answer).await;
-        // The client sends nothing, so this ends when the client is gone.
+        // The client sends nothing more, so this ends when the client is gone.
         let _ = stream.read(&mut [0]).await;
         drop(copy);
     }
 
-    async fn copy(&self) -> Result<(TempDir, Vec<PartMark>), BackupError> {
+    async fn copy(&self, cut: Cut<'_>) -> Result<(TempDir, Vec<PartMark>), BackupError> {
         self.refuse_without_room()?;
         let copies = self.data.join(COPIES);
         fs::create_dir_all(&copies).map_err(BackupError::io(&copies))?;
         let folder = tempfile::tempdir_in(&copies).map_err(BackupError::io(&copies))?;
-        let marks = copy_into(&self.parts, &self.data, folder.path()).await?;
+        let marks = copy_into(&self.parts, &self.data, folder.path(), cut).await?;
         Ok((folder, marks))
     }
 
@@ -157,14 +181,20 @@ impl HandOver {
     }
 }
 
-/// Asks the node that has a data folder for copies of its parts' files.
-pub(super) async fn ask(data: &Path) -> Result<Fetched, BackupError> {
+/// Asks the node that has a data folder for copies of its parts' files. With a node of an earlier release, `cut` does not run.
+pub(super) async fn ask(data: &Path, cut: Cut<'_>) -> Result<Fetched, BackupError> {
     let refuse = |problem: String| BackupError::NotHandedOver { data: data.to_owned(), problem };
-    let connected = at_socket(data, std::os::unix::net::UnixStream::connect).and_then(|stream| {
+    let connect = |name| at_socket(data, name, std::os::unix::net::UnixStream::connect);
+    let connected = connect(CUT_SOCKET).or_else(|_| connect(SOCKET)).and_then(|stream| {
         stream.set_nonblocking(true)?;
         UnixStream::from_std(stream)
     });
     let mut stream = BufReader::new(connected.map_err(|error| refuse(error.to_string()))?);
+    if stream.fill_buf().await.map_err(|error| refuse(error.to_string()))?.first() == Some(&PAUSED) {
+        stream.consume(1);
+        cut.await?;
+        stream.write_u8(PAUSED).await.map_err(|error| refuse(error.to_string()))?;
+    }
     let mut line = String::new();
     stream.read_line(&mut line).await.map_err(|error| refuse(error.to_string()))?;
     if line.is_empty() {
@@ -186,13 +216,13 @@ async fn say(stream: &mut UnixStream, answer: &Answer) {
 }
 
 /// Runs `work` with the socket's path. Systems limit its length, so a long path is given relative to the open folder.
-fn at_socket<T>(data: &Path, work: impl FnOnce(PathBuf) -> io::Result<T>) -> io::Result<T> {
-    let path = data.join(SOCKET);
+fn at_socket<T>(data: &Path, name: &str, work: impl FnOnce(PathBuf) -> io::Result<T>) -> io::Result<T> {
+    let path = data.join(name);
     if path.as_os_str().len() <= PATH_BYTES_MAX {
         return work(path);
     }
     let folder = File::open(data)?;
-    work(PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd())))
+    work(PathBuf::from(format!("/proc/self/fd/{}/{name}", folder.as_raw_fd())))
 }
 
 #[cfg(test)]
@@ -215,7 +245,7 @@ mod tests {
         let running = tokio::spawn(HandOver::new(node, data.clone(), 0).run(shutdown.clone()));
         let asked = async {
             loop {
-                match ask(&data).await {
+                match ask(&data, Box::pin(async { Ok(()) })).await {
                     Ok(fetched) => break fetched,
                     Err(_) => tokio::task::yield_now().await,
                 }
@@ -228,7 +258,7 @@ mod tests {
             let mode = fs::metadata(copy.join(&mark.part)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o700, "{}", mark.part);
         }
-        let Err(busy) = ask(&data).await else { panic!("two copies at a time") };
+        let Err(busy) = ask(&data, Box::pin(async { Ok(()) })).await else { panic!("two copies at a time") };
         assert!(busy.to_string().contains("another copy is in use"), "{busy}");
         drop(fetched);
         let removed = async {

@@ -138,6 +138,9 @@ pub struct PartMark {
     /// Why they are not in it, if they are not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absent: Option<String>,
+    /// How long the backup paused the part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_ms: Option<u64>,
 }
 
 impl PartMark {

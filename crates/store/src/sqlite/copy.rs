@@ -25,7 +25,7 @@ const BUSY_WAIT: Duration = Duration::from_millis(20);
 const BUSY_TRIES_MAX: u32 = 500;
 
 /// Copies the store of `source` as of one moment into the new file `target`, durably. `progress` is told how many
-/// bytes of how many are copied. This blocks its thread.
+/// bytes of how many are copied, first as soon as the moment is fixed. This blocks its thread.
 ///
 /// # Errors
 /// A file can't be read or written; what there is of `target` is then of no use.
@@ -35,6 +35,7 @@ pub fn copy_sqlite(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(), StoreError> {
     let from = open_reading(source)?;
+    progress(0, 0);
     make_private(target);
     let mut to = Connection::open(target).map_err(|e| refuse(&e))?;
     // The copy has no reader before it is whole, so a journal would only cost time; it is synced at its end.

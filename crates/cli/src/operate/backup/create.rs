@@ -83,7 +83,11 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             },
         ),
     ];
-    output::fields(fields.into_iter().chain(parts))?;
+    let pauses = manifest
+        .parts
+        .iter()
+        .filter_map(|mark| Some(("paused", format!("{} for {} ms", mark.part, mark.paused_ms?))));
+    output::fields(fields.into_iter().chain(parts).chain(pauses))?;
     Ok(Exit::Done)
 }
 
