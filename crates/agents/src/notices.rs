@@ -90,6 +90,25 @@ struct ToldMessage<'m> {
     content_text: Option<&'m str>,
     /// SHA-256 of its text.
     content_hash: Hash,
+    #[serde(flatten)]
+    details: &'m MessageDetails,
+}
+
+/// What an event records about a message, apart from the message itself.
+#[derive(Default, Serialize)]
+pub(crate) struct MessageDetails {
+    /// Records only the content's hash.
+    #[serde(skip)]
+    pub(crate) omits_content: bool,
+    /// The module that handled the message, or that called the tool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) module_hash: Option<Hash>,
+    /// The origin of a tool's URL. The path and query may contain secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) destination: Option<String>,
+    /// SHA-256 of the body sent to a tool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) request_hash: Option<Hash>,
 }
 
 impl Notices {
@@ -124,7 +143,7 @@ impl Notices {
     }
 
     /// The notice of a message, as part of its conversation. A second one of the same message changes nothing.
-    pub(crate) fn message(&self, message: &Message, now: Timestamp) -> Change {
+    pub(crate) fn message(&self, message: &Message, details: &MessageDetails, now: Timestamp) -> Change {
         // A client may use an id again, but never within the same microsecond.
         let event_id = Uuid::new_v5(&message.id.uuid(), &message.created_at.micros().to_be_bytes());
         self.made(NoticeRecord {
@@ -134,7 +153,7 @@ impl Notices {
             entity_id: message.conversation_id.to_string(),
             event_type: "agent.message".to_owned(),
             created_at: now,
-            payload: told(message),
+            payload: told(message, details),
         })
     }
 
@@ -292,9 +311,9 @@ fn draft(notice: &NoticeRecord, agent_key_id: u32) -> Draft {
 
 /// The payload of a message's event. A content without a canonical form is in it as a text, and a long one by its hash
 /// only.
-fn told(message: &Message) -> String {
+fn told(message: &Message, details: &MessageDetails) -> String {
     let text = message.content.as_str();
-    let is_short = text.len() <= CONTENT_BYTES_MAX;
+    let is_short = !details.omits_content && text.len() <= CONTENT_BYTES_MAX;
     let is_canonical = is_short && canonicalize(text).is_ok();
     let told = ToldMessage {
         message_id: message.id,
@@ -306,6 +325,7 @@ fn told(message: &Message) -> String {
         content: is_canonical.then_some(&message.content),
         content_text: (is_short && !is_canonical).then_some(text),
         content_hash: Hash::new(Sha256::digest(text).into()),
+        details,
     };
     serde_json::to_string(&told).unwrap_or_default()
 }
@@ -334,7 +354,7 @@ mod tests {
             (long.as_str(), None),
         ] {
             let message = hop(1, HopFields { content, ..HopFields::default() }).message;
-            let payload = told(&message);
+            let payload = told(&message, &MessageDetails::default());
             assert!(canonicalize(&payload).is_ok(), "{payload}");
             let payload: Value = serde_json::from_str(&payload).unwrap();
             let found = ["content", "content_text"].into_iter().find(|name| payload.get(name).is_some());

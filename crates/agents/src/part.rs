@@ -15,11 +15,12 @@ use bowline_http::openapi::Fragment;
 use bowline_line::Handle as Line;
 use bowline_part::{
     ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError,
-    PartTasks, Role,
+    PartTasks, PendingArchive, Role,
 };
 use bowline_runtime::{Checked, Shutdown, compute};
 use bowline_store::{Snapshot, StoreError};
 use bowline_types::{Secret, StoreId, StreamId};
+use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 
 use crate::audit;
@@ -143,20 +144,41 @@ impl Part for AgentPart {
         true
     }
 
+    fn shares_cut(&self) -> bool {
+        self.host.get().is_some()
+    }
+
+    async fn begin_archive<'p>(&'p self, folder: PathBuf) -> Result<PendingArchive<'p>, ArchiveError> {
+        let host = self.host.get().cloned().ok_or_else(|| ArchiveError("no agents run here".to_owned()))?;
+        let resume = match self.member.get() {
+            Some(member) => member
+                .checkpoint()
+                .await
+                .map_err(ArchiveError)?
+                .map(|resumed| resumed.map_err(ArchiveError))
+                .boxed(),
+            None => {
+                let pause = host.checkpoint().await.map_err(|fault| ArchiveError(fault.to_string()))?;
+                async move {
+                    drop(pause);
+                    Ok(())
+                }
+                .boxed()
+            }
+        };
+        let fixed = tokio_util::sync::CancellationToken::new();
+        let guard = fixed.clone().drop_guard();
+        let copying = tokio::spawn(worked(move || host.store().archive(&folder, || drop(guard))));
+        fixed.cancelled().await;
+        let copy = async move {
+            copying.await.map_err(|error| ArchiveError(error.to_string()))?.map(|()| Archived::Copied)
+        };
+        Ok(PendingArchive { resume: Some(resume), copy: copy.boxed() })
+    }
+
     async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
         let (dir, folder) = (self.dir.clone(), folder.to_owned());
-        let is_there = match self.host.get().cloned() {
-            Some(host) => {
-                let pause: Box<dyn Send> = match self.member.get() {
-                    Some(member) => Box::new(member.checkpoint().await.map_err(ArchiveError)?),
-                    None => {
-                        Box::new(host.checkpoint().await.map_err(|fault| ArchiveError(fault.to_string()))?)
-                    }
-                };
-                worked(move || host.store().archive(&folder, || drop(pause)).map(|()| true)).await?
-            }
-            None => worked(move || archive_at_rest(&dir, &folder)).await?,
-        };
+        let is_there = worked(move || archive_at_rest(&dir, &folder)).await?;
         Ok(match (is_there, self.config.enabled) {
             (true, _) => Archived::Copied,
             (false, true) => Archived::Absent(

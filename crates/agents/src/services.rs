@@ -73,9 +73,11 @@ impl Services {
         let router =
             Router::new(registry.clone(), store.clone(), traces.clone(), Arc::clone(&clock), &config);
         let tasks = Tasks::new(router.clone(), registry.clone(), clock);
-        let tools = Tools::new(router.clone(), &config, secret).map_err(OpenError::Failed)?;
+        let notices = Notices::new(line.clone(), store.clone(), secret);
+        let tools =
+            Tools::new(router.clone(), notices.clone(), &config, secret).map_err(OpenError::Failed)?;
         let host = Host::new(HostParts {
-            notices: Notices::new(line.clone(), store.clone(), secret),
+            notices,
             router: Arc::new(router.clone()),
             tools: Arc::new(tools.clone()),
             config,

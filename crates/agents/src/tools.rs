@@ -5,6 +5,7 @@
 //! file refuses to repeat a call. If a durable message or a timer caused the call, all of this holds even if the process is
 //! killed.
 
+mod dispatch;
 mod native;
 mod queue;
 mod secrets;
@@ -13,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bowline_causation::Automation;
-use bowline_deliveries::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
+use bowline_deliveries::{ToolClient, ToolError, ToolOptions, ToolOutcome};
 use bowline_runtime::OpaqueArc;
 use bowline_types::{AgentId, Secret};
 use futures_util::future::BoxFuture;
@@ -29,9 +30,10 @@ use self::secrets::ToolSecrets;
 use crate::Config;
 use crate::host::{Agent, Origin, ToolCaller};
 use crate::model::{
-    CONTENT_BYTES_MAX, Content, Draft, FailureReason, Manifest, ManifestError, Message, MessageId, Party,
-    Performative, TOOL_TIMEOUT_MS_MAX, ToolAccess, ToolKind,
+    CONTENT_BYTES_MAX, Content, Draft, FailureReason, Manifest, ManifestError, Message, Party, Performative,
+    TOOL_TIMEOUT_MS_MAX, ToolAccess, ToolKind,
 };
+use crate::notices::Notices;
 use crate::router::Router;
 use crate::sandbox::ToolCall;
 use crate::store::{Change, ToolCallRecord};
@@ -46,10 +48,6 @@ const MCP_RESPONSE_KIB_MAX: u32 = 4_096;
 /// How long a shutdown waits for calls in flight.
 const DRAIN_TIME: Duration = Duration::from_secs(10);
 
-/// In a cluster, the header with which a tool can reject the calls of an agent's previous owner.
-const EPOCH_HEADER: &str = "bowline-agent-epoch";
-const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// Calls tools for agents; cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Tools(OpaqueArc<Inner>);
@@ -57,6 +55,7 @@ pub(crate) struct Tools(OpaqueArc<Inner>);
 #[derive(Debug)]
 struct Inner {
     router: Router,
+    notices: Notices,
     client: ToolClient,
     /// Set once all parts of the node have registered their actions.
     automation: OnceLock<Automation>,
@@ -78,6 +77,10 @@ struct ToldFailure<'e> {
     problem: &'e str,
     /// The tool may have done its work.
     is_outcome_unknown: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_ms: Option<u128>,
 }
 
 /// A call under way: its agent, the message that the agent was handling, and its id.
@@ -86,37 +89,14 @@ struct PendingToolCall {
     cause: Arc<Message>,
     id: String,
     tool: String,
+    module_hash: Option<bowline_ves::Hash>,
+    /// An earlier process may have performed it.
+    is_resumed: bool,
 }
 
 impl ToolCaller for Tools {
     fn call(&self, agent: &Arc<Agent>, cause: &Arc<Message>, call: ToolCall) {
-        let ToolCall { id, tool, arguments } = call;
-        let mut ticket = self.0.queue.enqueue(agent.tenant_id(), agent.id(), arguments.as_str().len());
-        // A queued call must not keep a large message in memory.
-        let cause = Arc::new(Message { content: Content::null(), ..Message::clone(cause) });
-        let asked = PendingToolCall { agent: Arc::clone(agent), cause, id, tool };
-        let (tools, manifest) = (self.clone(), agent.manifest());
-        let work = async move {
-            let result = match (manifest.tools.get(&asked.tool), &mut ticket) {
-                (None, Ok(ticket)) => {
-                    tools.0.stop.run_until_cancelled(ticket.ready()).await;
-                    let grant = manifest.actions.get(&asked.tool);
-                    let Some(result) = tools.perform(grant, &asked, &arguments).await else { return };
-                    result
-                }
-                (_, Err(problem)) => {
-                    Err(ToolError { outcome: ToolOutcome::Unreachable, problem: problem.clone() })
-                }
-                (Some(access), Ok(ticket)) => {
-                    tools.0.stop.run_until_cancelled(ticket.ready()).await;
-                    Box::pin(tools.ask(access.clone(), &asked, &arguments)).await
-                }
-            };
-            // The ticket also bounds the responses that wait for the agent.
-            Box::pin(tools.answer(asked, result)).await;
-            drop(ticket);
-        };
-        self.0.calls.spawn_on(work, &self.0.runtime);
+        self.enqueue(agent, cause, call, false);
     }
 
     fn interrupted(&self, agent: Arc<Agent>, call: ToolCallRecord) {
@@ -124,12 +104,12 @@ impl ToolCaller for Tools {
         if agent.manifest().actions.contains_key(&tool)
             && let Ok([arguments]) = serde_json::from_str::<[Content; 1]>(cause.content.as_str())
         {
-            return self.call(&agent, &cause, ToolCall { id, tool, arguments });
+            return self.enqueue(&agent, &cause, ToolCall { id, tool, arguments, module_hash: None }, true);
         }
         let problem = "the node terminated before the tool responded".to_owned();
-        let (tools, unknown) = (self.clone(), ToolError { outcome: ToolOutcome::Unknown, problem });
-        let work =
-            async move { tools.answer(PendingToolCall { agent, cause, id, tool }, Err(unknown)).await };
+        let (tools, unknown) = (self.clone(), ToolError::new(ToolOutcome::Unknown, problem));
+        let asked = PendingToolCall { agent, cause, id, tool, module_hash: None, is_resumed: true };
+        let work = async move { tools.answer(asked, Err(unknown)).await };
         self.0.calls.spawn_on(work, &self.0.runtime);
     }
 
@@ -161,7 +141,12 @@ impl Tools {
     ///
     /// # Errors
     /// A setting that can't be read, for people.
-    pub(crate) fn new(router: Router, config: &Config, secret: &Secret) -> Result<Self, String> {
+    pub(crate) fn new(
+        router: Router,
+        notices: Notices,
+        config: &Config,
+        secret: &Secret,
+    ) -> Result<Self, String> {
         let client = ToolClient::new(&config.tools_allow, SETTING);
         let client = client.map_err(|problem| format!("{SETTING}: {problem}"))?;
         let runtime = Handle::try_current().map_err(|error| error.to_string())?;
@@ -169,6 +154,7 @@ impl Tools {
         let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
         Ok(Self(OpaqueArc::new(Inner {
             router,
+            notices,
             client,
             automation: OnceLock::new(),
             runtime,
@@ -203,60 +189,28 @@ impl Tools {
         manifest.tools.iter().filter_map(problem).collect()
     }
 
-    /// Waits until this node may act for the agent. False if it stops or loses the agent first.
-    async fn may_call(&self, agent: &Agent) -> bool {
-        let cluster = self.0.router.store().cluster().cloned();
-        loop {
-            // The lease is read first: that of a new session is valid only after the old placements have ended.
-            let has_lease =
-                cluster.as_ref().is_none_or(|cluster| cluster.has_lease(Instant::now().into_std()));
-            if self.0.stop.is_cancelled() || !agent.is_local() {
-                return false;
-            }
-            if has_lease {
-                return true;
-            }
-            tokio::time::sleep(LEASE_POLL_INTERVAL).await;
-        }
-    }
-
-    async fn ask(
-        &self,
-        mut access: ToolAccess,
-        asked: &PendingToolCall,
-        arguments: &Content,
-    ) -> Result<Box<RawValue>, ToolError> {
-        if !self.may_call(&asked.agent).await {
-            let problem = "the node stopped before the call was sent".to_owned();
-            return Err(ToolError { outcome: ToolOutcome::Unreachable, problem });
-        }
-        let opened = self.0.secrets.open(asked.agent.tenant_id(), &asked.tool, &mut access);
-        opened.map_err(|problem| not_called(&problem))?;
-        access.headers.extend(
-            asked
-                .agent
-                .fence()
-                .map(|fence| (EPOCH_HEADER.to_owned(), format!("{}/{}", fence.agent, fence.epoch))),
-        );
-        let options = options(&access);
-        let mcp_tool = match access.kind {
-            ToolKind::Http => None,
-            ToolKind::Mcp => Some(access.tool.unwrap_or_else(|| asked.tool.clone())),
+    fn enqueue(&self, agent: &Arc<Agent>, cause: &Message, call: ToolCall, is_resumed: bool) {
+        let ToolCall { id, tool, arguments, module_hash } = call;
+        let mut ticket = self.0.queue.enqueue(agent.tenant_id(), agent.id(), arguments.as_str().len());
+        // A queued call must not keep a large message in memory.
+        let cause = Arc::new(Message { content: Content::null(), ..cause.clone() });
+        let (tools, is_native) = (self.clone(), !agent.manifest().tools.contains_key(&tool));
+        let asked = PendingToolCall { agent: Arc::clone(agent), cause, id, tool, module_hash, is_resumed };
+        let work = async move {
+            let result = match &mut ticket {
+                Ok(ticket) if is_native => {
+                    let Some(result) = tools.perform(ticket, &asked, &arguments).await else { return };
+                    result
+                }
+                Ok(ticket) => Box::pin(tools.ask(ticket, &asked, &arguments)).await,
+                Err(problem) if is_resumed => Err(ToolError::new(ToolOutcome::Unknown, problem.clone())),
+                Err(problem) => Err(ToolError::new(ToolOutcome::Unreachable, problem.clone())),
+            };
+            // The ticket also bounds the responses that wait for the agent.
+            Box::pin(tools.answer(asked, result)).await;
+            drop(ticket);
         };
-        let request = ToolRequest {
-            url: access.url,
-            mcp_tool,
-            arguments: arguments.as_str().to_owned(),
-            call_id: asked.id.clone(),
-            time_max: Duration::from_millis(access.timeout_ms.min(TOOL_TIMEOUT_MS_MAX)),
-        };
-        tokio::select! {
-            result = self.0.client.call_with(request, options) => result,
-            () = self.0.abort.cancelled() => {
-                let problem = "the node stopped before the tool responded".to_owned();
-                Err(ToolError { outcome: ToolOutcome::Unknown, problem })
-            }
-        }
+        self.0.calls.spawn_on(work, &self.0.runtime);
     }
 
     /// Delivers the outcome to its agent, or stores it as a dead letter.
@@ -264,13 +218,13 @@ impl Tools {
         // Escaping can make a text response larger than any message may be.
         let result = result.and_then(|value| match value.get().len() <= CONTENT_BYTES_MAX {
             true => Ok(value),
-            false => Err(ToolError {
-                outcome: ToolOutcome::TooLarge,
-                problem: format!("the response exceeds {CONTENT_BYTES_MAX} bytes as JSON"),
-            }),
+            false => Err(ToolError::new(
+                ToolOutcome::TooLarge,
+                format!("the response exceeds {CONTENT_BYTES_MAX} bytes as JSON"),
+            )),
         });
         let draft = drafted(&asked, &result);
-        let PendingToolCall { agent, cause, id, tool } = asked;
+        let PendingToolCall { agent, cause, id, tool, .. } = asked;
         let mut changes = Vec::new();
         if cause.delivery.is_durable() {
             changes.push(Change::ToolCallGone { agent: agent.id(), id });
@@ -285,10 +239,14 @@ impl Tools {
             tracing::warn!(component = "agents", %agent_id, tool, %error, "A tool result became a dead letter");
             Vec::new()
         });
+        // The next owner reports the outcome of a durable call itself.
+        let mut fence = agent.fence().filter(|_| draft.delivery.is_durable());
+        if fence.is_some() && agent.removed.is_cancelled() {
+            // There is no next owner, so the fence must not reject the dead letter.
+            self.0.router.store().commit_as(fence.take(), vec![changes.remove(0)], |_| {});
+        }
         let written = CancellationToken::new();
         let guard = written.clone().drop_guard();
-        // The next owner reports the outcome of a durable call itself.
-        let fence = agent.fence().filter(|_| draft.delivery.is_durable());
         self.0.router.commit_as(fence, routed, changes, move || drop(guard));
         self.0.stop.run_until_cancelled(written.cancelled()).await;
     }
@@ -301,7 +259,7 @@ fn options(access: &ToolAccess) -> ToolOptions {
 }
 
 fn not_called(problem: &str) -> ToolError {
-    ToolError { outcome: ToolOutcome::NotCalled, problem: problem.to_owned() }
+    ToolError::new(ToolOutcome::NotCalled, problem)
 }
 
 /// The message to the agent. The answer has the same delivery guarantee as the message that caused the call.
@@ -312,6 +270,8 @@ fn drafted(asked: &PendingToolCall, result: &Result<Box<RawValue>, ToolError>) -
             let told = ToldFailure {
                 reason: reason(error.outcome),
                 problem: &error.problem,
+                status: error.status,
+                retry_after_ms: error.retry_after.map(|wait| wait.as_millis()),
                 is_outcome_unknown: matches!(error.outcome, ToolOutcome::Unknown | ToolOutcome::TooLarge),
             };
             (Performative::Failure, Content::of(&told))
@@ -319,7 +279,7 @@ fn drafted(asked: &PendingToolCall, result: &Result<Box<RawValue>, ToolError>) -
     };
     let content = content.unwrap_or_else(|_| Content::null());
     Draft {
-        message_id: Some(MessageId::random()),
+        message_id: Some(asked.cause.id.derive(&asked.id)),
         in_reply_to: Some(asked.id.clone()),
         conversation_id: Some(asked.cause.conversation_id.clone()),
         delivery: asked.cause.delivery,

@@ -1,7 +1,7 @@
 //! Follows links from an event to its causes and to its effects, and stops loops.
 //!
 //! Everything is seen from one organization: only its own streams and public ones are read. An index entry counts only if
-//! the signed link agrees with it.
+//! the signed link agrees with it, or has been erased.
 
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
@@ -16,6 +16,11 @@ const DEPTH_MAX: usize = 16;
 const REPEATS_MAX: usize = 4;
 /// Events on the path to the first cause, including the steps of approvals.
 const PATH_EVENTS_MAX: usize = 10_000;
+/// Causes after which a timer starts a new story, so that a periodic loop does not grow one without end.
+const TIMER_PATH_EVENTS_MAX: usize = 256;
+
+/// The [`Initiator::kind`] of an agent that continues a story after a timer.
+pub const TIMER_INITIATOR: &str = "timer";
 
 /// What led to an action.
 #[derive(Debug, Clone)]
@@ -38,22 +43,30 @@ impl Journal {
     /// [`ActionError::Loop`] with the chain of initiators, if it is too long; or the cause cannot be read.
     pub async fn trace(
         &self,
-        tenant_id: TenantId,
+        (tenant_id, call_id): (TenantId, EventId),
         cause: Option<(StreamId, EventId)>,
         via: Initiator,
     ) -> Result<Provenance, ActionError> {
-        let mut path = Vec::new();
+        let (mut path, is_timer) = (Vec::new(), via.kind == TIMER_INITIATOR);
         if let Some((stream, event_id)) = cause {
             let missing = || {
                 ActionError::Rejected(format!("its cause, event {event_id}, is not in this node's database"))
             };
             let event = self.line().store.event(stream, event_id).await?.ok_or_else(missing)?;
-            if event.envelope.payload.is_removed() && stream.tenant_id != public_tenant() {
+            if is_erased(&event) && !is_timer && !self.has_signed(tenant_id, call_id).await? {
                 return Err(ActionError::Rejected(format!("its cause, event {event_id}, has been erased")));
             }
             path = self.path_to(tenant_id, event).await?;
+            self.require_standing((tenant_id, call_id), &path).await?;
         }
-        let earlier = path.iter().filter_map(|event| CausedBy::of(&event.envelope)?.via);
+        if is_timer {
+            let event = path.last().filter(|_| path.len() < TIMER_PATH_EVENTS_MAX).map(EventRef::of);
+            return Ok(Provenance { caused_by: CausedBy { event, via: Some(via) }, origin: None });
+        }
+        // For the loop limits and the default store, a timer is a first cause.
+        let path = &path[path.iter().rposition(follows_timer).unwrap_or(0)..];
+        let unattended = path.rsplit(is_human_decision).next().unwrap_or_default();
+        let earlier = unattended.iter().filter_map(|event| CausedBy::of(&event.envelope)?.via);
         check_depth(&earlier.collect::<Vec<_>>(), &via)?;
         Ok(Provenance {
             caused_by: CausedBy { event: path.last().map(EventRef::of), via: Some(via) },
@@ -71,12 +84,18 @@ impl Journal {
         event: StoredEvent,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let mut path = vec![event];
-        while let Some(effect) = path.last()
-            && let Some(link) = Link::of(&effect.envelope)
-        {
+        while let Some(effect) = path.last() {
+            let Some(link) = Link::of(&effect.envelope) else {
+                match self.cause_of_erased(tenant_id, effect).await? {
+                    Some(cause) if path.len() <= PATH_EVENTS_MAX => path.push(cause),
+                    _ => break,
+                }
+                continue;
+            };
             let causes = self.causes(tenant_id, effect, &link).await?;
-            if causes.is_empty() && matches!(link, Link::Transaction(_)) {
-                // Another account sent the transaction.
+            let may_be_imported = effect.envelope.source_agent_id == names::DERIVED_SIGNER;
+            if causes.is_empty() && (may_be_imported || matches!(link, Link::Transaction(_))) {
+                // Another node derived the event, or another account sent the transaction.
                 break;
             }
             let is_linked = causes.last().is_some_and(|cause| Link::joins(&cause.envelope, &effect.envelope));
@@ -129,8 +148,18 @@ impl Journal {
             }
             _ => {}
         }
-        found.retain(|effect| Link::joins(envelope, &effect.envelope));
-        Ok(found)
+        let mut effects = Vec::with_capacity(found.len());
+        for effect in found {
+            if Link::joins(envelope, &effect.envelope)
+                || self
+                    .cause_of_erased(tenant_id, &effect)
+                    .await?
+                    .is_some_and(|found| found.signing_hash == cause.signing_hash)
+            {
+                effects.push(effect);
+            }
+        }
+        Ok(effects)
     }
 
     /// The organization's latest journal event about a transaction: its result, or else its signing.
@@ -144,6 +173,36 @@ impl Journal {
     ) -> Result<Option<StoredEvent>, StoreError> {
         let Some(signed) = self.listed(tenant_id, hash.to_string(), 1).await?.pop() else { return Ok(None) };
         Ok(Some(self.effects(tenant_id, &signed, 1).await?.pop().unwrap_or(signed)))
+    }
+
+    /// The cause of an event whose link was in its erased payload. The journal still lists the event under that cause's ID.
+    async fn cause_of_erased(
+        &self,
+        tenant_id: TenantId,
+        effect: &StoredEvent,
+    ) -> Result<Option<StoredEvent>, StoreError> {
+        let (store, envelope) = (&self.line().store, &effect.envelope);
+        let key = match envelope.source_agent_id {
+            _ if !is_erased(effect) => None,
+            names::JOURNAL_SIGNER => Some(envelope.entity_id.clone()),
+            names::DERIVED_SIGNER => {
+                let pointer =
+                    self.get(tenant_id, Self::effect_pointer_id(envelope.stream, envelope.event_id)).await?;
+                pointer.map(|pointer| pointer.envelope.entity_id)
+            }
+            _ => None,
+        };
+        let Some(id) = key.and_then(|key| key.parse().ok()).filter(|id| *id != envelope.event_id) else {
+            return Ok(None);
+        };
+        let mut streams = store.streams_of_event(id).await?;
+        streams.retain(|stream| [tenant_id, public_tenant()].contains(&stream.tenant_id));
+        // A client can reuse the ID in another store. The node's own event wins, and otherwise the first.
+        let (own, mut candidates) = (self.own_streams(&streams, id).await?, Vec::new());
+        for stream in if own.is_empty() { streams } else { own } {
+            candidates.extend(store.event(stream, id).await?);
+        }
+        Ok(candidates.into_iter().min_by_key(|event| event.receipt.sequenced_at))
     }
 
     /// The cause, or all earlier steps of an approval, oldest first.
@@ -165,6 +224,21 @@ impl Journal {
             }
         })
     }
+}
+
+fn is_erased(event: &StoredEvent) -> bool {
+    event.envelope.payload.is_removed() && event.envelope.stream.tenant_id != public_tenant()
+}
+
+fn follows_timer(event: &StoredEvent) -> bool {
+    CausedBy::of(&event.envelope).and_then(|cause| cause.via).is_some_and(|via| via.kind == TIMER_INITIATOR)
+}
+
+/// A loop cannot run away through a person. API keys and deadlines sign as the node.
+fn is_human_decision(StoredEvent { envelope, .. }: &StoredEvent) -> bool {
+    envelope.stream.store_id == names::APPROVALS_STORE
+        && envelope.event_type == "approval.transition"
+        && envelope.source_agent_id != names::APPROVALS_SIGNER
 }
 
 fn check_depth(earlier: &[Initiator], next: &Initiator) -> Result<(), ActionError> {

@@ -8,7 +8,7 @@ mod options;
 
 use std::time::Duration;
 
-use bowline_runtime::compute;
+use bowline_runtime::{Clock as _, SystemClock, compute};
 use bowline_types::{check_json, parse_foreign};
 use reqwest::Url;
 use reqwest::header::{CONTENT_TYPE, HeaderValue};
@@ -20,7 +20,7 @@ pub use self::options::ToolOptions;
 use crate::TemplateNames;
 use crate::channels::McpAction;
 use crate::guard::{AllowList, GuardedClient, HttpRequest};
-use crate::outcome::{Failure, FailureCode, snippet};
+use crate::outcome::{Failure, FailureCode, Fault, snippet};
 
 /// Calls tools on the network; cheap to clone.
 #[derive(Debug, Clone)]
@@ -64,11 +64,47 @@ pub struct ToolError {
     pub outcome: ToolOutcome,
     /// The cause, for people.
     pub problem: String,
+    /// The response's HTTP status, if it was an error.
+    pub status: Option<u16>,
+    /// The response's `Retry-After`, up to an hour.
+    pub retry_after: Option<Duration>,
+}
+
+/// A rendered call that has not been sent.
+pub struct PreparedToolCall {
+    request: HttpRequest,
+    mcp_tool: Option<String>,
+    key: String,
+    options: ToolOptions,
+}
+
+impl PreparedToolCall {
+    /// The URL's scheme, host and port.
+    pub fn destination(&self) -> String {
+        self.request.url.origin().ascii_serialization()
+    }
+
+    /// The request body, or the arguments of an MCP tool.
+    pub fn body(&self) -> &[u8] {
+        self.request.body.as_deref().unwrap_or_default()
+    }
+}
+
+impl std::fmt::Debug for PreparedToolCall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("PreparedToolCall").field(&self.destination()).finish()
+    }
 }
 
 impl ToolError {
-    fn new(outcome: ToolOutcome, problem: impl Into<String>) -> Self {
-        Self { outcome, problem: problem.into() }
+    /// An error without a response.
+    pub fn new(outcome: ToolOutcome, problem: impl Into<String>) -> Self {
+        Self { outcome, problem: problem.into(), status: None, retry_after: None }
+    }
+
+    fn with_response(outcome: ToolOutcome, failure: Failure) -> Self {
+        let retry_after = if let Fault::Passing { retry_after } = failure.fault { retry_after } else { None };
+        Self { outcome, problem: failure.message, status: failure.answered.http_status, retry_after }
     }
 
     /// The error of a failed or refused request.
@@ -80,7 +116,7 @@ impl ToolError {
             FailureCode::McpError | FailureCode::Redirects => ToolOutcome::Failed,
             _ => ToolOutcome::Unknown,
         };
-        Self::new(outcome, failure.message)
+        Self::with_response(outcome, failure)
     }
 
     /// The error of a session that did not begin.
@@ -89,7 +125,7 @@ impl ToolError {
             FailureCode::AddressBlocked | FailureCode::Request => ToolOutcome::NotCalled,
             _ => ToolOutcome::Unreachable,
         };
-        Self::new(outcome, failure.message)
+        Self::with_response(outcome, failure)
     }
 }
 
@@ -130,6 +166,7 @@ impl ToolClient {
     /// What is invalid. The message contains no secret.
     pub fn check_with(&self, url: &str, options: &ToolOptions) -> Result<(), String> {
         options.template(url, TemplateNames::Any, &self.0)?;
+        options.key_template()?;
         self.check(url)
     }
 
@@ -142,26 +179,50 @@ impl ToolClient {
         request: ToolRequest,
         options: ToolOptions,
     ) -> Result<Box<RawValue>, ToolError> {
-        let (secrets, credentials) = (options.secrets(), options.credentials());
-        let body = Box::pin(self.fetch(request, options)).await;
+        self.send(self.prepare(request, options).await?).await
+    }
+
+    /// Renders a call's templates.
+    ///
+    /// # Errors
+    /// [`ToolOutcome::NotCalled`].
+    pub async fn prepare(
+        &self,
+        request: ToolRequest,
+        options: ToolOptions,
+    ) -> Result<PreparedToolCall, ToolError> {
+        let ToolRequest { url, mcp_tool, arguments, call_id, time_max } = request;
+        let (client, secrets) = (self.clone(), options.secrets());
+        let prepared = compute(move || {
+            let template = options.template(&url, TemplateNames::Stored, &client.0)?;
+            let key = options.idempotency_key(&arguments)?.unwrap_or(call_id);
+            let mut request = template.render(client.address(&url)?, arguments, time_max)?;
+            options.authenticate(&mut request).map(|()| PreparedToolCall { request, mcp_tool, key, options })
+        });
+        let prepared = prepared.await.map_err(|error| error.to_string()).flatten();
+        prepared.map_err(|problem| {
+            ToolError::new(ToolOutcome::NotCalled, secrets.mask(secrets.mask_end(problem)))
+        })
+    }
+
+    /// Sends a call once.
+    ///
+    /// # Errors
+    /// See [`ToolError`].
+    pub async fn send(&self, call: PreparedToolCall) -> Result<Box<RawValue>, ToolError> {
+        let (secrets, credentials) = (call.options.secrets(), call.options.credentials());
+        let body = Box::pin(self.fetch(call)).await;
         let body = body
             .map_err(|error| ToolError { problem: secrets.mask(secrets.mask_end(error.problem)), ..error })?;
         as_json(credentials.mask(body).as_bytes())
     }
 
-    async fn fetch(&self, request: ToolRequest, options: ToolOptions) -> Result<String, ToolError> {
-        let ToolRequest { url, mcp_tool, arguments, call_id, time_max } = request;
-        let (client, bytes_max) = (self.clone(), options.response_limit());
-        let prepared = compute(move || {
-            let template = options.template(&url, TemplateNames::Stored, &client.0)?;
-            let mut request = template.render(client.address(&url)?, arguments, time_max)?;
-            options.authenticate(&mut request).map(|()| request)
-        });
-        let request = prepared.await.map_err(|error| error.to_string()).flatten();
-        let request = request.map_err(|problem| ToolError::new(ToolOutcome::NotCalled, problem))?;
+    async fn fetch(&self, call: PreparedToolCall) -> Result<String, ToolError> {
+        let PreparedToolCall { request, mcp_tool, key, options } = call;
+        let bytes_max = options.response_limit();
         let body = match mcp_tool {
-            None => self.call_http(request, &call_id, bytes_max).await?,
-            Some(tool) => Box::pin(self.call_mcp(request, tool, &call_id)).await?,
+            None => self.call_http(request, &key, bytes_max).await?,
+            Some(tool) => Box::pin(self.call_mcp(request, tool, &key)).await?,
         };
         if body.len() > bytes_max {
             return Err(ToolError::new(
@@ -197,7 +258,13 @@ impl ToolClient {
         if !answer.status.is_success() {
             let said = snippet(&answer.body).unwrap_or_default();
             let problem = format!("HTTP status {}: {said}", answer.status.as_u16());
-            return Err(ToolError::new(outcome_of(answer.status.as_u16()), problem));
+            let (status, retry_after) = (answer.status.as_u16(), answer.retry_after(SystemClock.now()));
+            return Err(ToolError {
+                outcome: outcome_of(status),
+                problem,
+                status: Some(status),
+                retry_after,
+            });
         }
         if !answer.is_whole {
             return Err(ToolError::new(ToolOutcome::Unknown, "the tool's response was interrupted"));

@@ -35,7 +35,7 @@ use self::queue::MinorityQueue;
 pub(crate) use self::queue::QueuedWrite;
 use self::secret::SharedSecret;
 use crate::config::Config;
-use crate::host::{AgentPause, OpenError};
+use crate::host::{BackupPause, OpenError};
 use crate::metrics::AgentMetrics;
 use crate::rare_events;
 use crate::router::LINK_SERVICE;
@@ -62,7 +62,7 @@ struct Inner {
     queue: MinorityQueue,
     replaying: tokio::sync::Mutex<()>,
     moving: tokio::sync::Mutex<()>,
-    backup_pauses: Mutex<HashMap<Uuid, AgentPause>>,
+    backup_pauses: Mutex<HashMap<Uuid, BackupPause>>,
     live: LiveHops,
 }
 

@@ -9,15 +9,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bowline_cluster::{CallError, Cluster, RebalanceStrategy, Service};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::ClusterMember;
 use super::balance::Transfer;
-use crate::host::AgentPause;
+use crate::host::BackupPause;
 use crate::traces::Hop;
 
 pub(super) const SERVICE: &str = "agents.host";
@@ -51,8 +51,9 @@ pub(crate) async fn call_json<T: DeserializeOwned>(
 }
 
 impl ClusterMember {
-    /// Saves the state of every agent in the cluster to the local replica. The agents are paused until the guard is dropped.
-    pub(crate) async fn checkpoint(&self) -> Result<DropGuard, String> {
+    /// Saves the state of every agent in the cluster to the local replica. The agents are paused until the returned
+    /// future is awaited or dropped. It fails if a node has resumed early.
+    pub(crate) async fn checkpoint(&self) -> Result<BoxFuture<'static, Result<(), String>>, String> {
         let barrier = || async {
             self.cluster().barrier().await.map_err(|error| format!("{error}; back up a node of the majority"))
         };
@@ -61,18 +62,25 @@ impl ClusterMember {
         let nodes: Vec<String> = view
             .agents_by_node
             .iter()
-            .filter(|(_, agents)| **agents > 0)
+            // A node without agents can still send to them.
+            .filter(|(node, agents)| {
+                **agents > 0 || *node == self.cluster().name() || self.cluster().is_reachable(node)
+            })
             .map(|(node, _)| node.clone())
             .collect();
         let (id, done) = (Uuid::new_v4(), CancellationToken::new());
         let (guard, member, paused) = (done.clone().drop_guard(), self.clone(), nodes.clone());
-        tokio::spawn(async move {
+        let resuming = tokio::spawn(async move {
             done.cancelled().await;
             // A node that misses this resumes by its own timer.
-            drop(member.ask_each::<()>(&paused, &PeerRequest::Resume(id)).await);
+            member.ask_each::<()>(&paused, &PeerRequest::Resume(id)).await.map(drop)
         });
         self.ask_each::<()>(&nodes, &PeerRequest::Pause(id)).await?;
-        barrier().await.map(|()| guard)
+        barrier().await?;
+        Ok(Box::pin(async move {
+            drop(guard);
+            resuming.await.map_err(|error| error.to_string())?
+        }))
     }
 
     pub(super) async fn ask<T: DeserializeOwned>(
@@ -110,7 +118,7 @@ impl ClusterMember {
         Ok(())
     }
 
-    fn backup_pauses(&self) -> MutexGuard<'_, HashMap<Uuid, AgentPause>> {
+    fn backup_pauses(&self) -> MutexGuard<'_, HashMap<Uuid, BackupPause>> {
         self.0.backup_pauses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -123,7 +131,9 @@ impl Service for ClusterMember {
             PeerRequest::Units(strategy) => return respond(self.local_units(strategy)),
             PeerRequest::Move(transfers) => return respond(self.transfer(transfers).await?),
             PeerRequest::Pause(id) => self.pause(id).await?,
-            PeerRequest::Resume(id) => drop(self.backup_pauses().remove(&id)),
+            PeerRequest::Resume(id) => drop(
+                self.backup_pauses().remove(&id).ok_or("its agents resumed too early; repeat the backup")?,
+            ),
             PeerRequest::FollowHops => self.relay_hops_to(from),
             PeerRequest::Hops(hops) => self.0.live.announce(hops),
         }

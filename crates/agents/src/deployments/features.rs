@@ -20,6 +20,14 @@ pub(super) async fn require(
     if manifest.signed_by.is_some() {
         features::require(engine, Feature::SIGNED_BY).await?;
     }
+    if manifest
+        .tools
+        .values()
+        .flat_map(|tool| tool.headers.keys())
+        .any(|name| name.eq_ignore_ascii_case("idempotency-key"))
+    {
+        features::require(engine, Feature::TOOL_KEYS).await?;
+    }
     if !module.is_metered() || manifest.mcp.is_some() || manifest.tools.values().any(is_extended) {
         features::record(engine, Feature::AGENT_EXTENSIONS).await?;
     }

@@ -37,6 +37,8 @@ pub(crate) struct Agent {
     placement: Option<Placement>,
     /// Cancelled when a later placement replaces this one.
     pub(crate) retired: CancellationToken,
+    /// Cancelled when its owner begins to remove it.
+    pub(crate) removed: CancellationToken,
     pub(super) node: Arc<Node>,
     pub(super) share: Arc<Share>,
     pub(super) room: Room,
@@ -68,6 +70,7 @@ impl Agent {
             position: record.position,
             placement,
             retired: CancellationToken::new(),
+            removed: CancellationToken::new(),
             node,
             share,
             room: Room::new(mailbox, mebibytes(mailbox_mib), record.state.takes_messages()),
@@ -118,6 +121,11 @@ impl Agent {
 
     pub(crate) fn is_being_removed(&self) -> bool {
         self.schedule().is_gone
+    }
+
+    /// Whether its own state, an emergency stop or the open breaker keeps it from acting.
+    pub(crate) fn is_halted(&self) -> bool {
+        !self.state().handles() || self.node.gate.is_breaker_open()
     }
 
     /// Whether it executes in this process.

@@ -89,7 +89,7 @@ impl Breaker {
         is_bad
     }
 
-    fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         matches!(self.switch, BreakerSwitch::Open { .. })
     }
 

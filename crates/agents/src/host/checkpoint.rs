@@ -1,6 +1,6 @@
 //! Saves the state of every loaded instance for a backup.
 //!
-//! Agents handle nothing from their checkpoint until the copy has its snapshot of the store. Their memory, keys and mailboxes
+//! Agents handle nothing from their checkpoint until the backup has its snapshots of both stores. Their memory, keys and mailboxes
 //! in the backup are therefore of the same moment. Mailboxes keep accepting messages, and instances stay loaded.
 
 use std::sync::Arc;
@@ -18,15 +18,22 @@ use crate::store::StoreFault;
 const CHECKPOINT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Keeps agents from handling messages and timers until it is dropped.
-pub(crate) struct AgentPause(Vec<Arc<Agent>>);
+pub(super) struct AgentPause(Vec<Arc<Agent>>);
+
+/// Also keeps `send_to_agent` from completing.
+pub(crate) struct BackupPause {
+    _agents: AgentPause,
+    _sends: tokio::sync::watch::Receiver<()>,
+}
 
 impl Host {
     /// Pauses all agents, and returns once their states are on the disk.
     ///
     /// # Errors
     /// The store can't be written, or the agents do not finish in time. They continue in either case.
-    pub(crate) async fn checkpoint(&self) -> Result<AgentPause, StoreFault> {
+    pub(crate) async fn checkpoint(&self) -> Result<BackupPause, StoreFault> {
         self.check_disk()?;
+        let sends = self.node().backups.subscribe();
         let (pause, exports) = AgentPause::begin(self.local_agents());
         let saved = async {
             try_join_all(exports).await.map_err(|_| StoreFault::Closed)?;
@@ -37,7 +44,12 @@ impl Host {
             StoreFault::Internal(format!("the agents were not checkpointed within {CHECKPOINT_TIME_MAX:?}"))
         };
         timeout(CHECKPOINT_TIME_MAX, saved).await.map_err(late)??;
-        Ok(pause)
+        Ok(BackupPause { _agents: pause, _sends: sends })
+    }
+
+    /// Waits until no backup pauses this node.
+    pub(crate) async fn backups_resumed(&self) {
+        self.node().backups.closed().await;
     }
 }
 

@@ -12,12 +12,14 @@ use serde_json::Value;
 
 use super::agent::Agent;
 use super::turn::Worker;
-use super::{Origin, Routed};
+use super::{MessageRouter, Origin, Routed};
 use crate::model::{
-    Content, ConversationId, Delivery, LogLevel, Message, MessageId, MessagePriority, Party, Performative,
+    AUTOMATION_SENDER, Content, ConversationId, Delivery, FailureReason, LogLevel, Message, MessageId,
+    MessagePriority, Party, Performative, SendError,
 };
+use crate::notices::MessageDetails;
 use crate::sandbox::{Effects, Send, ToolCall};
-use crate::store::{Change, ToolCallRecord};
+use crate::store::{Change, LetterAddress, ToolCallRecord};
 
 /// The messages and tool calls that leave once every earlier change is on the disk.
 #[derive(Debug, Default)]
@@ -27,6 +29,22 @@ pub(super) struct Outgoing {
 }
 
 impl Agent {
+    /// The dead letter of a run whose failure nobody waits for. A conversation keeps only its latest one.
+    pub(crate) fn bury_run(&self, router: &dyn MessageRouter, last: &Message, problem: &str) -> Change {
+        let message = Message {
+            id: MessageId::new(self.id().uuid()).derive(last.conversation_id.as_str()),
+            performative: Performative::Failure,
+            sender: Party::Agent(self.id()),
+            receiver: Party::Client(AUTOMATION_SENDER.into()),
+            ..last.clone()
+        };
+        let error = SendError::new(
+            FailureReason::HandlerFailed,
+            format!("a run of `{}` failed: {problem:.500}", self.name()),
+        );
+        router.bury(Arc::new(message), error, 1, Some(LetterAddress::Name(self.name().to_string())))
+    }
+
     /// A message that stands for a timer, a start or an end, as the cause of the agent's effects. It is in no mailbox.
     pub(super) fn occasion(&self, content: &Value) -> Arc<Message> {
         Arc::new(Message {
@@ -118,11 +136,17 @@ impl Worker {
         let durable = routed.iter().filter(|one| one.message.delivery.is_durable());
         changes.extend(durable.map(|one| Change::Message(Arc::clone(&one.message))));
         let audits_all = agent.current().manifest.audit;
-        let audited = routed.iter().filter(|one| audits_all || one.message.is_audited);
-        changes.extend(audited.map(|one| {
-            let now = self.host().clock().now();
-            self.host().notices().message(&one.message, now)
-        }));
+        for Routed { message, .. } in routed {
+            let (is_audited, has_failed) = (audits_all || message.is_audited, ends_run_in_failure(message));
+            if is_audited || has_failed {
+                let details = MessageDetails { omits_content: !is_audited, ..MessageDetails::default() };
+                changes.push(self.host().notices().message(message, &details, self.host().clock().now()));
+            }
+            // The router reports only failures of messages that are dead letters themselves.
+            if has_failed && message.sender != Party::Router {
+                changes.push(agent.bury_run(&**self.host().router(), message, message.content.as_str()));
+            }
+        }
     }
 
     /// Finds slots for messages. For each one without a slot, the agent gets a `failure`.
@@ -141,10 +165,17 @@ impl Worker {
         };
         let mut all = Vec::new();
         let mut began = Instant::now();
-        for Send { mut draft, has_delivery, .. } in sends {
+        let seed = cause.seed(agent.id());
+        for (position, Send { mut draft, has_delivery, .. }) in (0_u32..).zip(sends) {
             if !has_delivery {
                 draft.delivery = cause.delivery;
             }
+            // Only durable messages are deduplicated, and handling a reserved ID twice would repeat the IDs of its calls.
+            if let Some(id) = draft.message_id.take_if(|id| id.is_reserved() && !draft.delivery.is_durable())
+            {
+                draft.reply_with.get_or_insert_with(|| id.to_string());
+            }
+            draft.message_id = draft.message_id.or_else(|| Some(seed?.derive(position.to_be_bytes())));
             match router.dispatch(&origin, &draft, changes) {
                 Ok(routed) if all.is_empty() => all = routed,
                 Ok(routed) => all.extend(routed),
@@ -160,6 +191,12 @@ impl Worker {
         }
         all
     }
+}
+
+/// Whether a message reports a failure to `send_to_agent`, which does not wait for replies.
+fn ends_run_in_failure(message: &Message) -> bool {
+    matches!(message.performative, Performative::Failure | Performative::Refuse | Performative::NotUnderstood)
+        && matches!(&message.receiver, Party::Client(name) if **name == *AUTOMATION_SENDER)
 }
 
 /// The disk's record of a tool call: if the process ends before the answer, the agent gets a `failure` after the next

@@ -63,7 +63,14 @@ impl ExecutionState {
         }
         let problem = Trap::Host("the agent has no instance".to_owned());
         let (effects, took) = (Effects::default(), Duration::ZERO);
-        CallReport { result: Err(problem.into()), effects, gas_used: 0, took, host_calls: 0 }
+        CallReport {
+            result: Err(problem.into()),
+            effects,
+            gas_used: 0,
+            took,
+            host_calls: 0,
+            module_hash: None,
+        }
     }
 }
 

@@ -20,6 +20,7 @@ use super::turn::Worker;
 use crate::model::{
     AgentState, FailureReason, LogLevel, Message, Party, SendError, Supervision, SupervisionStrategy,
 };
+use crate::notices::MessageDetails;
 use crate::sandbox::{CallFailure, CallReport, Effects, Resident};
 use crate::store::{Change, LetterAddress};
 use crate::traces::{Hop, Outcome};
@@ -161,7 +162,11 @@ impl Worker {
         let address = Some(LetterAddress::Name(agent.name().to_string()));
         changes.push(router.bury(Arc::clone(&message), SendError::new(reason, problem), attempts, address));
         if message.is_audited || agent.current().manifest.audit {
-            changes.push(self.host().notices().message(&message, self.host().clock().now()));
+            changes.push(self.host().notices().message(
+                &message,
+                &MessageDetails::default(),
+                self.host().clock().now(),
+            ));
         }
         let is_durable = message.delivery.is_durable();
         if is_durable {

@@ -107,6 +107,10 @@ impl Gate {
         self.has(STOPPED)
     }
 
+    pub(super) fn is_breaker_open(&self) -> bool {
+        self.has(BREAKER) && self.breaker().is_open()
+    }
+
     pub(super) fn end(&self) {
         self.bar(ENDING, true);
     }

@@ -51,7 +51,7 @@ use bowline_line::Handle as Line;
 use bowline_runtime::Clock;
 
 pub(crate) use self::agent::Agent;
-pub(crate) use self::checkpoint::AgentPause;
+pub(crate) use self::checkpoint::BackupPause;
 pub(crate) use self::error::{HostError, OpenError};
 pub(crate) use self::figures::{AgentFigures, BreakerStatus, CandidateFigures, HostFigures, Latency};
 pub(crate) use self::lifecycle::{AgentRegistration, LifecycleCommand};

@@ -24,6 +24,8 @@ pub(super) struct Node {
     pub(super) alarms: Alarms,
     pub(super) budget: MailboxBudget,
     pub(super) meters: Meters,
+    /// Each backup that pauses this node holds a receiver.
+    pub(super) backups: tokio::sync::watch::Sender<()>,
     /// Drains under way: meanwhile clients' messages are refused.
     drains: AtomicUsize,
     letters: AtomicUsize,
@@ -47,6 +49,7 @@ impl Node {
             alarms: Alarms::default(),
             budget,
             meters,
+            backups: tokio::sync::watch::Sender::new(()),
             drains: AtomicUsize::new(0),
             letters: AtomicUsize::new(0),
         }

@@ -89,7 +89,9 @@ impl Host {
         let Some(agent) = self.agents().get(timer.agent) else { return };
         let left = timer.due_at.micros().saturating_sub(self.clock().now().micros());
         let at = Instant::now() + Duration::from_micros(left.clamp(0, TIMER_MICROS_MAX).unsigned_abs());
-        if agent.adjust(|schedule| schedule.set_timer(timer.id, PendingTimer::new(at, timer.slot))) {
+        if agent.adjust(|schedule| {
+            schedule.set_timer(timer.id, PendingTimer::new(at, timer.slot).in_story(timer.story))
+        }) {
             self.node().alarms.set(at, Alarm::Timer(timer.id), &agent);
         }
     }

@@ -50,6 +50,7 @@ impl Host {
         if !is_first {
             return Err(HostError::NoSuchAgent);
         }
+        agent.removed.cancel();
         // In a cluster, the agent exists on every node until its removal is committed.
         if !self.store().is_replicated() {
             self.agents().remove(agent);

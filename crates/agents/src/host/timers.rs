@@ -2,13 +2,15 @@
 //!
 //! The n-th timer of a start occupies slot n. A timer inherits the slot of the timer that caused it or that it replaces. A
 //! start that finds a slot occupied gets the pending timer instead of a new one. The slot travels in the id of the timer's
-//! conversation, so it survives tool calls, replies and dead letters.
+//! conversation, so it survives tool calls, replies and dead letters. A timer without a slot continues its cause's story.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_types::{Timestamp, json_value};
+use bowline_causation::{EventRef, defect, names};
+use bowline_types::{EventId, Timestamp, json_value};
+use bowline_ves::Hash;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -16,7 +18,7 @@ use super::agent::Agent;
 use super::alarms::Alarm;
 use super::schedule::TIMERS_MAX;
 use super::turn::Worker;
-use crate::model::{Delivery, FailureReason, LogLevel, Message, Party, Performative, SendError};
+use crate::model::{Delivery, FailureReason, LogLevel, Message, MessageId, Party, Performative, SendError};
 use crate::sandbox::TimerChange;
 use crate::store::{Change, TimerRecord};
 
@@ -29,11 +31,16 @@ pub(super) struct PendingTimer {
     pub(super) slot: Option<u16>,
     /// A start in this process set it because the slot was empty.
     is_initial: bool,
+    story: Option<(EventId, Hash)>,
 }
 
 impl PendingTimer {
     pub(super) fn new(at: Instant, slot: Option<u16>) -> Self {
-        Self { at, slot, is_initial: false }
+        Self { at, slot, is_initial: false, story: None }
+    }
+
+    pub(super) fn in_story(self, story: Option<(EventId, Hash)>) -> Self {
+        Self { story, ..self }
     }
 }
 
@@ -57,6 +64,13 @@ impl Agent {
             message.conversation_id =
                 Uuid::from_bytes(bytes).to_string().parse().unwrap_or(message.conversation_id);
         }
+        let story = self.schedule().timers().get(&id).and_then(|timer| timer.story);
+        if let Some((event_id, hash)) = story {
+            let first =
+                EventRef { tenant_id: self.tenant_id(), store_id: names::JOURNAL_STORE, event_id, hash };
+            message.conversation_id = first.conversation_id().parse().unwrap_or(message.conversation_id);
+        }
+        message.id = MessageId::of_timer(self.id(), id);
         Arc::new(message)
     }
 
@@ -113,11 +127,14 @@ impl Worker {
                 TimerChange::Set { .. } => None,
             })
         });
+        let story = cause.story().filter(|_| slot.is_none() && !defect::is_planted("no-timer-cause"));
+        let story = story.map(|first| (first.event_id, first.hash));
         let now = Instant::now();
         for change in timers {
             match *change {
                 TimerChange::Set { id, delay_ms } => {
-                    let timer = PendingTimer::new(now + Duration::from_millis(delay_ms), slot);
+                    let timer =
+                        PendingTimer::new(now + Duration::from_millis(delay_ms), slot).in_story(story);
                     changes.push(self.set_timer(agent, id, timer, delay_ms));
                 }
                 TimerChange::Cancel { id } => agent.cancel_timer(id, changes),
@@ -156,7 +173,7 @@ impl Worker {
             changes.push(self.set_timer(
                 agent,
                 id,
-                PendingTimer { at, slot, is_initial: pending.is_none() },
+                PendingTimer { at, slot, is_initial: pending.is_none(), story: None },
                 delay_ms,
             ));
         }
@@ -175,7 +192,7 @@ impl Worker {
         agent.node.alarms.set(timer.at, Alarm::Timer(id), agent);
         let due_at =
             Timestamp::from_micros(time.micros().saturating_add_unsigned(delay_ms.saturating_mul(1_000)));
-        Change::Timer(TimerRecord { agent: agent.id(), id, due_at, slot: timer.slot })
+        Change::Timer(TimerRecord { agent: agent.id(), id, due_at, slot: timer.slot, story: timer.story })
     }
 }
 

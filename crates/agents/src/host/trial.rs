@@ -229,6 +229,7 @@ mod tests {
                 id: id.to_string(),
                 tool: "search".to_owned(),
                 arguments: Content::null(),
+                module_hash: None,
             }],
             ..Effects::default()
         };

@@ -20,6 +20,7 @@ use super::schedule::{AgentSchedule, ScheduledItem};
 use super::tally::{Meter, micros};
 use super::timers::replayed_timer;
 use crate::model::{FailureReason, Message};
+use crate::notices::MessageDetails;
 use crate::rare_events;
 use crate::sandbox::{CallFailure, CallReport, Event, Resident};
 use crate::store::{Change, DEATH_ATTEMPTS};
@@ -153,7 +154,7 @@ impl Worker {
         let report = self.call(agent, execution, &message, sender.as_str());
         let at = self.host.clock().now();
         self.count(agent, execution, &report, Some(at));
-        let CallReport { result, effects, gas_used, took, host_calls } = report;
+        let CallReport { result, effects, gas_used, took, host_calls, module_hash } = report;
         let outcome = match &result {
             Ok(()) => Outcome::Handled,
             Err(failure) => outcome(&message, attempts, failure),
@@ -177,7 +178,7 @@ impl Worker {
                 execution.note_success(agent);
                 let copy =
                     (execution.is_shadowed() && replayed_timer(&message).is_none()).then(|| effects.clone());
-                self.apply(agent, &message, effects, self.consumed(agent, &message));
+                self.apply(agent, &message, effects, self.consumed(agent, &message, module_hash));
                 if let Some(waiting) = execution.in_hand.take() {
                     agent.give_back(waiting.bytes);
                 }
@@ -190,13 +191,19 @@ impl Worker {
     }
 
     /// The changes on the disk when a message is handled.
-    fn consumed(&self, agent: &Agent, message: &Message) -> Vec<Change> {
+    fn consumed(
+        &self,
+        agent: &Agent,
+        message: &Message,
+        module_hash: Option<bowline_ves::Hash>,
+    ) -> Vec<Change> {
         let mut changes = Vec::new();
         if message.delivery.is_durable() {
             changes.push(Change::MessageGone(agent.id(), message.id));
         }
         if message.is_audited || agent.current().manifest.audit {
-            changes.push(self.host.notices().message(message, self.host.clock().now()));
+            let details = MessageDetails { module_hash, ..MessageDetails::default() };
+            changes.push(self.host.notices().message(message, &details, self.host.clock().now()));
         }
         changes
     }

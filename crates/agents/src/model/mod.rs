@@ -4,6 +4,7 @@
 //! This module refuses to know where an agent runs and how a message is stored.
 
 pub(crate) mod deployment;
+mod derived_ids;
 mod failure;
 mod manifest;
 mod message;

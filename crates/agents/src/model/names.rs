@@ -186,7 +186,7 @@ impl MessageId {
 
     /// The id of the copy that one of several receivers gets.
     pub fn for_receiver(self, receiver: bowline_types::AgentId) -> Self {
-        Self(Uuid::new_v5(&self.0, receiver.as_bytes()))
+        self.of_copy(receiver.as_bytes())
     }
 
     /// The wrapped UUID.

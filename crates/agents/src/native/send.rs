@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_causation::{
-    ActionError, ActionHandler, ActionRequest, EventRef, Journal, NewEvent, names, parse_arguments,
+    ActionError, ActionHandler, ActionRequest, CausedBy, EventRef, Journal, NewEvent, names, parse_arguments,
 };
+use bowline_store::features::Release;
 use bowline_store::{StoreError, StoredEvent};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -40,6 +41,8 @@ struct Arguments {
 struct Issued {
     agent: String,
     content: Content,
+    /// Earlier releases sent the message under the action's key.
+    message_id: Option<MessageId>,
 }
 
 #[async_trait]
@@ -48,16 +51,25 @@ impl ActionHandler for SendToAgent {
         let ActionRequest { tenant_id, key, .. } = *request;
         let event = match self.journal.get(tenant_id, key).await? {
             Some(event) => event,
+            None if self.is_echo(request).await? => {
+                return Ok(
+                    json!({ "skipped": "a wildcard does not select agents' messages or the agent's own events" }),
+                );
+            }
             None => self.issue(request).await?,
         };
         let (conversation_id, accepted) = (EventRef::of(&event).conversation_id(), format!("accepted/{key}"));
+        let issued: Option<Issued> =
+            (!event.envelope.payload.is_removed()).then(|| Journal::payload(&event)).transpose()?;
+        let message_id = issued
+            .as_ref()
+            .map_or(Some(MessageId::of_action(key.uuid())), |issued| issued.message_id)
+            .unwrap_or(MessageId::new(key.uuid()));
         if self.journal.get(tenant_id, Journal::pointer_id(&accepted)).await?.is_none() {
-            if event.envelope.payload.is_removed() {
-                return Err(ActionError::Rejected("the message has been erased".to_owned()));
-            }
-            let Issued { agent, content } = Journal::payload(&event)?;
+            let Issued { agent, content, .. } =
+                issued.ok_or_else(|| ActionError::Rejected("the message has been erased".to_owned()))?;
             let draft = Draft {
-                message_id: Some(MessageId::new(key.uuid())),
+                message_id: Some(message_id),
                 conversation_id: Some(conversation_id.parse().map_err(StoreError::damaged)?),
                 delivery: Delivery::ExactlyOnce,
                 ..Draft::to(agent, Performative::Request, content)
@@ -76,9 +88,11 @@ impl ActionHandler for SendToAgent {
                 | FailureReason::Timeout
                 | FailureReason::Unavailable => ActionError::Interrupted(error.to_string()),
             })?;
+            // A backup's snapshot of the agents may lack the message, so its database must not show it as accepted.
+            self.host.backups_resumed().await;
             self.journal.point(accepted, event.envelope.stream, key).await?;
         }
-        Ok(json!({ "message_id": key, "conversation_id": conversation_id }))
+        Ok(json!({ "message_id": message_id, "conversation_id": conversation_id }))
     }
 }
 
@@ -92,6 +106,59 @@ impl SendToAgent {
             )));
         }
         let (id, caused_by) = ((request.tenant_id, request.key), &request.provenance.caused_by);
-        self.journal.append(NewEvent::entry(id, names::MESSAGE_ISSUED, caused_by, json!(arguments))).await
+        let (message_id, mut payload) = (MessageId::of_action(request.key.uuid()), json!(arguments));
+        if self.has_earlier_member() {
+            return self.journal.append(NewEvent::entry(id, names::MESSAGE_ISSUED, caused_by, payload)).await;
+        }
+        payload["message_id"] = json!(message_id);
+        // The pointer lets `explain` find the story by the message's ID. Both usually share one commit.
+        let pointer =
+            self.journal.point(message_id.to_string(), Journal::stream(request.tenant_id), request.key);
+        let event = self.journal.append(NewEvent::entry(id, names::MESSAGE_ISSUED, caused_by, payload));
+        let (pointed, event) = tokio::join!(Box::pin(pointer), Box::pin(event));
+        pointed.and(event)
+    }
+
+    /// Such a member would retry a message under the action's key, and deliver it twice if it had another ID.
+    fn has_earlier_member(&self) -> bool {
+        let cluster =
+            self.host.store().cluster().filter(|cluster| cluster.feature_level() < Release::CURRENT.level);
+        cluster.is_some_and(|cluster| {
+            cluster.view().members.iter().any(|member| {
+                member.report.as_ref().is_none_or(|report| Release::find_earlier(&report.version).is_some())
+            })
+        })
+    }
+
+    /// Whether a wildcard in the receiver's `events` has matched an event that would make the subscription feed itself.
+    async fn is_echo(&self, request: &ActionRequest) -> Result<bool, ActionError> {
+        let agent = request.arguments["agent"]
+            .as_str()
+            .and_then(|name| self.host.agents().find(request.tenant_id, name));
+        let (Some(agent), CausedBy { event: Some(cause), via: Some(via) }) =
+            (agent, &request.provenance.caused_by)
+        else {
+            return Ok(false);
+        };
+        let manifest = agent.manifest();
+        if via.name != format!("agent {}: events", agent.name())
+            || !manifest.events.iter().any(|pattern| pattern.contains('*'))
+        {
+            return Ok(false);
+        }
+        let Some(StoredEvent { envelope, .. }) =
+            self.journal.line().store.event(cause.stream(), cause.event_id).await?
+        else {
+            return Ok(false);
+        };
+        let is_message = matches!(
+            (cause.store_id, envelope.event_type.as_str()),
+            (names::JOURNAL_STORE, names::MESSAGE_ISSUED) | (names::AGENTS_STORE, "agent.message")
+        );
+        let is_own = manifest.events.iter().any(|pattern| pattern == "*")
+            && CausedBy::of(&envelope)
+                .and_then(|cause| cause.via)
+                .is_some_and(|via| via.id == agent.id().uuid());
+        Ok((is_message || is_own) && !manifest.events.contains(&envelope.event_type))
     }
 }

@@ -126,7 +126,11 @@ impl Router {
     /// A message with a failure as its content, in the conversation of the one that failed.
     fn failure(&self, failed: Message, reason: FailureReason, problem: &str) -> Message {
         Message {
-            id: ids::message_id(),
+            id: if failed.id.follows_timer() {
+                failed.id.derive(ids::message_id().uuid())
+            } else {
+                ids::message_id()
+            },
             performative: rules::told_as(reason),
             sender: Party::Router,
             content: Content::of(&Problem { reason, problem }).unwrap_or_else(|_| Content::null()),

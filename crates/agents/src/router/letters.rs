@@ -8,12 +8,11 @@ use std::sync::Arc;
 
 use bowline_runtime::compute;
 use bowline_types::Timestamp;
-use uuid::Uuid;
 
 use super::addressing::Receivers;
 use super::network::Directory as _;
 use super::{Origin, Routed, Router, reservation};
-use crate::model::{FailureReason, Message, MessageId, Selection, SendError};
+use crate::model::{FailureReason, Message, MessageId, Party, Selection, SendError};
 use crate::store::{Change, LetterAddress, LetterQuery, LetterRecord, Store, StoreFault};
 
 /// Letters that one request may name.
@@ -99,6 +98,10 @@ impl Router {
     /// message has none.
     fn revive(&self, letter: &LetterRecord, changes: &mut Vec<Change>) -> Result<Vec<Routed>, SendError> {
         let (dead, network) = (&*letter.message, &self.0.network);
+        if matches!(dead.receiver, Party::Client(_)) {
+            let problem = "a failed run is not repeated, because its earlier calls may have taken effect; send a new request and purge the dead letter";
+            return Err(SendError::new(FailureReason::NotAllowed, problem));
+        }
         let missing = |problem| SendError::new(FailureReason::AgentNotFound, problem);
         let agent = dead.receiver.agent().and_then(|id| network.agent(dead.tenant_id, id));
         let receivers = match (agent, &letter.address) {
@@ -118,7 +121,7 @@ impl Router {
         };
         let message = Message {
             // Derived, so that concurrent replays of a durable message count once.
-            id: MessageId::new(Uuid::new_v5(&dead.id.uuid(), &letter.died_at.micros().to_le_bytes())),
+            id: dead.id.of_copy(&letter.died_at.micros().to_le_bytes()),
             reply_with: Some(dead.reply_key()),
             reply_by: None,
             created_at: self.0.clock.now(),

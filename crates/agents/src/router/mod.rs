@@ -230,7 +230,9 @@ impl Router {
         let Some(Routed { message, .. }) = routed.first() else { return Ok(()) };
         let (tenant_id, id) = (message.tenant_id, &message.conversation_id);
         let receivers = routed.iter().map(|routed| &routed.message.receiver);
-        if !self.0.conversations.has_room(tenant_id, id, &message.sender, receivers) {
+        // A periodic agent stays in its story's conversation, and may reach any number of agents over time.
+        let is_periodic = message.id.follows_timer() && message.story().is_some();
+        if !is_periodic && !self.0.conversations.has_room(tenant_id, id, &message.sender, receivers) {
             let problem = format!(
                 "conversation `{id}` already has {} participants; start a new one",
                 conversations::PARTICIPANTS_MAX

@@ -24,6 +24,7 @@ impl Router {
     /// Validates a draft against the local replica without sending it.
     pub(crate) fn validate(&self, origin: &Origin, draft: &Draft) -> Result<(), SendError> {
         rules::check(draft)?;
+        rules::check_conversation(origin, draft)?;
         self.0.addressing.receivers(&self.0.network, origin, draft).map(drop)
     }
 

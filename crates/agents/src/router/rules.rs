@@ -77,10 +77,17 @@ pub(super) fn is_answer_awaited(message: &Message) -> bool {
     message.performative.wants_reply() || message.reply_by.is_some()
 }
 
-/// Keeps clients out of conversations that carry a signed cause, where their messages would borrow that cause.
+/// Keeps clients out of conversations that carry a signed cause, where their messages would borrow that cause, and out of
+/// the reserved IDs, where their messages would suppress the node's own.
 pub(super) fn check_conversation(origin: &super::Origin, draft: &Draft) -> Result<(), SendError> {
     let is_client =
         matches!(&origin.sender, Party::Client(name) if **name != *crate::model::AUTOMATION_SENDER);
+    if is_client && draft.message_id.is_some_and(crate::model::MessageId::is_reserved) {
+        return Err(SendError::new(
+            FailureReason::InvalidMessage,
+            "`message_id` is reserved for the node's own messages; use a random UUID",
+        ));
+    }
     let named = draft.conversation_id.as_ref().filter(|_| is_client);
     match named.and_then(|id| bowline_causation::EventRef::of_conversation(origin.tenant_id, id.as_str())) {
         Some(_) => Err(SendError::new(

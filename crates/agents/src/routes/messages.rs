@@ -235,7 +235,14 @@ pub(super) async fn trace(
     let open = state.open()?;
     let message: MessageId = message_id.parse().map_err(|error| ApiError::field("message_id", error))?;
     room.reserve(HOPS_BYTES).await?;
-    let (silent, traces) = open.traces_for(organization, HopSelection::Chain(message)).await?;
-    let hops = read(move || traces.message(organization, message)).await?;
+    let (mut silent, mut hops) = (SilentNodes::default(), Vec::new());
+    // The ID of an `agent.message_issued` event also names its message.
+    for message in [message, MessageId::of_action(message.uuid())] {
+        if hops.is_empty() {
+            let traces;
+            (silent, traces) = open.traces_for(organization, HopSelection::Chain(message)).await?;
+            hops = read(move || traces.message(organization, message)).await?;
+        }
+    }
     Ok((silent, Json(List { data: HopAnswer::all(&open.host, &hops) })))
 }

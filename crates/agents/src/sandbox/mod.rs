@@ -56,6 +56,8 @@ pub(crate) enum Event<'m> {
 /// The result of a call, and its effects.
 #[derive(Debug)]
 pub(crate) struct CallReport {
+    /// The module that ran, which during a canary may not be the current one.
+    pub(crate) module_hash: Option<bowline_ves::Hash>,
     pub(crate) result: Result<(), CallFailure>,
     /// Only log lines if the call failed.
     pub(crate) effects: Effects,
@@ -142,6 +144,8 @@ pub(crate) struct ToolCall {
     /// The agent's own name for the tool; its manifest has it.
     pub(crate) tool: String,
     pub(crate) arguments: Content,
+    /// The module that made the call; unknown for a resumed one.
+    pub(crate) module_hash: Option<bowline_ves::Hash>,
 }
 
 /// A line that the module wrote, or the host's reason for a refusal.

@@ -70,7 +70,12 @@ impl Resident {
                 return (budget.report(Err(trap.into()), Effects::default(), 0), None);
             }
         };
-        let mut live = Live { instance, resources: resources.clone(), is_broken: false };
+        let mut live = Live {
+            instance,
+            resources: resources.clone(),
+            is_broken: false,
+            module_hash: module.code_hash(),
+        };
         let report = live.run(Phase::Event, keys, budget, |live, budget| live.begin(module, state, budget));
         live.instance.host().timer_ids.clear();
         let resident = report.result.is_ok().then(|| Self { module: module.clone(), live });
@@ -83,6 +88,7 @@ impl Resident {
         let Self { module, live } = self;
         let _running = module.ticker.running();
         let budget = CallBudget::new(&live.resources);
+        live.instance.host().seed_ids(&event);
         match event {
             Event::Message { message, sender, deployment_version } => {
                 live.run(Phase::Message, keys, budget, |live, budget| {
@@ -141,6 +147,7 @@ struct Live {
     instance: Box<dyn AgentInstance>,
     resources: Resources,
     is_broken: bool,
+    module_hash: bowline_ves::Hash,
 }
 
 impl Live {
@@ -160,10 +167,12 @@ impl Live {
         } else {
             act(self, &mut budget)
         };
-        let (returned, effects, host_calls) = self.instance.host().end(result.is_ok());
+        let (returned, mut effects, host_calls) = self.instance.host().end(result.is_ok());
         *keys = returned;
         self.is_broken |= matches!(result, Err(CallFailure::Trap(_)));
-        budget.report(result, effects, host_calls)
+        let module_hash = Some(self.module_hash);
+        effects.tool_calls.iter_mut().for_each(|call| call.module_hash = module_hash);
+        CallReport { module_hash, ..budget.report(result, effects, host_calls) }
     }
 
     fn begin(
@@ -226,6 +235,7 @@ impl CallBudget {
 
     fn report(&self, result: Result<(), CallFailure>, effects: Effects, host_calls: u32) -> CallReport {
         CallReport {
+            module_hash: None,
             result,
             effects,
             gas_used: self.gas_max - self.gas,

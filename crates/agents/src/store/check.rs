@@ -60,7 +60,9 @@ fn read(path: &Path, audit: &mut Audit, named: &mut HashSet<Hash>) -> Result<(),
     audit.records(from, MESSAGES, |record| read_message(record).map(|_| ()))?;
     audit.records(from, KEYS, |record| opened(record).map(|_| ()))?;
     audit.records(from, STATES, |record| opened(record).map(|_| ()))?;
-    audit.records(from, TIMERS, |record| read_timer(record).map(|_| ()))?;
+    audit.records(from, TIMERS, |record| {
+        read_timer(bowline_types::AgentId::from_bytes([0; 16]), 0, record).map(|_| ())
+    })?;
     audit.records(from, TOOL_CALLS, |record| read_tool_call(record).map(|_| ()))?;
     audit.records(from, NOTICES, |record| read_json::<NoticeRecord>(record).map(|_| ()))?;
     audit.records(from, DEPLOYMENTS, |record| read_json::<DeploymentRecord>(record).map(|_| ()))?;

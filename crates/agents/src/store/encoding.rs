@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use bowline_types::{AgentId, TenantId, Timestamp};
+use bowline_types::{AgentId, EventId, TenantId, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
@@ -57,6 +57,10 @@ pub(super) fn encoded(change: &Change) -> serde_json::Result<Vec<u8>> {
             // Earlier releases ignore the bytes after the fields that they know.
             out.push(u8::from(timer.slot.is_some()));
             out.extend(timer.slot.into_iter().flat_map(u16::to_le_bytes));
+            if let Some((event_id, hash)) = timer.story {
+                out.extend_from_slice(event_id.as_bytes());
+                out.extend_from_slice(hash.as_bytes());
+            }
         }),
         Change::ToolCall(call) => sealed(ENVELOPE + call.cause.content.as_str().len(), |out| {
             write_text(out, &call.tool);
@@ -121,14 +125,17 @@ pub(crate) fn read_json_record<T: DeserializeOwned>(record: &[u8]) -> Result<T, 
     Ok(read_json(record)?)
 }
 
-/// A timer's deadline and slot.
-pub(super) fn read_timer(record: &[u8]) -> Result<(Timestamp, Option<u16>), Damage> {
+pub(super) fn read_timer(agent: AgentId, id: u64, record: &[u8]) -> Result<TimerRecord, Damage> {
     let mut reader = Reader(opened(record)?);
-    let due_at = reader.time()?;
-    if reader.0.is_empty() {
-        return Ok((due_at, Some(TimerRecord::UNKNOWN_SLOT)));
+    let mut timer =
+        TimerRecord { agent, id, due_at: reader.time()?, slot: Some(TimerRecord::UNKNOWN_SLOT), story: None };
+    if !reader.0.is_empty() {
+        timer.slot = reader.optional(Reader::array)?.map(u16::from_le_bytes);
     }
-    Ok((due_at, reader.optional(Reader::array)?.map(u16::from_le_bytes)))
+    if !reader.0.is_empty() {
+        timer.story = Some((EventId::from_bytes(reader.array()?), bowline_ves::Hash::new(reader.array()?)));
+    }
+    Ok(timer)
 }
 
 pub(super) fn read_message(record: &[u8]) -> Result<Message, Damage> {
@@ -448,7 +455,7 @@ mod tests {
         #[test]
         fn no_bytes_make_the_reader_fail_otherwise_than_with_an_error(bytes: Vec<u8>) {
             let record = copied(&bytes);
-            let _ = (read_message(&record), read_letter(&record), read_timer(&record), read_message(&bytes));
+            let _ = (read_message(&record), read_letter(&record), read_timer(AgentId::from_bytes([0; 16]), 1, &record), read_message(&bytes));
         }
     }
 }

@@ -186,6 +186,8 @@ pub(crate) struct TimerRecord {
     pub(crate) due_at: Timestamp,
     /// The position, among the timers set by `agent_init`, of the one that this timer descends from.
     pub(crate) slot: Option<u16>,
+    /// The ID and hash of the journal event whose conversation the timer continues.
+    pub(crate) story: Option<(EventId, Hash)>,
 }
 
 impl TimerRecord {

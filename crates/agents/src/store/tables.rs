@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::encoding::{opened, read_json, read_letter, read_timer, read_tool_call};
 use super::quarantine::Damages;
-use super::records::{Found, NoticeRecord, TimerRecord, ToolCallRecord};
+use super::records::{Found, NoticeRecord, ToolCallRecord};
 
 /// The version of the tables below. A newer one is refused with its number.
 pub(super) const FORMAT: u64 = 1;
@@ -120,8 +120,7 @@ impl<'t> Tables<'t> {
         })?;
         self.timers.retain(|(agent, id), record| {
             let agent = AgentId::new(Uuid::from_u128(agent));
-            let read = read_timer(record)
-                .map(|(due_at, slot)| found.timers.push(TimerRecord { agent, id, due_at, slot }));
+            let read = read_timer(agent, id, record).map(|timer| found.timers.push(timer));
             damages.keeps("timers", Some(agent.uuid().as_u128()), record, read)
         })?;
         self.tool_calls.retain(|(agent, id), record| {

@@ -326,7 +326,7 @@ async fn an_agent_leaves_with_all_that_is_its_own() {
             key(agent, "", Some("")),
             key(agent, "a", Some("1")),
             Change::State { agent, state: Some(vec![7]) },
-            Change::Timer(TimerRecord { slot: None, agent, id: u64::MAX, due_at: day(3) }),
+            Change::Timer(TimerRecord { story: None, slot: None, agent, id: u64::MAX, due_at: day(3) }),
             Change::ToolCall(Box::new(called(agent, &message))),
             letter(&message, 1),
         ];
@@ -338,7 +338,10 @@ async fn an_agent_leaves_with_all_that_is_its_own() {
     let (after, found) = open(copy.path());
     assert_eq!(found.agents.iter().map(|agent| agent.id).collect::<Vec<_>>(), [stays]);
     assert_eq!(found.messages.len(), 1);
-    assert_eq!(found.timers, [TimerRecord { slot: None, agent: stays, id: u64::MAX, due_at: day(3) }]);
+    assert_eq!(
+        found.timers,
+        [TimerRecord { story: None, slot: None, agent: stays, id: u64::MAX, due_at: day(3) }]
+    );
     assert_eq!(found.tool_calls, [called(stays, &found.messages[0].0)]);
     assert_eq!((after.keys(gone).unwrap(), after.state(gone).unwrap()), (Vec::new(), None));
     assert_eq!(after.keys(stays).unwrap(), [(b"a".to_vec(), b"1".to_vec())]);

@@ -3,22 +3,38 @@
 //! The call's ID is the action's idempotency key, so unlike other tools these are retried until they have a result. A durable
 //! call that a shutdown interrupts keeps its record, and the next start or the agent's next owner resumes it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_causation::{ActionError, ActionRequest, Automation, EventRef, Initiator};
+use bowline_causation::{ActionError, ActionKind, ActionRequest, Automation, Initiator, TIMER_INITIATOR};
 use bowline_deliveries::{ToolError, ToolOutcome};
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, parse_foreign};
 use futures_util::future::BoxFuture;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
-use super::{LEASE_POLL_INTERVAL, PendingToolCall, Tools, not_called};
+use super::dispatch::{AGENT_REMOVED, NO_SUCH_TOOL, POLL_INTERVAL, Withdrawal};
+use super::queue::Ticket;
+use super::{PendingToolCall, Tools, not_called};
 use crate::model::{ActionGrant, Content, LogLevel};
 
 const ARGUMENTS_BYTES_MAX: usize = 1 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interrupted attempts, about five minutes' worth, after which the agent is told that the outcome is unknown.
 const INTERRUPTIONS_MAX: u32 = 300;
+
+/// Why an attempt has no result.
+enum AttemptError {
+    /// The action was not asked, so an earlier attempt may still have taken effect.
+    Blocked(ToolError),
+    Action(ActionError),
+}
+
+impl<E: Into<ActionError>> From<E> for AttemptError {
+    fn from(error: E) -> Self {
+        Self::Action(error.into())
+    }
+}
 
 impl Tools {
     pub(crate) fn connect(&self, automation: Automation) {
@@ -28,85 +44,135 @@ impl Tools {
     /// `None` if the call is left for the next start or owner.
     pub(super) fn perform<'a>(
         &'a self,
-        grant: Option<&'a ActionGrant>,
+        ticket: &'a mut Ticket,
         call: &'a PendingToolCall,
         arguments: &'a Content,
     ) -> BoxFuture<'a, Option<Result<Box<RawValue>, ToolError>>> {
         Box::pin(async move {
-            let Some(grant) = grant else {
-                return Some(Err(not_called("the agent's manifest has no such tool")));
-            };
-            let result = self.0.stop.run_until_cancelled(self.retry(grant, call, arguments)).await.flatten();
+            let result = self.0.stop.run_until_cancelled(self.retry(ticket, call, arguments)).await.flatten();
             if let Some(Err(error)) = &result {
                 let line = format!("action `{}` failed: {}", call.tool, error.problem);
                 call.agent.logs().tell(LogLevel::Warn, line, self.0.router.clock().now());
             }
-            let unknown = ToolError {
-                outcome: ToolOutcome::Unknown,
-                problem: "the node stopped during the action".to_owned(),
-            };
+            let unknown = ToolError::new(ToolOutcome::Unknown, "the node stopped during the action");
             result.or_else(|| (!call.cause.delivery.is_durable()).then_some(Err(unknown)))
         })
     }
 
     async fn retry(
         &self,
-        grant: &ActionGrant,
+        ticket: &mut Ticket,
         call: &PendingToolCall,
         arguments: &Content,
     ) -> Option<Result<Box<RawValue>, ToolError>> {
-        let mut interruptions = 0;
-        while self.may_call(&call.agent).await {
-            let result = match self.0.automation.get() {
-                Some(automation) => attempt(automation, grant, call, arguments).await,
-                None => Err(ActionError::Pending(LEASE_POLL_INTERVAL)),
+        let (mut interruptions, mut may_have_run) = (0, call.is_resumed);
+        loop {
+            let result = match (self.may_call(ticket, &call.agent).await, self.0.automation.get()) {
+                (Err(Withdrawal::Interrupted), _) => return None,
+                (Err(Withdrawal::AgentRemoved), _) => Err(AttemptError::Blocked(not_called(AGENT_REMOVED))),
+                (Ok(()), Some(automation)) => {
+                    self.attempt(automation, call, arguments, &mut may_have_run).await
+                }
+                (Ok(()), None) => Err(ActionError::Pending(POLL_INTERVAL).into()),
             };
-            interruptions += u32::from(matches!(result, Err(ActionError::Interrupted(_))));
-            let wait = match result {
+            let error = match result {
                 Ok(result) => return Some(Ok(result)),
-                Err(ActionError::Pending(wait)) => wait,
-                Err(ActionError::Interrupted(_)) if interruptions < INTERRUPTIONS_MAX => RETRY_INTERVAL,
-                Err(ActionError::Interrupted(problem)) => {
-                    return Some(Err(ToolError { outcome: ToolOutcome::Unknown, problem }));
+                Err(AttemptError::Blocked(error)) if may_have_run => {
+                    ToolError { outcome: ToolOutcome::Unknown, ..error }
                 }
-                Err(ActionError::Rejected(problem)) => {
-                    return Some(Err(ToolError { outcome: ToolOutcome::Failed, problem }));
+                Err(AttemptError::Blocked(error)) => error,
+                Err(AttemptError::Action(ActionError::Pending(wait))) => {
+                    tokio::time::sleep(wait).await;
+                    continue;
                 }
-                Err(ActionError::Loop(problem) | ActionError::SpendingLimit(problem)) => {
-                    return Some(Err(not_called(&problem)));
+                Err(AttemptError::Action(ActionError::Interrupted(_)))
+                    if interruptions < INTERRUPTIONS_MAX =>
+                {
+                    interruptions += 1;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    continue;
                 }
+                Err(AttemptError::Action(error)) => tool_error(&error),
             };
-            tokio::time::sleep(wait).await;
+            return Some(Err(error));
         }
-        None
+    }
+
+    async fn attempt(
+        &self,
+        automation: &Automation,
+        call: &PendingToolCall,
+        arguments: &Content,
+        may_have_run: &mut bool,
+    ) -> Result<Box<RawValue>, AttemptError> {
+        let (journal, tenant_id, manifest) =
+            (automation.journal(), call.agent.tenant_id(), call.agent.manifest());
+        let key =
+            call.id.parse().map_err(|_| ActionError::Rejected("the call's ID is damaged".to_owned()))?;
+        let failed = |problem: String| AttemptError::Blocked(ToolError::new(ToolOutcome::Failed, problem));
+        let granted = match manifest.actions.get(&call.tool) {
+            Some(grant) => granted_arguments(grant, arguments).map(|all| (grant.action, all)).map_err(failed),
+            None => Err(AttemptError::Blocked(not_called(NO_SUCH_TOOL))),
+        };
+        let (kind, arguments) = match granted {
+            Ok((ActionKind::CallContract, arguments)) => (ActionKind::CallContract, arguments),
+            // The chain decides a signed call whatever the manifest says now. Without arguments, it is never signed again.
+            _ if *may_have_run && journal.has_signed(tenant_id, key).await? => {
+                (ActionKind::CallContract, Value::Null)
+            }
+            other => other?,
+        };
+        if !automation.supports(kind) {
+            return Err(failed(kind.unsupported()));
+        }
+        let mut cause = call.cause.story();
+        let follows_timer = call.cause.id.follows_timer();
+        // In a SQLite cluster, a periodic agent can run on a member that does not have its story.
+        if follows_timer
+            && let Some(first) = cause
+            && journal.get(tenant_id, first.event_id).await?.is_none()
+        {
+            cause = None;
+        }
+        let via = Initiator {
+            kind: if follows_timer && cause.is_some() { TIMER_INITIATOR } else { "agent" }.to_owned(),
+            id: call.agent.id().uuid(),
+            name: call.agent.name().to_string(),
+        };
+        let provenance = match journal
+            .trace((tenant_id, key), cause.map(|cause| (cause.stream(), cause.event_id)), via)
+            .await
+        {
+            Err(error @ (ActionError::Rejected(_) | ActionError::Loop(_))) => {
+                // The agent can do nothing about its cause, so an operator must see this even if the agent ignores it.
+                let letter = call.agent.bury_run(
+                    &self.0.router,
+                    &call.cause,
+                    &format!("action `{}`: {error}", call.tool),
+                );
+                self.0.router.store().commit(vec![letter], |_| {});
+                return Err(AttemptError::Blocked(tool_error(&error)));
+            }
+            other => other?,
+        };
+        // Tracing can take long enough for a stop or a deployment to be acknowledged.
+        if call.agent.is_halted() || !Arc::ptr_eq(&manifest, &call.agent.manifest()) {
+            return Err(ActionError::Pending(POLL_INTERVAL).into());
+        }
+        *may_have_run = true;
+        let result =
+            automation.perform(kind, &ActionRequest { tenant_id, key, provenance, arguments }).await?;
+        to_raw_value(&result).map_err(|error| ActionError::Interrupted(error.to_string()).into())
     }
 }
 
-async fn attempt(
-    automation: &Automation,
-    grant: &ActionGrant,
-    call: &PendingToolCall,
-    arguments: &Content,
-) -> Result<Box<RawValue>, ActionError> {
-    if !automation.supports(grant.action) {
-        return Err(ActionError::Rejected(grant.action.unsupported()));
-    }
-    let (tenant_id, arguments) =
-        (call.agent.tenant_id(), granted_arguments(grant, arguments).map_err(ActionError::Rejected)?);
-    let key = call.id.parse().map_err(|_| ActionError::Rejected("the call's ID is damaged".to_owned()))?;
-    let cause = EventRef::of_conversation(tenant_id, call.cause.conversation_id.as_str());
-    let via = Initiator {
-        kind: "agent".to_owned(),
-        id: call.agent.id().uuid(),
-        name: call.agent.name().to_string(),
+fn tool_error(error: &ActionError) -> ToolError {
+    let outcome = match error {
+        ActionError::Pending(_) | ActionError::Interrupted(_) => ToolOutcome::Unknown,
+        ActionError::Rejected(_) => ToolOutcome::Failed,
+        ActionError::Loop(_) | ActionError::SpendingLimit(_) => ToolOutcome::NotCalled,
     };
-    let provenance = automation
-        .journal()
-        .trace(tenant_id, cause.map(|cause| (cause.stream(), cause.event_id)), via)
-        .await?;
-    let result =
-        automation.perform(grant.action, &ActionRequest { tenant_id, key, provenance, arguments }).await?;
-    to_raw_value(&result).map_err(|error| ActionError::Interrupted(error.to_string()))
+    ToolError::new(outcome, error.to_string())
 }
 
 fn granted_arguments(grant: &ActionGrant, given: &Content) -> Result<Value, String> {

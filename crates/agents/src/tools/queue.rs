@@ -28,7 +28,8 @@ pub(super) struct CallQueue {
 pub(super) struct Ticket {
     agent: (FairSemaphore<AgentId>, AgentId),
     tenant: (FairSemaphore<TenantId>, TenantId),
-    permits: Option<(FairPermit<AgentId>, FairPermit<TenantId>)>,
+    agent_permit: Option<FairPermit<AgentId>>,
+    tenant_permit: Option<FairPermit<TenantId>>,
     _pending: (QuotaPermit<AgentId>, QuotaPermit<TenantId>),
 }
 
@@ -59,7 +60,8 @@ impl CallQueue {
         Ok(Ticket {
             agent: (self.agents.clone(), agent),
             tenant: (self.tenants.clone(), tenant_id),
-            permits: None,
+            agent_permit: None,
+            tenant_permit: None,
             _pending: pending,
         })
     }
@@ -69,7 +71,17 @@ impl Ticket {
     /// Waits until the call may start.
     pub(super) async fn ready(&mut self) {
         let ((agents, agent), (tenants, tenant_id)) = (&self.agent, &self.tenant);
-        self.permits = Some((agents.acquire(*agent).await, tenants.acquire(*tenant_id).await));
+        if self.agent_permit.is_none() {
+            self.agent_permit = Some(agents.acquire(*agent).await);
+        }
+        if self.tenant_permit.is_none() {
+            self.tenant_permit = Some(tenants.acquire(*tenant_id).await);
+        }
+    }
+
+    /// Frees the capacity that other agents share. The call keeps its place among those of its own agent.
+    pub(super) fn park(&mut self) {
+        self.tenant_permit = None;
     }
 }
 

@@ -4,17 +4,20 @@
 
 use std::collections::BTreeMap;
 
+use bowline_types::{check_json, parse_foreign};
 use reqwest::header::{AUTHORIZATION, HeaderValue};
 use serde_json::{Map, Value, json};
 
 use crate::TemplateNames;
-use crate::actions::EchoedSecrets;
+use crate::actions::{EchoedSecrets, Fields, Rendering, Template};
 use crate::channels::RequestTemplate;
 use crate::guard::{GuardedClient, HttpRequest};
 
 const DEFAULT_RESPONSE_BYTES_MAX: usize = 4 << 20;
 const TOKEN_BYTES_MAX: usize = 8_192;
 const QUERY_BYTES_MAX: usize = 4_096;
+const KEY_HEADER: &str = "Idempotency-Key";
+const KEY_BYTES_MAX: usize = 255;
 
 /// A header or parameter whose name contains one of these is a credential.
 const CREDENTIAL_WORDS: [&str; 8] = ["auth", "cookie", "credential", "key", "pass", "secret", "sig", "token"];
@@ -26,7 +29,7 @@ const MASKED_BYTES_MIN: usize = 8;
 pub struct ToolOptions {
     /// The HTTP method; POST by default.
     pub method: Option<String>,
-    /// Request headers.
+    /// Request headers. `Idempotency-Key` is a template over the arguments.
     pub headers: BTreeMap<String, String>,
     /// Parameters that are appended to the URL's query.
     pub query: BTreeMap<String, String>,
@@ -56,7 +59,7 @@ impl ToolOptions {
         let members = [
             ("url", json!(url.contains("{{").then_some(url))),
             ("method", json!(self.method)),
-            ("headers", json!(self.headers)),
+            ("headers", json!(self.constant_headers().collect::<BTreeMap<_, _>>())),
             ("body_template", json!(self.body_template)),
         ];
         let config: Map<String, Value> = members
@@ -94,9 +97,50 @@ impl ToolOptions {
         EchoedSecrets::new(credentials.map(|(_, value)| value))
     }
 
+    pub(super) fn key_template(&self) -> Result<Option<Template>, String> {
+        let mut sources = self.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case(KEY_HEADER));
+        let Some((_, source)) = sources.next() else { return Ok(None) };
+        let template = Template::parse(source).map_err(key_problem)?;
+        if let Some(problem) = template.unknown_call() {
+            return Err(key_problem(problem));
+        }
+        if sources.next().is_some() || template.names().is_empty() {
+            return Err(key_problem(
+                "must be one template that uses the arguments, such as `refund-{{ order }}`",
+            ));
+        }
+        Ok(Some(template))
+    }
+
+    /// A missing or empty value is an error, because different calls would share the key.
+    pub(super) fn idempotency_key(&self, arguments: &str) -> Result<Option<String>, String> {
+        let Some(template) = self.key_template()? else { return Ok(None) };
+        check_json(arguments.as_bytes()).map_err(|problem| format!("the arguments: {problem}"))?;
+        let members: Map<String, Value> =
+            parse_foreign(arguments.as_bytes()).map_err(|_| "the arguments must be a JSON object")?;
+        let fields = Fields::new(members);
+        let (mut rendering, mut has_empty_value) = (Rendering::new(&fields), false);
+        rendering.require_fields();
+        let key = template.render(&mut rendering, |value, key| {
+            has_empty_value |= value.is_empty();
+            key.push_str(value);
+        });
+        let key = key.map_err(key_problem)?;
+        if has_empty_value || key.len() > KEY_BYTES_MAX || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(key_problem(format!(
+                "must render to at most {KEY_BYTES_MAX} visible ASCII characters, with no empty value"
+            )));
+        }
+        Ok(Some(key))
+    }
+
+    fn constant_headers(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.headers.iter().filter(|(name, _)| !name.eq_ignore_ascii_case(KEY_HEADER))
+    }
+
     fn named_values(&self) -> impl Iterator<Item = (&str, &str)> {
         let pairs =
-            self.headers.iter().chain(&self.query).map(|(name, value)| (name.as_str(), value.as_str()));
+            self.constant_headers().chain(&self.query).map(|(name, value)| (name.as_str(), value.as_str()));
         pairs.chain(self.auth_token.as_deref().map(|token| ("auth_token", token.trim())))
     }
 
@@ -114,4 +158,8 @@ impl ToolOptions {
         value.set_sensitive(true);
         Ok(Some(value))
     }
+}
+
+fn key_problem(problem: impl std::fmt::Display) -> String {
+    format!("headers.{KEY_HEADER}: {problem}")
 }

@@ -17,7 +17,8 @@ use bowline_wasm::{Arguments, Guest, Host, Span, Trap, Value};
 
 use self::border::{Answer, Refusal, Stop, fill, read};
 use super::abi::{self, Function, PRICES};
-use super::{AgentKeys, Effects, Identity, LogLevel, LogLine};
+use super::{AgentKeys, Effects, Event, Identity, LogLevel, LogLine};
+use crate::model::MessageId;
 
 /// Bytes of a key, and of a name in the environment.
 const KEY_BYTES_MAX: usize = 1_024;
@@ -57,6 +58,8 @@ pub(super) struct AgentHost {
     line_rate: LineRate,
     /// Ids to reuse for the timers that the first call sets, by their order in that call.
     pub(super) timer_ids: BTreeMap<u16, u64>,
+    /// What the IDs of the current call's timers and tool calls derive from; `None` for random ones.
+    seed: Option<MessageId>,
 }
 
 impl AgentHost {
@@ -70,8 +73,18 @@ impl AgentHost {
             request_bytes: 0,
             host_calls: 0,
             timer_ids: BTreeMap::new(),
+            seed: None,
             line_rate: LineRate { since: Instant::now(), lines: 0 },
         }
+    }
+
+    /// Makes the IDs of the next call repeatable.
+    pub(super) fn seed_ids(&mut self, event: &Event<'_>) {
+        self.seed = match event {
+            Event::Message { message, .. } => message.seed(self.identity.id),
+            Event::Timer(id) => Some(MessageId::of_timer(self.identity.id, *id)),
+            Event::Shutdown => None,
+        };
     }
 
     /// Begins a call. The host has the agent's keys until its end.

@@ -77,15 +77,22 @@ impl AgentHost {
         if delay_ms > DELAY_MS_MAX {
             return Err(Refusal::TooLarge.into());
         }
-        // Random, since timers outlive the instance that set them. Positive, since modules see errors as negative
+        // Unique, since timers outlive the instance that set them. Positive, since modules see errors as negative
         // numbers.
-        let random_id = (getrandom::u64().map_err(no_randomness)? >> 1).max(1);
+        let bits = match self.seed {
+            Some(seed) => {
+                let name = format!("timer/{}", self.effects.timers.len());
+                let (high, low) = Uuid::new_v5(&seed.uuid(), name.as_bytes()).as_u64_pair();
+                high ^ low
+            }
+            None => getrandom::u64().map_err(no_randomness)?,
+        };
         let position =
             self.effects.timers.iter().filter(|change| matches!(change, TimerChange::Set { .. })).count();
         let id = u16::try_from(position)
             .ok()
             .and_then(|position| self.timer_ids.remove(&position))
-            .unwrap_or(random_id);
+            .unwrap_or((bits >> 1).max(1));
         self.change_timer(TimerChange::Set { id, delay_ms })?;
         Ok(id.cast_signed())
     }
@@ -116,9 +123,12 @@ impl AgentHost {
             return Err(self.explain(Refusal::NotAllowed, problem));
         }
         self.take_room(text.len())?;
-        let id = Uuid::new_v4().to_string();
+        let position = self.effects.tool_calls.iter().filter(|call| call.tool == tool).count();
+        let derived =
+            self.seed.map(|seed| Uuid::new_v5(&seed.uuid(), format!("call/{tool}/{position}").as_bytes()));
+        let id = derived.unwrap_or_else(Uuid::new_v4).to_string();
         let written = fill(guest, id.as_bytes(), id_buffer)?;
-        self.effects.tool_calls.push(ToolCall { id, tool, arguments });
+        self.effects.tool_calls.push(ToolCall { id, tool, arguments, module_hash: None });
         Ok(written)
     }
 

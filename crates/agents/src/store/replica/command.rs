@@ -16,7 +16,7 @@ use crate::store::encoding::{
     Damage, opened, read_json, read_letter, read_message, read_timer, read_tool_call,
 };
 use crate::store::indexes::EncodedChange;
-use crate::store::{BreakerSwitch, Change, TimerRecord, ToolCallRecord};
+use crate::store::{BreakerSwitch, Change, ToolCallRecord};
 
 const FORMAT: u8 = 1;
 
@@ -171,10 +171,7 @@ impl Subject {
                 change: KeyChange { key: key.into(), value: value()?.map(Arc::from) },
             },
             Self::State(agent) => Change::State { agent: agent_id(agent), state: value()?.map(Vec::from) },
-            Self::Timer(agent, id) => {
-                let (due_at, slot) = read_timer(record)?;
-                Change::Timer(TimerRecord { agent: agent_id(agent), id, due_at, slot })
-            }
+            Self::Timer(agent, id) => Change::Timer(read_timer(agent_id(agent), id, record)?),
             Self::TimerGone(agent, id) => Change::TimerGone { agent: agent_id(agent), id },
             Self::ToolCall(agent, id) => {
                 let (tool, cause) = read_tool_call(record)?;

@@ -153,6 +153,7 @@ fn scripted(sessions: &mut [u64; 3], index: u64, (kind, node, number): (u8, usiz
             id: number,
             due_at: Timestamp::from_micros(5),
             slot: None,
+            story: None,
         }),
         12 => notice(),
         13 => Change::Cluster(ClusterChange::NoticesWritten(index)),

@@ -75,8 +75,7 @@ impl PlacedAgent {
         if is_local {
             for row in tables.timers.range((key, 0)..=(key, u64::MAX))? {
                 let (id, record) = row?;
-                let (due_at, slot) = read_timer(record.value())?;
-                timers.push(TimerRecord { agent, id: id.value().1, due_at, slot });
+                timers.push(read_timer(agent, id.value().1, record.value())?);
             }
             for row in tables.tool_calls.range((key, "")..(key.saturating_add(1), ""))? {
                 let (id, record) = row?;

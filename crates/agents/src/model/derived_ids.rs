@@ -1,0 +1,68 @@
+//! IDs that the node derives, so that handling a message again after a restore repeats the IDs of its effects.
+//!
+//! Anyone can predict them, and a durable message counts once per ID, so clients cannot use their range: version 8 UUIDs of
+//! the form `xxxxxxxx-xxxx-8b0e-911e-…`. With `911f` instead, a timer is among the message's causes.
+
+use bowline_causation::EventRef;
+use bowline_types::AgentId;
+use uuid::Uuid;
+
+use super::{Message, MessageId};
+
+const MARK: [u8; 4] = [0x8b, 0x0e, 0x91, 0x1e];
+const TIMER_MARK: [u8; 4] = [0x8b, 0x0e, 0x91, 0x1f];
+
+impl MessageId {
+    /// The ID of the message of the `send_to_agent` action with this key.
+    pub(crate) fn of_action(key: Uuid) -> Self {
+        Self::marked(Uuid::new_v5(&key, b"message"), MARK)
+    }
+
+    /// The ID of the message that stands for a timer.
+    pub(crate) fn of_timer(agent: AgentId, timer: u64) -> Self {
+        Self::marked(Uuid::new_v5(&agent.uuid(), &timer.to_be_bytes()), TIMER_MARK)
+    }
+
+    /// The reserved ID of an effect of this message.
+    pub(crate) fn derive(self, name: impl AsRef<[u8]>) -> Self {
+        Self::marked(
+            Uuid::new_v5(&self.uuid(), name.as_ref()),
+            if self.follows_timer() { TIMER_MARK } else { MARK },
+        )
+    }
+
+    /// The ID of a copy, which is reserved if this one is.
+    pub(crate) fn of_copy(self, name: &[u8]) -> Self {
+        if self.is_reserved() { self.derive(name) } else { Self::new(Uuid::new_v5(&self.uuid(), name)) }
+    }
+
+    pub(crate) fn is_reserved(self) -> bool {
+        self.uuid().as_bytes()[6..10] == MARK || self.follows_timer()
+    }
+
+    pub(crate) fn follows_timer(self) -> bool {
+        self.uuid().as_bytes()[6..10] == TIMER_MARK
+    }
+
+    fn marked(id: Uuid, mark: [u8; 4]) -> Self {
+        let mut bytes = id.into_bytes();
+        bytes[6..10].copy_from_slice(&mark);
+        Self::new(Uuid::from_bytes(bytes))
+    }
+}
+
+impl Message {
+    /// What the IDs of its effects in an agent derive from; `None` if they are random.
+    pub(crate) fn seed(&self, agent: AgentId) -> Option<MessageId> {
+        if self.id.is_reserved() {
+            return Some(self.id.derive(agent.as_bytes()));
+        }
+        // A client may use an ID again once the store has forgotten it.
+        self.delivery.is_durable().then(|| self.id.derive(format!("{agent}/{}", self.created_at.micros())))
+    }
+
+    /// The journal event that started its conversation.
+    pub(crate) fn story(&self) -> Option<EventRef> {
+        EventRef::of_conversation(self.tenant_id, self.conversation_id.as_str())
+    }
+}

@@ -1,0 +1,152 @@
+//! The check before every attempt of a call, and the dispatch of HTTP and MCP tools.
+//!
+//! Operators' commands change an agent's state in memory before they are acknowledged, and that state is read last before a
+//! request leaves. Calls of a stopped agent wait, as its messages do. Calls of a removed agent or tool fail.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_causation::defect;
+use bowline_deliveries::{PreparedToolCall, ToolError, ToolOutcome, ToolRequest};
+use bowline_ves::Hash;
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+
+use super::queue::Ticket;
+use super::{PendingToolCall, Tools, not_called, options};
+use crate::host::Agent;
+use crate::model::{
+    Content, Message, MessageId, Party, Performative, TOOL_TIMEOUT_MS_MAX, ToolAccess, ToolKind,
+};
+use crate::notices::MessageDetails;
+
+/// In a cluster, the header with which a tool can reject the calls of an agent's previous owner.
+const EPOCH_HEADER: &str = "bowline-agent-epoch";
+/// Only calls that hold one of their agent's permits poll.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const NO_SUCH_TOOL: &str = "the agent's manifest has no such tool";
+pub(super) const AGENT_REMOVED: &str = "the agent was removed";
+
+/// Why this process will make no further attempt.
+pub(super) enum Withdrawal {
+    AgentRemoved,
+    /// The node is shutting down, or the agent has moved.
+    Interrupted,
+}
+
+impl From<Withdrawal> for ToolError {
+    fn from(withdrawal: Withdrawal) -> Self {
+        match withdrawal {
+            Withdrawal::AgentRemoved => not_called(AGENT_REMOVED),
+            Withdrawal::Interrupted => {
+                Self::new(ToolOutcome::Unreachable, "the node stopped before the call was sent")
+            }
+        }
+    }
+}
+
+impl Tools {
+    /// Waits until the call has its permits and this node may act for the agent.
+    pub(super) async fn may_call(&self, ticket: &mut Ticket, agent: &Agent) -> Result<(), Withdrawal> {
+        let cluster = self.0.router.store().cluster().cloned();
+        loop {
+            self.0.stop.run_until_cancelled(agent.removed.run_until_cancelled(ticket.ready())).await;
+            // The lease is read first: that of a new session is valid only after the old placements have ended.
+            let has_lease = cluster.as_ref().is_none_or(|cluster| cluster.has_lease(Instant::now()));
+            if agent.removed.is_cancelled() {
+                return Err(Withdrawal::AgentRemoved);
+            }
+            if self.0.stop.is_cancelled() || !agent.is_local() {
+                return Err(Withdrawal::Interrupted);
+            }
+            if has_lease && (!agent.is_halted() || defect::is_planted("no-stop-check")) {
+                return Ok(());
+            }
+            ticket.park();
+            agent.removed.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await;
+        }
+    }
+
+    pub(super) async fn ask(
+        &self,
+        ticket: &mut Ticket,
+        asked: &PendingToolCall,
+        arguments: &Content,
+    ) -> Result<Box<RawValue>, ToolError> {
+        self.may_call(ticket, &asked.agent).await?;
+        let prepared = loop {
+            let manifest = asked.agent.manifest();
+            let access = manifest.tools.get(&asked.tool).ok_or_else(|| not_called(NO_SUCH_TOOL))?;
+            let prepared = self.prepare(access.clone(), asked, arguments).await?;
+            if manifest.audit || asked.cause.is_audited {
+                self.record_request(asked, arguments, &prepared).await?;
+            }
+            self.may_call(ticket, &asked.agent).await?;
+            if Arc::ptr_eq(&manifest, &asked.agent.manifest()) {
+                break prepared;
+            }
+        };
+        let result = self.0.abort.run_until_cancelled(self.0.client.send(prepared)).await;
+        result.unwrap_or_else(|| {
+            Err(ToolError::new(ToolOutcome::Unknown, "the node stopped before the tool responded"))
+        })
+    }
+
+    async fn prepare(
+        &self,
+        mut access: ToolAccess,
+        asked: &PendingToolCall,
+        arguments: &Content,
+    ) -> Result<PreparedToolCall, ToolError> {
+        let opened = self.0.secrets.open(asked.agent.tenant_id(), &asked.tool, &mut access);
+        opened.map_err(|problem| not_called(&problem))?;
+        if let Some(fence) = asked.agent.fence() {
+            access.headers.insert(EPOCH_HEADER.to_owned(), format!("{}/{}", fence.agent, fence.epoch));
+        }
+        let options = options(&access);
+        let mcp_tool = match access.kind {
+            ToolKind::Http => None,
+            ToolKind::Mcp => Some(access.tool.unwrap_or_else(|| asked.tool.clone())),
+        };
+        let request = ToolRequest {
+            url: access.url,
+            mcp_tool,
+            arguments: arguments.as_str().to_owned(),
+            call_id: asked.id.clone(),
+            time_max: Duration::from_millis(access.timeout_ms.min(TOOL_TIMEOUT_MS_MAX)),
+        };
+        self.0.client.prepare(request, options).await
+    }
+
+    /// Stores the audit event first, so that no request leaves without one.
+    async fn record_request(
+        &self,
+        asked: &PendingToolCall,
+        arguments: &Content,
+        prepared: &PreparedToolCall,
+    ) -> Result<(), ToolError> {
+        let (store, now) = (self.0.router.store(), self.0.router.clock().now());
+        let request = Message {
+            id: asked.id.parse().unwrap_or_else(|_| MessageId::random()),
+            performative: Performative::Request,
+            sender: Party::Agent(asked.agent.id()),
+            receiver: Party::Tool(asked.tool.as_str().into()),
+            content: arguments.clone(),
+            in_reply_to: None,
+            cause: Some(asked.cause.id),
+            created_at: now,
+            ..Message::clone(&asked.cause)
+        };
+        let details = MessageDetails {
+            omits_content: true,
+            module_hash: asked.module_hash,
+            destination: Some(prepared.destination()),
+            request_hash: Some(Hash::new(Sha256::digest(prepared.body()).into())),
+        };
+        let write = store.write(vec![self.0.notices.message(&request, &details, now)]);
+        let written = self.0.stop.run_until_cancelled(write).await.ok_or(Withdrawal::Interrupted)?;
+        written.map(drop).map_err(|fault| {
+            ToolError::new(ToolOutcome::Unreachable, format!("the call cannot be audited: {fault}"))
+        })
+    }
+}
