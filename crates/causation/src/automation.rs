@@ -27,6 +27,7 @@ struct Entries {
     handlers: HashMap<ActionKind, Arc<dyn ActionHandler>>,
     deliveries: Option<Arc<dyn DeliveryIndex>>,
     subscriptions: Option<Arc<dyn Subscriptions>>,
+    finality: Option<Arc<dyn Finality>>,
     erasers: Vec<Arc<dyn CopyEraser>>,
 }
 
@@ -77,6 +78,13 @@ pub trait Subscriptions: fmt::Debug + Send + Sync {
     ) -> Result<(), String>;
 }
 
+/// Knows which blocks of the contract chain are final.
+#[async_trait]
+pub trait Finality: fmt::Debug + Send + Sync {
+    /// The height of the last final block.
+    async fn final_height(&self) -> Result<u64, StoreError>;
+}
+
 impl Automation {
     /// An empty registry.
     pub fn new(line: bowline_line::Handle) -> Self {
@@ -91,6 +99,16 @@ impl Automation {
     /// Registers the provider of subscriptions.
     pub fn register_subscriptions(&self, provider: Arc<dyn Subscriptions>) {
         self.entries().subscriptions = Some(provider);
+    }
+
+    /// Registers the finality of a chain whose blocks are not final at once.
+    pub fn register_finality(&self, finality: Arc<dyn Finality>) {
+        self.entries().finality = Some(finality);
+    }
+
+    /// The contract chain's finality; `None` if every block is final.
+    pub fn finality(&self) -> Option<Arc<dyn Finality>> {
+        self.entries().finality.clone()
     }
 
     /// Registers the index of deliveries.

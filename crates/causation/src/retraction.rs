@@ -1,0 +1,158 @@
+//! Finds out whether a chain has retracted a cause, and records that in the stories that it started.
+//!
+//! The chain's own stream decides, so the answer does not depend on how far triggers have matched. An event that returns
+//! unchanged in another block is valid again.
+
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::{EventId, TenantId, json_value, public_tenant};
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::{ActionError, CausedBy, EventRef, Journal, NewEvent, names};
+
+/// The journal event that says that a chain retracted its cause.
+pub const EVENT_RETRACTED: &str = "event.retracted";
+
+/// The ID of the event that retracts an event of an EVM chain.
+fn evm_retraction_id(event_id: EventId) -> EventId {
+    const NAMESPACE: Uuid = Uuid::from_u128(0x626f_776c_696e_6500_8000_6c6f_6773_3031);
+    EventId::new(Uuid::new_v5(&NAMESPACE, &[b"Retracted".as_slice(), event_id.as_bytes()].concat()))
+}
+
+/// The ID of the event that retracts an event of the contract chain.
+fn chain_retraction_id(event_id: EventId) -> EventId {
+    const NAMESPACE: Uuid = Uuid::from_u128(0x626f_776c_696e_6500_8000_6368_6169_6e31);
+    EventId::new(Uuid::new_v5(&NAMESPACE, event_id.as_bytes()))
+}
+
+impl Journal {
+    /// Whether an event's chain has retracted it, and has not included it again.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn is_retracted(&self, event: &StoredEvent) -> Result<bool, StoreError> {
+        let (store, envelope) = (&self.line().store, &event.envelope);
+        let (stream, mut event_id) = (envelope.stream, envelope.event_id);
+        if stream.tenant_id != public_tenant() {
+            return Ok(false);
+        }
+        loop {
+            let retraction = match store.event(stream, evm_retraction_id(event_id)).await? {
+                None => store.event(stream, chain_retraction_id(event_id)).await?,
+                found => found,
+            };
+            let Some(retraction) = retraction else { return Ok(false) };
+            let Some(occurrence) = occurrence_of(&retraction) else { return Ok(true) };
+            let mut query = ReadQuery {
+                from: retraction.receipt.sequence_number + 1,
+                event_type: Some(envelope.event_type.clone()),
+                payload_has: vec![occurrence.clone()],
+                ..Self::entity_query(stream, &envelope.entity_type, envelope.entity_id.clone(), 1)
+            };
+            event_id = loop {
+                let page = store.read(query.clone()).await?;
+                let returned =
+                    page.events.iter().find(|later| occurrence_of(later).as_ref() == Some(&occurrence));
+                match (returned, page.next) {
+                    (Some(returned), _) => break returned.envelope.event_id,
+                    (None, Some(next)) => query.from = next,
+                    (None, None) => return Ok(true),
+                }
+            };
+        }
+    }
+
+    /// Why nothing may follow from a path of causes, if one is retracted. What follows from [`EVENT_RETRACTED`] is exempt.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn retraction_in(&self, path: &[StoredEvent]) -> Result<Option<String>, StoreError> {
+        let is_notice = |StoredEvent { envelope, .. }: &StoredEvent| {
+            envelope.stream.store_id == names::JOURNAL_STORE && envelope.event_type == EVENT_RETRACTED
+        };
+        let causes = path.rsplit(is_notice).next().unwrap_or_default();
+        for cause in causes {
+            if self.is_retracted(cause).await? {
+                return Ok(Some(format!(
+                    "its cause, event {}, was retracted by a reorg",
+                    cause.envelope.event_id
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Rejects an action with a retracted cause, unless it has a signed transaction to settle.
+    ///
+    /// # Errors
+    /// [`ActionError::Rejected`], or the store failed.
+    pub async fn require_standing(
+        &self,
+        (tenant_id, call_id): (TenantId, EventId),
+        path: &[StoredEvent],
+    ) -> Result<(), ActionError> {
+        match self.retraction_in(path).await? {
+            Some(reason) if !self.has_signed(tenant_id, call_id).await? => Err(ActionError::Rejected(reason)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects a call's next transaction if its cause was retracted after the first was signed.
+    ///
+    /// # Errors
+    /// [`ActionError::Rejected`], or the store failed.
+    pub async fn require_unretracted(
+        &self,
+        tenant_id: TenantId,
+        caused_by: &CausedBy,
+    ) -> Result<(), ActionError> {
+        let Some(cause) = caused_by.event else { return Ok(()) };
+        let Some(event) = self.line().store.event(cause.stream(), cause.event_id).await? else {
+            return Ok(());
+        };
+        let path = self.path_to(tenant_id, event).await?;
+        self.retraction_in(&path).await?.map_or(Ok(()), |reason| Err(ActionError::Rejected(reason)))
+    }
+
+    /// The organization's [`EVENT_RETRACTED`] for an event, if there is one.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn retraction_notice(
+        &self,
+        tenant_id: TenantId,
+        event: &StoredEvent,
+    ) -> Result<Option<StoredEvent>, StoreError> {
+        if event.envelope.stream.tenant_id != public_tenant() {
+            return Ok(None);
+        }
+        self.get(tenant_id, notice_id(tenant_id, event)).await
+    }
+
+    /// Appends [`EVENT_RETRACTED`] as an effect of `event`, once.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub async fn record_retraction(
+        &self,
+        tenant_id: TenantId,
+        event: &StoredEvent,
+        retraction: &StoredEvent,
+    ) -> Result<(), ActionError> {
+        let payload = json!({
+            "retracted": json_value(event.envelope.payload.text()).ok(), "retraction": EventRef::of(retraction),
+        });
+        let id = notice_id(tenant_id, event);
+        self.append(NewEvent::entry((tenant_id, id), EVENT_RETRACTED, &CausedBy::event(event), payload))
+            .await
+            .map(drop)
+    }
+}
+
+fn notice_id(tenant_id: TenantId, event: &StoredEvent) -> EventId {
+    Journal::pointer_id(&format!("{EVENT_RETRACTED}/{tenant_id}/{}", event.envelope.event_id))
+}
+
+fn occurrence_of(event: &StoredEvent) -> Option<String> {
+    Some(json_value(event.envelope.payload.text()).ok()?.get("occurrence")?.as_str()?.to_owned())
+}

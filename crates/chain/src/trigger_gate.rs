@@ -1,0 +1,34 @@
+//! Tells delivery workers which blocks are final. It reads the database, so it also works without the chain role.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_causation::{Automation, Finality};
+use bowline_store::{LineStore, StoreError};
+
+use crate::tables::Tables;
+use crate::{ChainId, Config};
+
+#[derive(Debug)]
+struct StoredFinality {
+    store: Arc<dyn LineStore>,
+    chain: ChainId,
+}
+
+/// Makes deliveries wait for `chain.min_followers`.
+pub(crate) fn register(config: &Config, automation: &Automation) {
+    if let Some(chain) = config.id.clone().filter(|_| config.min_followers > 0) {
+        let store = Arc::clone(&automation.journal().line().store);
+        automation.register_finality(Arc::new(StoredFinality { store, chain }));
+    }
+}
+
+#[async_trait]
+impl Finality for StoredFinality {
+    async fn final_height(&self) -> Result<u64, StoreError> {
+        match Tables::open(self.store.engine(), self.chain.clone()).await? {
+            Some(tables) => tables.final_height().await,
+            None => Ok(0),
+        }
+    }
+}
