@@ -178,6 +178,12 @@ impl Desk {
         if let Action::Transition { to_state, .. } = record.action {
             let verdict = caller.authorize_vote(instance, Voter::of(record), to_state);
             verdict.map_err(|objection| caller.objected(&objection, instance))?;
+            let closes =
+                matches!(instance.analysis().outcome(to_state), Some(Outcome::Rejected | Outcome::Cancelled));
+            if !closes && let Some(reason) = self.retraction(caller.tenant_id, instance).await? {
+                let message = format!("the request can only be rejected or cancelled: {reason}");
+                return Err(Refusal::new(409, "CAUSE_RETRACTED", message));
+            }
         }
         check_against(instance, &record.action)?;
         require_room(caller, instance, &record.action, bytes)?;

@@ -1,18 +1,36 @@
-//! Checks one request against the people of its organization.
+//! Checks one request against the people of its organization, and against reorgs.
 //!
 //! People are read in growing pages, and only until enough approvers are found.
 
+use bowline_causation::{Automation, names};
 use bowline_runtime::compute;
 use bowline_store::StoreError;
-use bowline_types::{AgentId, TenantId};
+use bowline_types::{AgentId, EventId, TenantId};
 
 use super::Desk;
+use crate::entity::stream_of;
 use crate::instance::Instance;
 use crate::people::Person;
 
 const FIRST_PAGE_PEOPLE: usize = 100;
 
 impl Desk {
+    /// The reason, if an action started this open request for a cause that a chain has retracted.
+    pub(super) async fn retraction(
+        &self,
+        tenant_id: TenantId,
+        instance: &Instance,
+    ) -> Result<Option<String>, StoreError> {
+        if instance.requester.id != names::APPROVALS_SIGNER || instance.outcome().is_some() {
+            return Ok(None);
+        }
+        let start = self.0.line.store.event(stream_of(tenant_id), EventId::new(instance.id)).await?;
+        let Some(start) = start else { return Ok(None) };
+        let journal = Automation::new(self.0.line.clone()).journal().clone();
+        let path = Box::pin(journal.path_to(tenant_id, start)).await?;
+        Box::pin(journal.retraction_in(&path)).await
+    }
+
     /// Why nobody can approve the request, if that is so.
     ///
     /// # Errors
@@ -24,6 +42,9 @@ impl Desk {
     ) -> Result<Option<String>, StoreError> {
         if instance.outcome().is_some() {
             return Ok(None);
+        }
+        if let Some(reason) = self.retraction(tenant_id, instance).await? {
+            return Ok(Some(reason));
         }
         let mut people: Vec<Person> = Vec::new();
         loop {

@@ -44,7 +44,7 @@ pub(crate) struct Filter {
 /// A listed request.
 pub(crate) struct Match {
     pub(crate) instance: Instance,
-    /// Set only in a list of blocked requests.
+    /// Set in a list of blocked requests, and in an inbox for a retracted cause.
     pub(crate) blocked_reason: Option<String>,
 }
 
@@ -163,6 +163,7 @@ impl Desk {
         let is_search = filter.is_blocked
             || filter.text.is_some()
             || filter.created_from.or(filter.created_before).is_some();
+        let is_inbox = filter.is_inbox;
         let mut page = Matches::default();
         if is_search || filter.is_inbox {
             // An offset counts matches, which SQL cannot tell from other candidates.
@@ -192,8 +193,13 @@ impl Desk {
                     if !is_search {
                         continue;
                     }
-                } else {
-                    page.items.extend(item);
+                } else if let Some(mut item) = item {
+                    if is_inbox && item.blocked_reason.is_none() {
+                        // One damaged story must not hide the inbox. A decision repeats the check.
+                        item.blocked_reason =
+                            self.retraction(tenant_id, &item.instance).await.unwrap_or_default();
+                    }
+                    page.items.push(item);
                 }
                 page.scanned += 1;
                 bytes += size;

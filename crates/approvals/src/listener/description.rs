@@ -27,7 +27,7 @@ const OF_STEPS: [(&str, &str); 4] = [
     (
         "409",
         "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `VERSION_CONFLICT`: it has changed; `BUSY`: retry; \
-         `WORKFLOW_NOT_PUBLISHED`: the workflow was replaced or retired; `REQUESTER_DEACTIVATED`",
+         `WORKFLOW_NOT_PUBLISHED`: the workflow was replaced or retired; `REQUESTER_DEACTIVATED`; `CAUSE_RETRACTED`",
     ),
     (
         "428",
