@@ -6,6 +6,7 @@ mod echo;
 mod endpoint;
 mod features;
 mod ordering;
+mod original;
 mod renderer;
 mod request_view;
 mod rules;
@@ -136,6 +137,7 @@ impl Actions {
         config: &Map<String, Value>,
         names: TemplateNames<'_>,
     ) -> Result<Arc<Action>, Vec<FieldProblem>> {
+        let payload_use = original::PayloadUse::of(kind, config);
         let kind = self.parse(tenant_id, kind, config, names)?;
         let attempts_max = config.get("max_attempts").and_then(Value::as_u64);
         let attempts_max = attempts_max
@@ -152,6 +154,7 @@ impl Actions {
             destination,
             endpoint,
             is_enabled,
+            payload_use,
             records_outcome: config.get(RECORD_OUTCOME) == Some(&Value::Bool(true)),
             deadline,
             attempts_max,
@@ -373,6 +376,21 @@ impl ActionRules for Actions {
         let secrets = take_out(&mut config);
         let sealed = self.vault.seal(binding, &secrets)?;
         Ok(SealedConfig { config: Value::Object(config).to_string(), sealed })
+    }
+
+    fn changed_settings(
+        &self,
+        tenant_id: TenantId,
+        config: &Map<String, Value>,
+        stored: &ActionRecord,
+    ) -> Vec<String> {
+        let (mut old, mut new) = (object(&stored.config).unwrap_or_default(), config.clone());
+        let binding = SecretBinding { tenant_id, action_id: stored.action_id };
+        let mut secrets = self.vault.open(binding, stored.sealed.as_deref()).unwrap_or_default();
+        secrets.extend(take_out(&mut old));
+        put_back(&mut old, &secrets);
+        put_back(&mut new, &secrets);
+        rules::differing(&old, &new)
     }
 
     fn masked(&self, action: &ActionRecord) -> Value {

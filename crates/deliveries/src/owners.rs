@@ -156,6 +156,11 @@ pub trait JobOwners: fmt::Debug + Send + Sync + 'static {
         Ok(None)
     }
 
+    /// The JSON of the unchanged payload of a job's event; none if it is encrypted or removed.
+    async fn payload(&self, _job: &NewJob) -> Result<Option<String>, StoreError> {
+        Ok(None)
+    }
+
     /// Disables an action, so that nothing more is sent by it: its receiver is gone for good. False if the owner can't, or if
     /// it is disabled already.
     async fn disable_action(&self, _id: Uuid, _action_id: Uuid, _now: Timestamp) -> Result<bool, StoreError> {

@@ -82,7 +82,12 @@ impl Deliveries {
         }
         let Found { action, owner, owner_name } = self.find(tenant_id, test).await?;
         let example = || self.0.owners.get(&owner.kind).map_or_else(|| json!({}), |o| o.example_event());
-        let record = self.test_job(tenant_id, owner, &event.unwrap_or_else(example));
+        let mut record = self.test_job(tenant_id, owner, &event.unwrap_or_else(example));
+        if let Ok(action) = &action
+            && let Some(event) = action.payload_use.add(&record.job.event, &record.job.event)
+        {
+            record.job.event = event;
+        }
         let job_id = record.job.job_id;
         let since = Instant::now();
         let input = AttemptInput::new(&record, owner, &owner_name, self.0.clock.now());

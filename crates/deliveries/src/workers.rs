@@ -7,6 +7,7 @@
 
 mod attempt;
 mod causal;
+mod cause;
 mod claimer;
 mod claiming;
 mod claims;

@@ -11,9 +11,11 @@ mod compose;
 mod dry_run;
 mod endpoints;
 mod explanation;
+mod identity;
 mod pages;
 mod parts;
 mod registry;
+mod requeue;
 mod room;
 mod switch;
 
@@ -295,16 +297,17 @@ impl Handle {
             }
             let revision = before.revision;
             let known: Vec<Uuid> = before.actions.iter().filter_map(endpoint_of).collect();
-            let asked = (before.registry.clone(), before.conditions.clone());
-            let record = compose::next_record(before, input, self.actions(), self.now())?;
-            if (&record.registry, &record.conditions) != (&asked.0, &asked.1) {
+            let record = compose::next_record(before.clone(), input, self.actions(), self.now())?;
+            if (&record.registry, &record.conditions) != (&before.registry, &before.conditions) {
                 self.check_types(&record)?;
             }
             self.check_endpoints(&record, &known).await?;
+            self.check_replacements(&before, &record).await?;
             match self.put(record, Some(revision)).await {
                 Err(TriggerError::Changed { .. }) if expected.is_none() => {}
                 Err(error) => return Err(error),
                 Ok(record) => {
+                    self.move_queues(&before, &record).await?;
                     let parked = self.switch_jobs(trigger_id, record.enabled).await?;
                     return Ok((self.view(&record), parked));
                 }

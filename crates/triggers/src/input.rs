@@ -83,7 +83,8 @@ pub struct ConditionInput {
 #[schema(as = Action)]
 #[serde(deny_unknown_fields)]
 pub struct ActionInput {
-    /// The action to replace, preserving its ID and any secrets that are sent back masked.
+    /// The action to replace, preserving its ID and any secrets that are sent back masked. Its undelivered events then use
+    /// the new settings. Without an ID, an action continues a stored one only if no other could be meant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<Uuid>,
     /// `rest`, `telegram`, `slack`, `discord`, `pagerduty`, `email`, `mcp`, `nats`, or `endpoint` for one of the organization's

@@ -17,6 +17,7 @@ mod ordering;
 mod page;
 mod page_sizer;
 mod pressure;
+mod reorgs;
 mod ruleset;
 mod shares;
 mod state_cache;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use bowline_causation::Journal;
 use bowline_deliveries::RedisQueue;
 use bowline_deliveries::tables::JobStore;
 use bowline_runtime::{Clock, Shutdown, background};
@@ -45,10 +47,10 @@ pub(crate) use self::jobs::{event_of, job_id};
 use self::lane::Lane;
 use self::lanes::{Ended, LaneEnd, Lanes, MakeLane, REST, TenantShare};
 use self::log::Log;
+pub(crate) use self::ordering::{ordered_actions, render_keys};
 use self::pressure::Pressure;
 use self::ruleset::Ruleset;
 use self::watch_limit::WatchLimit;
-use crate::TRIGGER;
 use crate::config::MatchingConfig;
 use crate::handle::resume_jobs;
 use crate::metrics::LISTENING;
@@ -56,6 +58,7 @@ use crate::service::Dependencies;
 use crate::streams::streams_of_all;
 use crate::tables::watches::KEPT_SECS;
 use crate::tables::{self, MatchCommit, TriggerStore};
+use crate::{TRIGGER, trigger_owner};
 
 pub(crate) use crate::tables::FOLLOWER;
 
@@ -82,6 +85,8 @@ pub(crate) struct MatchingContext {
     pub(crate) tables: Arc<dyn TriggerStore>,
     pub(crate) jobs: Arc<dyn JobStore>,
     redis: Option<RedisQueue>,
+    /// Absent outside a node, where no native action runs.
+    journal: Option<Journal>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) instance: String,
     pub(crate) holder: Uuid,
@@ -110,11 +115,21 @@ impl MatchingContext {
     /// takes them. Redis has its own time limit, so that it makes no step late and no push is cut off.
     async fn commit(&self, step: MatchCommit) -> Result<Option<()>, StoreError> {
         let limit = self.step_time_max();
-        let keys = self.ordering_keys(&step).await?;
-        if !keys.is_empty() {
+        let keys = render_keys(&self.store, self.ordered_jobs(&step)).await?;
+        let paused = self.paused_owners(&step);
+        if !keys.is_empty() || !paused.is_empty() {
             let engine = self.store.engine();
-            let written = tables::commit_ordered(&engine, step, keys, self.clock.now());
-            return tokio::time::timeout(limit, written).await.ok().transpose();
+            let holds =
+                tables::Holds { keys, paused: paused.clone(), parked_max: self.config.tenant_depth() };
+            let written = tables::commit_held(&engine, step, holds, self.clock.now());
+            let written = tokio::time::timeout(limit, written).await.ok().transpose()?;
+            for id in paused {
+                // It may have been enabled since the page was matched.
+                if self.tables.trigger(id).await?.is_some_and(|record| record.enabled) {
+                    resume_jobs(self.jobs.as_ref(), trigger_owner(id), self.clock.as_ref()).await?;
+                }
+            }
+            return Ok(written);
         }
         if let Some(redis) = self.redis_for(std::slice::from_ref(&step)).await {
             let engine = self.store.engine();
@@ -140,7 +155,11 @@ pub(crate) struct Matcher {
 }
 
 impl Matcher {
-    pub(crate) fn new(config: &MatchingConfig, dependencies: &Dependencies) -> Self {
+    pub(crate) fn new(
+        config: &MatchingConfig,
+        dependencies: &Dependencies,
+        journal: Option<Journal>,
+    ) -> Self {
         let Dependencies { store, clock, redis, instance, .. } = dependencies.clone();
         let engine = store.engine();
         let context = MatchingContext {
@@ -149,6 +168,7 @@ impl Matcher {
             tables: tables::open(&engine),
             jobs: bowline_deliveries::tables::open(&engine),
             redis,
+            journal,
             clock,
             instance,
             holder: Uuid::new_v4(),

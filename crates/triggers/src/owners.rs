@@ -9,6 +9,7 @@ use bowline_deliveries::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerReco
 use bowline_line::event_json;
 use bowline_store::{Engine, LineStore, StoreError};
 use bowline_types::{Timestamp, parse_foreign, public_tenant};
+use bowline_ves::Payload;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -96,6 +97,13 @@ impl JobOwners for TriggerOwners {
         }
         let event = self.store.event(job.stream, job.event_id).await?;
         Ok(event.map(|event| event_json(&event, true)))
+    }
+
+    async fn payload(&self, job: &NewJob) -> Result<Option<String>, StoreError> {
+        let payload = self.store.event(job.stream, job.event_id).await?.map(|event| event.envelope.payload);
+        Ok(payload
+            .filter(|payload| matches!(payload, Payload::Plain(_)))
+            .map(|payload| payload.text().to_owned()))
     }
 
     async fn disable_action(&self, id: Uuid, action_id: Uuid, now: Timestamp) -> Result<bool, StoreError> {

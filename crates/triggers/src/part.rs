@@ -163,7 +163,7 @@ impl Part for TriggerPart {
     ) -> Result<Built, PartError> {
         let line = &dependencies.line;
         let DeliveryHandles { deliveries, redis } = self.deliveries.take()?;
-        let (service, triggers) = Service::build(
+        let (mut service, triggers) = Service::build(
             &self.config,
             crate::Dependencies {
                 store: Arc::clone(&line.store),
@@ -200,7 +200,9 @@ impl Part for TriggerPart {
         };
         automation.register_subscriptions(Arc::new(triggers.clone()));
         let sealed_columns = vec![tables::sealed::actions(deliveries.secrets_key())];
-        let state = TriggerRoutes { triggers, deliveries, line: line.clone(), redis };
+        let journal = automation.journal().clone();
+        service.journal = Some(journal.clone());
+        let state = TriggerRoutes { triggers, deliveries, line: line.clone(), journal, redis };
         automation.register_eraser(Arc::new(ConditionEraser(line.store.engine())));
         Ok(Built {
             routes: Some(Router::from(routes()).merge(pages()).with_state(state)),

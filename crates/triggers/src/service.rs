@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bowline_causation::Journal;
 use bowline_deliveries::{ActionRules, RedisQueue};
 use bowline_runtime::{Clock, Tasks, background};
 use bowline_store::LineStore;
@@ -32,6 +33,7 @@ pub struct Dependencies {
 pub struct Service {
     config: Config,
     dependencies: Dependencies,
+    pub(crate) journal: Option<Journal>,
 }
 
 impl Service {
@@ -46,12 +48,12 @@ impl Service {
         }
         crate::metrics::declare();
         let handle = Handle::new(config.clone(), dependencies.clone());
-        Ok((Self { config: config.clone(), dependencies }, handle))
+        Ok((Self { config: config.clone(), dependencies, journal: None }, handle))
     }
 
     /// Starts to match events: chains share themselves out among the processes that do.
     pub fn spawn_matching(&self, tasks: &Tasks) {
-        let matcher = matching::Matcher::new(&self.config.matching, &self.dependencies);
+        let matcher = matching::Matcher::new(&self.config.matching, &self.dependencies, self.journal.clone());
         tasks.spawn("triggers", background::movable(matcher.run(tasks.shutdown().clone())));
     }
 }

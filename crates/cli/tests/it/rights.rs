@@ -178,6 +178,9 @@ impl Tenant {
         let stream = json!({"tenant_id": tenant_id, "store_id": store_id});
         let body = match (method, path) {
             (_, INGEST) => return self.author.body(&self.author.events(1)),
+            (_, "/api/v1/triggers/imports") => {
+                json!({ "store_id": bowline_types::StoreId::random(), "created_until": "2020-01-01T00:00:00Z" })
+            }
             ("POST", "/api/v1/agents/keys") => json!({
                 "tenantId": tenant_id, "agentId": self.author.agent_id, "keyId": 7, "publicKey": new_key()}),
             ("POST", "/api/v1/agents/keys/rotate") => {

@@ -125,6 +125,7 @@ pub(crate) struct Action {
     pub(crate) is_enabled: bool,
     /// Whether the end of each delivery is appended as an event.
     pub(crate) records_outcome: bool,
+    pub(crate) payload_use: super::original::PayloadUse,
     /// The time after a job was made from which on its delivery is worthless.
     pub(crate) deadline: Option<Duration>,
     /// Attempts at one job, if the action says.

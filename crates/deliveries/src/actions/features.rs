@@ -19,6 +19,7 @@ impl ActionRecord {
         let features = [
             is_native.then_some(Feature::NATIVE_ACTIONS),
             has(ORDERING_KEY).then_some(Feature::ORDERED_DELIVERIES),
+            self.config.contains(super::original::ORIGINAL_PAYLOAD).then_some(Feature::ORIGINAL_PAYLOAD),
         ];
         features.into_iter().flatten().collect()
     }

@@ -3,13 +3,16 @@
 //! Owners do this before they insert the job, so it needs no secrets. The key is a digest of the whole rendered text, scoped to
 //! the tenant and the receiver, so that an unreachable receiver delays no other.
 
+use bowline_store::StoreError;
 use bowline_types::JSON_TREE_BYTES_MAX;
 use reqwest::Url;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::action::EventSource;
+use super::original::{ORIGINAL_PAYLOAD, PayloadUse};
 use super::{Rendering, Template, object};
+use crate::JobOwners;
 use crate::tables::ordering::OrderingKey;
 use crate::tables::{ActionRecord, NewJob};
 
@@ -54,6 +57,27 @@ impl OrderingRule {
     #[must_use]
     pub fn private_to(self, action: &ActionRecord) -> Self {
         Self { receiver: action.action_id.to_string(), ..self }
+    }
+
+    /// Whether both rules have their queues at the same receiver.
+    pub fn has_same_receiver(&self, other: &Self) -> bool {
+        self.receiver == other.receiver
+    }
+
+    /// Gives a job the text of its event that [`Self::key`] needs.
+    ///
+    /// # Errors
+    /// The event cannot be read.
+    pub async fn load_event(&self, owners: &dyn JobOwners, job: &mut NewJob) -> Result<(), StoreError> {
+        if let Some(event) = owners.event(job).await? {
+            job.event = event;
+        }
+        if self.fields.iter().any(|name| name.contains(ORIGINAL_PAYLOAD))
+            && let Some(event) = PayloadUse::Always.event(owners, job).await?
+        {
+            job.event = event;
+        }
+        Ok(())
     }
 
     /// The key of a job that contains its event's text, or `None` if the key is blank. Jobs whose keys cannot be rendered share

@@ -117,6 +117,9 @@ impl Deliveries {
         if let Some(event) = event {
             record.job.event = event;
         }
+        if let Some(event) = action.payload_use.event(owners.as_ref(), &record.job).await? {
+            record.job.event = event;
+        }
         let (attempt, at) = attempt.map_or((1, record.due_at), |made| (made.attempt, made.executed_at));
         let view = match AttemptInput::new(&record, job_owner, &owner.name, at) {
             Ok(input) => {

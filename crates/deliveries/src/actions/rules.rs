@@ -4,7 +4,7 @@
 use std::fmt::{self, Debug};
 
 use bowline_types::{TenantId, Timestamp};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use crate::FieldProblem;
@@ -106,4 +106,19 @@ pub trait ActionRules: Debug + Send + Sync + 'static {
 
     /// The settings as they are shown: every secret is replaced by a mask.
     fn masked(&self, action: &ActionRecord) -> Value;
+
+    /// The names of the settings, including secret ones, in which `config` differs from a stored action.
+    fn changed_settings(
+        &self,
+        _tenant_id: TenantId,
+        config: &Map<String, Value>,
+        stored: &ActionRecord,
+    ) -> Vec<String> {
+        differing(self.masked(stored).as_object().unwrap_or(&Map::new()), config)
+    }
+}
+
+pub(super) fn differing(old: &Map<String, Value>, new: &Map<String, Value>) -> Vec<String> {
+    let added = new.keys().filter(|name| !old.contains_key(*name));
+    old.keys().filter(|name| old.get(*name) != new.get(*name)).chain(added).cloned().collect()
 }

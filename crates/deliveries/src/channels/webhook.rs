@@ -196,7 +196,8 @@ impl WebhookAction {
     }
 
     fn sign(&self, headers: &mut HeaderMap, input: &AttemptInput, body: &[u8]) {
-        let id = input.job_id.to_string();
+        let is_fresh = bowline_causation::defect::is_planted("fresh-key");
+        let id = if is_fresh { uuid::Uuid::new_v4() } else { input.job_id }.to_string();
         let timestamp = input.now.micros() / 1_000_000;
         let mut set = |name: &str, value: String| {
             // All of these are letters, digits and marks that any header may hold.

@@ -278,6 +278,8 @@ pub struct JobFilter {
     pub job_id: Option<Uuid>,
     /// Only made before that moment and id (descending order): where the page before ended.
     pub before: Option<(Timestamp, Uuid)>,
+    /// Lists in the order of matching instead of newest first, after this creation time, sequence number and ID.
+    pub after: Option<(Timestamp, u64, Uuid)>,
     /// Only made at that moment or later.
     pub since: Option<Timestamp>,
     /// How many at most.

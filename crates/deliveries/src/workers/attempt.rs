@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_causation::ActionKind;
 use bowline_runtime::TraceContext;
 use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_store::StoreError;
@@ -14,13 +15,14 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::causal::{self, CausalAttempt};
+use super::cause;
 use super::claimer::Claimer;
 use super::claims::HeldClaims;
 use super::conclusion::{Attempt, Conclusion, ReturnReason, bar, cancel, conclude, give_back, leave};
 use super::unable::UnableActions;
 use crate::actions::{AttemptInput, ReadyAction};
 use crate::breakers::{BreakerDecision, Breakers, Passage};
-use crate::outcome::{Failure, FailureCode, Outcome};
+use crate::outcome::{Failure, FailureCode, Fault, Outcome};
 use crate::owners::{JobOwner, OwnerCache, ReadyOwner};
 use crate::service::DeliveryContext;
 use crate::tables::{BreakerKey, ClaimedJob, JobRecord, NewJob, traces};
@@ -156,6 +158,11 @@ impl AttemptRunner {
             return Err(Box::new(leave(&job, wait, failure, self.context.clock.now())));
         }
         match action {
+            Some(Ok(action))
+                if action.kind.native().map(|native| native.kind) != ActionKind::parse(&job.action_type) =>
+            {
+                Err(Box::new(cancel(&job, "the action was replaced by one of another type".to_owned())))
+            }
             Some(Ok(action)) if !action.is_enabled => {
                 Err(Box::new(cancel(&job, "the action is disabled".to_owned())))
             }
@@ -197,7 +204,13 @@ impl AttemptRunner {
             Some(owners) => owners.signed_event(&job.claimed).await?,
             None => None,
         };
-        Ok(JobEvent { record: self.with_event(job).await?, signed })
+        let mut record = self.with_event(job).await?;
+        if let (Some(owners), Ok(action)) = (self.context.owners.get(&job.owner.kind), &job.action)
+            && let Some(event) = action.payload_use.event(owners.as_ref(), &record.job).await?
+        {
+            record.to_mut().job.event = event;
+        }
+        Ok(JobEvent { record, signed })
     }
 
     /// Whether this process has lost the job's claim; a loss is reported.
@@ -217,6 +230,10 @@ impl AttemptRunner {
             failure.answered.http_status == Some(GONE) && SWITCHED.contains(&record.action_type.as_str());
         let Some(owners) = self.context.owners.get(&job.owner.kind).filter(|_| is_gone) else { return };
         let (id, action_id) = (job.owner.id, record.action_id);
+        if id == action_id {
+            // The owner is an endpoint, which is disabled as a whole. This delivery keeps its place before the parked ones.
+            failure.fault = Fault::Passing { retry_after: None };
+        }
         match owners.disable_action(id, action_id, self.context.clock.now()).await {
             Ok(true) => {
                 tracing::warn!(
@@ -280,8 +297,14 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
         tracing::error!(component = "triggers", error, "Nothing can be delivered, jobs wait");
         return runner.report(give_back(&job.claimed, DISABLED_PAUSE, ReturnReason::Busy, clock.now())).await;
     }
-    let event = match runner.event(&job).await {
-        Ok(event) => event,
+    let checked = async {
+        let event = runner.event(&job).await?;
+        let obstacle = cause::obstacle(&runner.context, &job.claimed, &event.record.job.event).await?;
+        Ok::<_, StoreError>((event, obstacle))
+    };
+    let event = match Box::pin(checked).await {
+        Ok((event, None)) => event,
+        Ok((_, Some(conclusion))) => return runner.report(conclusion).await,
         Err(error) => {
             tracing::warn!(component = "triggers", %error, "A job's event can't be read, retrying");
             runner.report(give_back(&job.claimed, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;

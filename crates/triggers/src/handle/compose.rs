@@ -9,6 +9,7 @@ use bowline_types::{TenantId, Timestamp};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
+use super::identity::kept_actions;
 use crate::input::{ActionInput, ConditionInput, TriggerChanges, TriggerInput, object};
 use crate::rules::NODES_MAX;
 use crate::tables::{ConditionRecord, TriggerRecord};
@@ -76,7 +77,7 @@ pub(super) fn next_record(
     }
     let free = unnamed_conditions(&before.conditions, &input.conditions, &mut problems);
     let mut conditions: Vec<ConditionRecord> = input.conditions.iter().map(condition_record).collect();
-    let kept = kept_actions(&before.actions, &input.actions, rules, &mut problems);
+    let kept = kept_actions(&before, &input.actions, rules, &mut problems);
     let names = template_names(input.registry.as_deref());
     let scope = ActionScope { tenant_id: before.tenant_id, names };
     for (index, (action, before)) in input.actions.iter().zip(&kept).enumerate() {
@@ -315,48 +316,6 @@ fn keep_condition_ids(
             record.condition_id = id;
         }
     }
-}
-
-/// For each action the present one that it replaces: the one that it names, or else one of its kind with the same
-/// settings as they are shown, or else one of its kind. Jobs that wait belong to an action, and go on with it.
-fn kept_actions<'a>(
-    before: &'a [ActionRecord],
-    input: &[ActionInput],
-    rules: &dyn ActionRules,
-    problems: &mut Vec<FieldProblem>,
-) -> Vec<Option<&'a ActionRecord>> {
-    let mut kept = Vec::with_capacity(input.len());
-    for (index, action) in input.iter().enumerate() {
-        let found = action.id.map(|id| before.iter().find(|known| known.action_id == id));
-        let twice = input.iter().take(index).any(|earlier| action.id.is_some() && earlier.id == action.id);
-        if matches!(found, Some(None)) || twice {
-            problems.push(FieldProblem::new(
-                format!("actions[{index}].id"),
-                "the trigger has no such action, or it is listed twice",
-            ));
-        }
-        kept.push(found.flatten());
-    }
-    let mut free: Vec<&ActionRecord> = before
-        .iter()
-        .filter(|known| {
-            !kept.iter().flatten().any(|taken: &&ActionRecord| taken.action_id == known.action_id)
-        })
-        .collect();
-    for same_settings in [true, false] {
-        for (action, kept) in
-            input.iter().zip(&mut kept).filter(|(action, kept)| action.id.is_none() && kept.is_none())
-        {
-            let place = free.iter().position(|known| {
-                let is_same = || rules.masked(known) == Value::Object(action.config.clone());
-                known.action_type == action.action_type && (!same_settings || is_same())
-            });
-            if let Some(place) = place {
-                *kept = Some(free.remove(place));
-            }
-        }
-    }
-    kept
 }
 
 #[cfg(test)]

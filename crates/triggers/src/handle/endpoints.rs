@@ -228,6 +228,8 @@ impl Handle {
                     if record.enabled && !was_enabled {
                         // How it failed before says nothing of the receiver now.
                         self.0.jobs.reset_breaker(&breaker_of(&record), self.now()).await?;
+                        // Jobs that were in flight when it was disabled resume with the parked ones.
+                        self.0.jobs.park_jobs(trigger_owner(id)).await?;
                     }
                     self.switch_jobs(id, record.enabled).await?;
                     return Ok(record);

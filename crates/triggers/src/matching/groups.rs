@@ -81,6 +81,7 @@ impl Lane {
         let commit = |steps| commit_group(context, steps, shutdown);
         if tables::is_groupable(&step)
             && context.ordered_jobs(&step).is_empty()
+            && context.paused_owners(&step).is_empty()
             && let Some(Some(end)) = context.groups.steps.call(step.clone(), commit).await
         {
             return Ok(end);

@@ -3,27 +3,27 @@
 //! A job's owner has the template, so an endpoint's setting also applies to the events that triggers send to it. Keys are rendered
 //! before the step's transaction begins.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bowline_deliveries::OrderingRule;
 use bowline_deliveries::tables::NewJob;
 use bowline_deliveries::tables::ordering::OrderingKeys;
 use bowline_runtime::compute;
-use bowline_store::StoreError;
+use bowline_store::{LineStore, StoreError};
 use uuid::Uuid;
 
-use super::{MatchingContext, event_of};
-use crate::tables::{MatchCommit, TriggerChange};
+use super::MatchingContext;
+use crate::TriggerOwners;
+use crate::tables::{MatchCommit, TriggerRecord};
 
 /// Jobs are rendered in batches with about this much event text.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// The rules of an owner's ordered actions, by action ID.
-pub(super) type OrderedActions = HashMap<Uuid, Arc<OrderingRule>>;
+pub(crate) type OrderedActions = HashMap<Uuid, Arc<OrderingRule>>;
 
-pub(super) fn ordered_actions(change: &TriggerChange) -> OrderedActions {
-    let TriggerChange::Put(record) = change else { return OrderedActions::new() };
+pub(crate) fn ordered_actions(record: &TriggerRecord) -> OrderedActions {
     let rules = record.actions.iter().filter_map(|action| {
         let rule = OrderingRule::of(action, &record.name)?;
         // Endpoints on one host can belong to different customers.
@@ -44,24 +44,33 @@ impl MatchingContext {
         ordered.collect()
     }
 
-    pub(super) async fn ordering_keys(&self, step: &MatchCommit) -> Result<OrderingKeys, StoreError> {
-        let (mut keys, mut jobs) = (OrderingKeys::new(), self.ordered_jobs(step));
-        while !jobs.is_empty() {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
-            while bytes < BATCH_BYTES
-                && let Some((mut job, rule)) = jobs.pop()
-            {
-                if let Some(event) = event_of(self.store.as_ref(), &job).await? {
-                    job.event = event;
-                }
-                bytes += job.event.len();
-                batch.push((job, rule));
-            }
-            let rendered = compute(move || {
-                batch.iter().filter_map(|(job, rule)| Some((job.job_id, rule.key(job)?))).collect::<Vec<_>>()
-            });
-            keys.extend(rendered.await.map_err(|error| StoreError::Internal(error.to_string()))?);
-        }
-        Ok(keys)
+    /// The disabled endpoints that get jobs in the step.
+    pub(super) fn paused_owners(&self, step: &MatchCommit) -> BTreeSet<Uuid> {
+        let known = self.rules.read();
+        let jobs = step.retractions.iter().map(|retraction| &retraction.job).chain(&step.jobs);
+        jobs.map(|job| job.owner.id).filter(|id| known.paused.contains(id)).collect()
     }
+}
+
+pub(crate) async fn render_keys(
+    store: &Arc<dyn LineStore>,
+    mut jobs: Vec<(NewJob, Arc<OrderingRule>)>,
+) -> Result<OrderingKeys, StoreError> {
+    let mut keys = OrderingKeys::new();
+    while !jobs.is_empty() {
+        let owners = TriggerOwners::new(store);
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && let Some((mut job, rule)) = jobs.pop()
+        {
+            rule.load_event(&owners, &mut job).await?;
+            bytes += job.event.len();
+            batch.push((job, rule));
+        }
+        let rendered = compute(move || {
+            batch.iter().filter_map(|(job, rule)| Some((job.job_id, rule.key(job)?))).collect::<Vec<_>>()
+        });
+        keys.extend(rendered.await.map_err(|error| StoreError::Internal(error.to_string()))?);
+    }
+    Ok(keys)
 }

@@ -92,7 +92,7 @@ impl PageContext<'_> {
     fn evaluate(&mut self, event: &StoredEvent) -> Result<Evaluated, String> {
         let began = Instant::now();
         // Most events match nothing: their values are made only if they are needed.
-        let (passed, facts) = match EventView::read(event) {
+        let (mut passed, facts) = match EventView::read(event) {
             Some(view) => {
                 let passed = self.passed(&view);
                 let is_needed = passed.is_any() || view.retracts || view.event_type() == REVOKED;
@@ -106,6 +106,9 @@ impl PageContext<'_> {
                 (passed, Some(facts).filter(|_| is_needed))
             }
         };
+        if let Some(facts) = facts.as_ref().filter(|facts| facts.is_opt_in()) {
+            passed.rules.retain(|rule| rule.rule().is_about(facts));
+        }
         let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         Ok(Evaluated { facts, passed, revoked: None, micros })
     }
@@ -163,11 +166,22 @@ pub(super) async fn hold(
         }
         let Some(look) = looked.next() else { break };
         loaded_count -= 1;
-        let done = look.and_then(|look| {
+        let mut done = look.and_then(|look| {
             let effects =
                 timed(evaluated, context.config.tries_max, || Ok(effects(event, &look, state_cache)))?;
             Ok((look, effects))
         });
+        if let Ok((Evaluated { facts: Some(facts), .. }, effects)) = &mut done
+            && facts.tenant_id.is_none()
+        {
+            match facts.retracts {
+                true => effects.retracted.extend(Box::pin(context.record_retraction(event, facts)).await?),
+                false if facts.chain_id.is_some() => {
+                    context.identify_payments(event, &mut effects.jobs).await?
+                }
+                false => {}
+            }
+        }
         outcome.add(context, event, done, state_cache);
         turn.give().await;
     }

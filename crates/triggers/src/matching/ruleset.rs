@@ -3,7 +3,7 @@
 //! A trigger that asks what does not follow an event has two rules: its own, and the one of the event that follows. Both are
 //! found by one index, and change together.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -46,6 +46,8 @@ pub(crate) struct KnownTriggers {
     pub(crate) index: Index,
     /// The triggers and endpoints that have ordered actions, including disabled ones.
     pub(super) ordered: HashMap<Uuid, OrderedActions>,
+    /// The disabled endpoints. They still match, and their jobs are parked.
+    pub(super) paused: HashSet<Uuid>,
     /// What must not follow an event, by the id of the trigger that the event passes.
     awaited: HashMap<Uuid, Arc<Following>>,
     /// The same by the id of the rule that the second event passes, also of triggers that are disabled: one that is enabled again
@@ -82,6 +84,7 @@ struct Compiled {
     rule: Option<Rule>,
     following: Option<(Following, Rule)>,
     ordered: OrderedActions,
+    is_paused: bool,
 }
 
 impl Ruleset {
@@ -146,7 +149,12 @@ impl KnownTriggers {
     }
 
     fn put(&mut self, change: Compiled) {
-        let Compiled { trigger_id, rule, following, ordered } = change;
+        let Compiled { trigger_id, rule, following, ordered, is_paused } = change;
+        if is_paused {
+            self.paused.insert(trigger_id);
+        } else {
+            self.paused.remove(&trigger_id);
+        }
         if ordered.is_empty() {
             self.ordered.remove(&trigger_id);
         } else {
@@ -173,17 +181,23 @@ impl KnownTriggers {
 }
 
 fn compile(change: &TriggerChange) -> Compiled {
-    let ordered = ordered_actions(change);
     let record = match change {
         TriggerChange::Deleted { trigger_id, .. } => {
-            return Compiled { trigger_id: *trigger_id, rule: None, following: None, ordered };
+            return Compiled {
+                trigger_id: *trigger_id,
+                rule: None,
+                following: None,
+                ordered: OrderedActions::new(),
+                is_paused: false,
+            };
         }
         TriggerChange::Put(record) => record,
     };
     let trigger_id = record.trigger_id;
     let compiled = rules_of(record).map_err(|problems| report_damage(record, &problems));
     let (rule, following) = compiled.unwrap_or((None, None));
-    Compiled { trigger_id, rule, following, ordered }
+    let is_paused = record.is_endpoint() && !record.enabled;
+    Compiled { trigger_id, rule, following, ordered: ordered_actions(record), is_paused }
 }
 
 /// Logs and counts a stored trigger that does not compile. The other triggers are still matched.
@@ -196,8 +210,7 @@ type Rules = (Option<Rule>, Option<(Following, Rule)>);
 
 fn rules_of(record: &TriggerRecord) -> Result<Rules, Vec<FieldProblem>> {
     // An endpoint without event types gets only what triggers hand to it; without conditions it would match everything.
-    let is_idle = record.is_endpoint() && record.conditions.is_empty();
-    let is_matched = record.enabled && !is_idle;
+    let is_matched = if record.is_endpoint() { !record.conditions.is_empty() } else { record.enabled };
     let rule = if is_matched { Some(Rule::compile(record)?) } else { None };
     Ok((rule, Following::compile(record)?))
 }

@@ -121,7 +121,7 @@ impl Rig {
             instance: "test".to_owned(),
             followed: Arc::default(),
         };
-        Matcher::new(&self.config, &dependencies)
+        Matcher::new(&self.config, &dependencies, None)
     }
 
     fn run(&self) -> Running {

@@ -5,6 +5,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_causation::{ActionKind, names};
 use bowline_deliveries::tables::ordering::HELD_UNTIL;
 use bowline_deliveries::tables::{AttemptRecord, JobFilter, JobRecord, JobState};
 use bowline_http::{
@@ -98,6 +99,9 @@ pub struct Delivery {
     pub ended_at: Option<Timestamp>,
     /// The last error, or the reason for cancellation.
     pub last_error: Option<String>,
+    /// Whether a dead or cancelled `call_contract` delivery has a signed transaction that is not known to have failed.
+    #[serde(default)]
+    pub may_have_executed: bool,
     /// The event.
     #[schema(value_type = String, format = "uuid")]
     pub event_id: EventId,
@@ -214,7 +218,25 @@ pub(super) async fn list(
         without_events: true,
         ..JobFilter::default()
     };
-    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope)))
+    let mut page = page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope);
+    for delivery in &mut page.data {
+        flag_execution(&state, delivery).await?;
+    }
+    Ok(Json(page))
+}
+
+/// Sets `may_have_executed` from the journal.
+pub(super) async fn flag_execution(state: &TriggerRoutes, delivery: &mut Delivery) -> Result<(), ApiError> {
+    let (tenant_id, call_id) = (delivery.organization_id, EventId::new(delivery.id));
+    if delivery.action_type == ActionKind::CallContract.as_str()
+        && matches!(JobState::parse(&delivery.state), Some(JobState::Dead | JobState::Cancelled))
+        && state.journal.has_signed(tenant_id, call_id).await?
+    {
+        let result = state.journal.get(tenant_id, call_id).await?;
+        delivery.may_have_executed =
+            result.is_none_or(|event| event.envelope.event_type != names::CONTRACT_FAILED);
+    }
+    Ok(())
 }
 
 /// A page of jobs, of which one more than is shown was read. Jobs of other stores are omitted, so the page may be short.
@@ -251,7 +273,8 @@ pub(super) async fn get(
     let event = event_of(state.line.store.as_ref(), &job.job).await?;
     let event = Some(json_or_text(event.as_deref().unwrap_or(&job.event)));
     let log = Some(attempts.iter().map(attempt).collect());
-    let (delivery, last) = (summary(&job), attempts.iter().max_by_key(|made| made.attempt));
+    let (mut delivery, last) = (summary(&job), attempts.iter().max_by_key(|made| made.attempt));
+    flag_execution(&state, &mut delivery).await?;
     let view = Box::pin(state.deliveries.reconstruct_request(job, last)).await?;
     let request = Some(DeliveryRequest::new(view, last.is_some()));
     Ok(data(Delivery { event, log, request, ..delivery }))
@@ -272,7 +295,7 @@ pub(super) async fn redeliver(
     let tenant_id = member.any(Permission::Write)?;
     find(&state, tenant_id, id).await?;
     let filter = JobFilter { tenant_id, job_id: Some(id), limit: 1, ..JobFilter::default() };
-    let again = state.triggers.jobs().redeliver(filter, state.line.clock.now()).await?;
+    let (again, _) = state.triggers.redeliver(filter).await?;
     if again.is_empty() {
         let message = format!("delivery {id} is waiting or in flight and cannot be retried");
         return Err(ApiError::new(Code::DeliveryNotEnded, message));
@@ -286,7 +309,7 @@ pub(super) async fn redeliver(
 
 /// Retry deliveries in bulk.
 #[utoipa::path(post, path = "/api/v1/deliveries/redeliver", operation_id = "redeliver_deliveries", tag = "triggers", request_body = Many, responses(
-    (status = 200, description = "The requeued deliveries, not ordered oldest first", body = Data<RedeliveredJobs>)))]
+    (status = 200, description = "The requeued deliveries, oldest first", body = Data<RedeliveredJobs>)))]
 pub(super) async fn redeliver_many(
     State(state): State<TriggerRoutes>,
     member: Member,
@@ -295,7 +318,7 @@ pub(super) async fn redeliver_many(
     let tenant_id = member.any(Permission::Write)?;
     let filter = many.filter(tenant_id, &[JobState::Dead, JobState::Cancelled])?;
     let limit = filter.limit;
-    let again = state.triggers.jobs().redeliver(filter, state.line.clock.now()).await?;
+    let (again, _) = state.triggers.redeliver(filter).await?;
     forget_letters(&state, &again).await;
     let subject = format!("{} deliveries", again.len());
     state.record(&member, tenant_id.unwrap_or(TenantId::NIL), "deliveries.repeated", subject).await;
@@ -344,7 +367,11 @@ impl Many {
 }
 
 /// The delivery, if it is that organization's.
-async fn find(state: &TriggerRoutes, tenant_id: Option<TenantId>, id: Uuid) -> Result<JobRecord, ApiError> {
+pub(super) async fn find(
+    state: &TriggerRoutes,
+    tenant_id: Option<TenantId>,
+    id: Uuid,
+) -> Result<JobRecord, ApiError> {
     let filter = JobFilter { tenant_id, job_id: Some(id), limit: 1, ..JobFilter::default() };
     let found = state.triggers.jobs().jobs(filter).await?.pop();
     found.ok_or_else(|| ApiError::new(Code::DeliveryNotFound, format!("there is no delivery {id}")))
@@ -378,7 +405,7 @@ pub(super) fn parse_mark(text: &str) -> Result<(Timestamp, Uuid), ApiError> {
 }
 
 /// A delivery without its event and its attempts.
-fn summary(record: &JobRecord) -> Delivery {
+pub(super) fn summary(record: &JobRecord) -> Delivery {
     let job = &record.job;
     let is_held = record.due_at == HELD_UNTIL;
     let reason = (is_held && record.state == JobState::Waiting)
@@ -396,6 +423,7 @@ fn summary(record: &JobRecord) -> Delivery {
         created_at: record.created_at,
         ended_at: record.ended_at,
         last_error: reason.or_else(|| record.last_error.clone()),
+        may_have_executed: false,
         event_id: job.event_id,
         stream: job.stream,
         sequence_number: job.sequence_number,

@@ -14,8 +14,7 @@ use uuid::Uuid;
 
 use super::TriggerRoutes;
 use super::deliveries::{
-    AT_ONCE_MAX, Attempt, DeliveryPage, LISTED_BYTES, attempt, forget_letters, mark_of, page_of, parse_mark,
-    state_of,
+    AT_ONCE_MAX, Attempt, DeliveryPage, LISTED_BYTES, attempt, forget_letters, page_of, parse_mark, state_of,
 };
 use crate::trigger_owner;
 
@@ -49,7 +48,7 @@ pub(super) struct Replay {
     #[serde(default)]
     #[schema(value_type = Option<String>, format = "date-time")]
     until: Option<Timestamp>,
-    /// Filter by state: dead (the default) or succeeded.
+    /// Filter by state: dead (the default), succeeded, or both.
     #[serde(default)]
     state: Option<String>,
     /// The `next` value from the previous response.
@@ -64,7 +63,7 @@ pub struct ReplayedMessages {
     pub replayed: Vec<Uuid>,
     /// The number of messages.
     pub count: usize,
-    /// The `cursor` for older messages, if there may be more.
+    /// The `cursor` for later messages, if there may be more.
     pub next: Option<String>,
 }
 
@@ -129,7 +128,7 @@ pub(super) async fn attempts(
     Ok(Json(AttemptPage { data: ids.into_iter().flat_map(of_message).collect(), next }))
 }
 
-/// Resend an endpoint's messages in a time range with the same IDs, the newest 1,000 per request.
+/// Resend an endpoint's messages in a time range with the same IDs, the oldest 1,000 per request.
 #[utoipa::path(post, path = "/api/v1/endpoints/{id}/replay", operation_id = "replay_endpoint", tag = "triggers",
     params(("id" = String, Path, description = "The endpoint")), request_body = Replay, responses(
     (status = 200, description = "The requeued messages", body = Data<ReplayedMessages>),
@@ -142,35 +141,36 @@ pub(super) async fn replay(
 ) -> Result<Json<Data<ReplayedMessages>>, ApiError> {
     let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
     state.triggers.endpoint(organization, id).await?;
-    let wanted = range.state.as_deref().map(state_of).transpose()?.unwrap_or(JobState::Dead);
-    if !matches!(wanted, JobState::Dead | JobState::Succeeded) {
-        return Err(ApiError::field("state", "must be dead or succeeded"));
-    }
+    let wanted = match range.state.as_deref() {
+        None | Some("dead") => Some(JobState::Dead),
+        Some("succeeded") => Some(JobState::Succeeded),
+        Some("both") => None,
+        Some(_) => return Err(ApiError::field("state", "must be dead or succeeded, or `both`")),
+    };
     let until = range.until.map(|until| (until, Uuid::nil()));
     let filter = JobFilter {
         tenant_id: Some(organization),
-        state: Some(wanted),
+        state: wanted,
         owner: Some(trigger_owner(id)),
         since: Some(range.since),
-        before: range.cursor.as_deref().map(parse_mark).transpose()?.or(until),
+        before: until,
+        after: range.cursor.as_deref().map(parse_cursor).transpose()?,
         limit: AT_ONCE_MAX,
         ..JobFilter::default()
     };
-    let jobs = state.triggers.jobs();
-    let replayed = jobs.redeliver(filter, state.line.clock.now()).await?;
+    let (replayed, next) = state.triggers.redeliver(filter).await?;
     forget_letters(&state, &replayed).await;
     let count = replayed.len();
     state.record(&member, organization, "endpoint.replayed", id).await;
     tracing::info!(component = "api", endpoint_id = %id, count, by = member.who(), "Messages are replayed");
-    let oldest = replayed.first().filter(|_| count == AT_ONCE_MAX);
-    let next = match oldest {
-        None => None,
-        Some(oldest) => {
-            let filter = JobFilter { job_id: Some(*oldest), limit: 1, ..JobFilter::default() };
-            jobs.jobs(filter).await?.first().map(mark_of)
-        }
-    };
+    let next = next.map(|(at, number, id)| format!("{number}.{}-{}", at.micros(), id.simple()));
     Ok(data(ReplayedMessages { replayed, count, next }))
+}
+
+fn parse_cursor(text: &str) -> Result<(Timestamp, u64, Uuid), ApiError> {
+    let parts = text.split_once('.').and_then(|(number, mark)| Some((number.parse::<u64>().ok()?, mark)));
+    let (number, mark) = parts.unwrap_or_default();
+    parse_mark(mark).map(|(at, id)| (at, number, id))
 }
 
 impl MessageQuery {

@@ -6,10 +6,12 @@
 mod anchored;
 pub(crate) mod breaker;
 pub(crate) mod deliveries;
+mod delivery_control;
 pub(crate) mod delivery_request;
 pub(crate) mod endpoint;
 pub(crate) mod endpoint_deliveries;
 pub(crate) mod endpoints;
+mod imports;
 mod parts;
 pub(crate) mod queue;
 mod receiver_page;
@@ -21,7 +23,7 @@ mod written;
 
 pub(crate) use self::receiver_page::pages;
 pub use self::trials::ActionTest;
-use bowline_causation::ActionKind;
+use bowline_causation::{ActionKind, Journal};
 use bowline_deliveries::RedisQueue;
 use bowline_http::{Action, ApiError, Member, Routes, routes};
 use bowline_store::Permission;
@@ -39,6 +41,8 @@ pub struct TriggerRoutes {
     pub deliveries: Deliveries,
     /// The line, whose store has the deliveries.
     pub line: bowline_line::Handle,
+    /// The record of native actions.
+    pub journal: Journal,
     /// Redis, if the node has one.
     pub redis: Option<RedisQueue>,
 }
@@ -131,5 +135,8 @@ pub fn routes() -> Routes<TriggerRoutes> {
         .with(routes!(endpoints::reset))
         .with(routes!(deliveries::get))
         .with(routes!(deliveries::redeliver))
+        .with(routes!(delivery_control::retry_now))
+        .with(routes!(delivery_control::skip))
+        .with(routes!(imports::announce))
         .with(routes!(queue::stats))
 }

@@ -128,7 +128,7 @@ async fn replay(
     filter: JobFilter,
 ) -> Result<usize, ApiError> {
     let _turn = access.turn(Work::Computes, visitor.organization).await?;
-    let replayed = state.triggers.jobs().redeliver(filter, state.line.clock.now()).await?;
+    let (replayed, _) = state.triggers.redeliver(filter).await?;
     forget_letters(state, &replayed).await;
     if !replayed.is_empty() {
         let (endpoint_id, count) = (visitor.endpoint.id, replayed.len());

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::compare::Asked;
 use super::following::Following;
 use super::given::Field;
-use super::node::Node;
+use super::node::{Expected, Node};
 use super::parse::compile_stored_conditions;
 use crate::tables::TriggerRecord;
 
@@ -26,5 +26,18 @@ fn may_hold(node: &Node, event_type: &str) -> bool {
             Asked::from(&test.expected).accepts(test.operator, &Field::of_text(event_type))
         }
         Node::Not(_) | Node::Test(_) | Node::Average(_) | Node::Rate(_) => true,
+    }
+}
+
+/// Whether a condition spells out this event type.
+pub(super) fn names(node: &Node, event_type: &str) -> bool {
+    let is_type = |expected: &Expected| matches!(expected, Expected::Text(text) if **text == *event_type);
+    match node {
+        Node::All(nodes) | Node::Any(nodes) => nodes.iter().any(|node| names(node, event_type)),
+        Node::Test(test) if test.field == "event_type" => match &test.expected {
+            Expected::List(list) => list.iter().any(is_type),
+            single => is_type(single),
+        },
+        Node::Not(_) | Node::Test(_) | Node::Average(_) | Node::Rate(_) => false,
     }
 }

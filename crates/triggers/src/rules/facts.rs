@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_causation::is_bookkeeping;
+use bowline_causation::{EVENT_RETRACTED, is_bookkeeping};
 use bowline_line::authorship::is_node_event;
 use bowline_store::StoredEvent;
 use bowline_types::{
@@ -172,6 +172,11 @@ impl Facts {
     /// Whether the event has no fields. All others name a registry.
     pub(crate) fn is_blank(&self) -> bool {
         self.registry.is_empty() && self.event_type.is_empty()
+    }
+
+    /// Whether it matches only triggers that name its type, because wildcards are older than the type.
+    pub(crate) fn is_opt_in(&self) -> bool {
+        self.is_node_event && self.event_type == EVENT_RETRACTED
     }
 
     /// Whether it revokes a feedback of an ERC-8004 registry. Whoever deploys a contract elsewhere chooses its events' types.

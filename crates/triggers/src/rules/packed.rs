@@ -80,7 +80,7 @@ impl PackedRule {
     }
 
     /// The rule as a whole.
-    pub(super) fn rule(&self) -> Rule {
+    pub(crate) fn rule(&self) -> Rule {
         let (head, conditions, rest) = self.open();
         self.made(&head, conditions.compiled(), rest)
     }

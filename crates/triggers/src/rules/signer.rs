@@ -22,7 +22,7 @@ pub(super) const FIELD: &str = "\0signed_by_node";
 pub(super) static TRUE: serde_json::Value = serde_json::Value::Bool(true);
 
 /// The types that the node writes and that clients can also use: each prefix with its endings.
-pub(crate) const NODE_TYPES: [(&str, &str); 9] = [
+pub(crate) const NODE_TYPES: [(&str, &str); 10] = [
     (
         "approval",
         "approved rejected cancelled expired undetermined started transition assigned reassigned breached escalated \
@@ -33,6 +33,7 @@ pub(crate) const NODE_TYPES: [(&str, &str); 9] = [
     ("contract", "called failed"),
     ("delivery", "succeeded failed"),
     ("endpoint", "disabled"),
+    ("event", "retracted"),
     (
         "agent",
         "message_issued message deployed deployment_began deployment_ended failed removed restarted resumed rolled_back \

@@ -10,6 +10,7 @@ use bowline_types::{StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
 use super::decimal::Decimal;
+use super::event_types::names;
 use super::facts::Facts;
 use super::field_cache::FieldCache;
 use super::memory::{Fallback, State};
@@ -107,7 +108,8 @@ impl Rule {
 
     /// Whether it is about events of that organization or chain, chain and registry. None is about an event without fields.
     pub(crate) fn is_about(&self, facts: &Facts) -> bool {
-        if facts.is_blank() {
+        let is_named = || self.conditions.iter().any(|node| names(node, &facts.event_type));
+        if facts.is_blank() || (facts.is_opt_in() && !is_named()) {
             return false;
         }
         match facts.tenant_id {

@@ -26,8 +26,17 @@ enum Dispatch {
     Queued,
     /// The caller pushes them to Redis.
     Handed,
-    /// Some wait for earlier jobs with the same key.
-    Ordered(OrderingKeys),
+    /// Some wait for earlier jobs with the same key, or for their endpoint to be enabled.
+    Held(Holds),
+}
+
+/// What keeps some of a step's jobs from being due.
+pub(crate) struct Holds {
+    pub(crate) keys: OrderingKeys,
+    /// The disabled endpoints.
+    pub(crate) paused: BTreeSet<Uuid>,
+    /// The most parked jobs that one of them may have.
+    pub(crate) parked_max: u64,
 }
 
 /// Commits a step.
@@ -52,17 +61,17 @@ pub(crate) async fn commit_handed(
     commit_in_turns(engine, step, Dispatch::Handed, now).await
 }
 
-/// Commits a step in which some jobs have ordering keys.
+/// Commits a step in which some jobs have ordering keys or disabled endpoints.
 ///
 /// # Errors
 /// Those of [`commit`].
-pub(crate) async fn commit_ordered(
+pub(crate) async fn commit_held(
     engine: &Engine,
     step: MatchCommit,
-    keys: OrderingKeys,
+    holds: Holds,
     now: Timestamp,
 ) -> Result<(), StoreError> {
-    commit_in_turns(engine, step, Dispatch::Ordered(keys), now).await.map(drop)
+    commit_in_turns(engine, step, Dispatch::Held(holds), now).await.map(drop)
 }
 
 /// One answer may end any number of watches, and all tenants wait for SQLite's writer. So most of those end in transactions before the step's.
@@ -247,7 +256,10 @@ async fn write(
     match dispatch {
         Dispatch::Queued => insert_jobs(tx, tags, &new, false, now).await,
         Dispatch::Handed => insert_jobs(tx, tags, &new, true, now).await,
-        Dispatch::Ordered(keys) => ordering::insert(tx, tags, &new, keys, now).await.map(|()| Vec::new()),
+        Dispatch::Held(Holds { keys, paused, parked_max }) => {
+            ordering::insert(tx, tags, &new, keys, now).await?;
+            jobs::control::park_new(tx, &new, paused, *parked_max, now).await.map(|()| Vec::new())
+        }
     }
 }
 

@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 pub use self::facts::MatchingFacts;
 pub(crate) use self::facts::{match_totals, matched_events, unmatched_events};
-pub(crate) use self::matches::{commit_group, commit_handed, commit_ordered, is_groupable};
+pub(crate) use self::matches::{Holds, commit_group, commit_handed, commit_held, is_groupable};
 pub use self::outages::{DisabledEndpoint, OutageReason};
 pub use self::records::{
     ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, Retraction, StateKey, TriggerChange,

@@ -283,9 +283,12 @@ pub(crate) async fn redeliver(
         "SELECT job_id, tenant_id, priority FROM action_jobs WHERE state IN ({states}) AND {}",
         fits(filter)
     );
-    let rows = filtered(sql, filter).fetch_all(&mut *transaction).await?;
+    let mut rows = filtered(sql, filter).fetch_all(&mut *transaction).await?;
     // The oldest one goes first again.
-    let found = rows.iter().rev().map(|row| {
+    if filter.after.is_none() {
+        rows.reverse();
+    }
+    let found = rows.iter().map(|row| {
         Ok((row.try_get("job_id")?, TenantId::new(row.try_get("tenant_id")?), row.try_get("priority")?))
     });
     let found = found.collect::<sqlx::Result<Vec<(Uuid, TenantId, i32)>>>()?;

@@ -145,7 +145,13 @@ pub(crate) fn fits(filter: &JobFilter) -> String {
     if filter.since.is_some() {
         conditions.push(format!("created_at >= ${}", next(1)));
     }
-    format!("{} ORDER BY created_at DESC, job_id DESC LIMIT ${}", conditions.join(" AND "), next(1))
+    let mut order = "created_at DESC, job_id DESC";
+    if filter.after.is_some() {
+        order = "created_at, sequence_number, job_id";
+        let (at, number, id) = (next(1), next(1), next(1));
+        conditions.push(format!("created_at >= ${at} AND ({order}) > (${at}, ${number}, ${id})"));
+    }
+    format!("{} ORDER BY {order} LIMIT ${}", conditions.join(" AND "), next(1))
 }
 
 /// A query that begins with the parameters of [`fits`].
@@ -165,6 +171,9 @@ pub(crate) fn filtered(sql: String, filter: &JobFilter) -> Query<'static, Postgr
     }
     if let Some(since) = filter.since {
         query = query.bind(since.to_chrono());
+    }
+    if let Some((created_at, number, job_id)) = filter.after {
+        query = query.bind(created_at.to_chrono()).bind(signed(number)).bind(job_id);
     }
     query.bind(signed(filter.limit as u64))
 }

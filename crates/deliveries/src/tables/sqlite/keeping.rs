@@ -287,7 +287,9 @@ pub(crate) fn redeliver(
     let mut found = found.collect::<rusqlite::Result<Vec<(Uuid, TenantId, i32)>>>()?;
     drop(statement);
     // The oldest one goes first again.
-    found.reverse();
+    if filter.after.is_none() {
+        found.reverse();
+    }
     let mut tags = Tags::new(&transaction)?;
     let mut write = transaction.prepare_cached(
         "UPDATE action_jobs SET state = 'waiting', ready = 1, handed_over = 0, due_at = ?2, tag = ?3,

@@ -156,8 +156,15 @@ pub(crate) fn fits(filter: &JobFilter) -> (String, Vec<Value>) {
         values.push(Value::Integer(since.micros()));
         conditions.push(format!("created_at >= ?{}", values.len()));
     }
+    let mut order = format!("{newest}created_at DESC, {newest}job_id DESC");
+    if let Some((created_at, number, job_id)) = filter.after {
+        order = format!("{newest}created_at, sequence_number, job_id");
+        values.extend([Value::Integer(created_at.micros()), Value::Integer(signed(number)), bytes(job_id)]);
+        let (at, number, id) = (values.len() - 2, values.len() - 1, values.len());
+        conditions.push(format!("{newest}created_at >= ?{at} AND ({order}) > (?{at}, ?{number}, ?{id})"));
+    }
     values.push(Value::Integer(signed(filter.limit as u64)));
     let limit = values.len();
-    let order = format!("ORDER BY {newest}created_at DESC, {newest}job_id DESC LIMIT ?{limit}");
+    let order = format!("ORDER BY {order} LIMIT ?{limit}");
     (format!("{} {order}", conditions.join(" AND ")), values)
 }

@@ -13,7 +13,7 @@ pub(in crate::tables) async fn changed(
     limit: usize,
 ) -> sqlx::Result<Vec<TriggerSize>> {
     let rows = sqlx::query(
-        "SELECT trigger_id, tenant_id, CASE WHEN enabled AND deleted_at IS NULL THEN bytes ELSE 0 END AS bytes, revision
+        "SELECT trigger_id, tenant_id, CASE WHEN (enabled OR is_endpoint) AND deleted_at IS NULL THEN bytes ELSE 0 END AS bytes, revision
          FROM triggers WHERE revision > $1 ORDER BY revision LIMIT $2",
     )
     .bind(signed(after))

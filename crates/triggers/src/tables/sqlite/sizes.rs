@@ -13,7 +13,7 @@ pub(in crate::tables) fn changed(
     limit: usize,
 ) -> rusqlite::Result<Vec<TriggerSize>> {
     let mut statement = connection.prepare_cached(
-        "SELECT trigger_id, tenant_id, iif(enabled AND deleted_at IS NULL, bytes, 0), revision FROM triggers
+        "SELECT trigger_id, tenant_id, iif((enabled OR is_endpoint) AND deleted_at IS NULL, bytes, 0), revision FROM triggers
          WHERE revision > ?1 ORDER BY revision LIMIT ?2",
     )?;
     let sizes = statement.query_map((signed(after), signed(limit as u64)), |row| {

@@ -1,0 +1,91 @@
+//! The field `original_payload`: an event's payload before the node's fields replaced members of the same name.
+//!
+//! Jobs do not store it. It is read from the event, and only for actions that use it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bowline_causation::ActionKind;
+use bowline_store::StoreError;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+
+use crate::JobOwners;
+use crate::tables::NewJob;
+
+pub(super) const ORIGINAL_PAYLOAD: &str = "original_payload";
+
+/// When an action gets the field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PayloadUse {
+    Never,
+    /// It passes the whole event to an agent.
+    IfChanged,
+    /// A template names it.
+    Always,
+}
+
+impl PayloadUse {
+    pub(super) fn of(action_type: &str, config: &Map<String, Value>) -> Self {
+        if config.values().any(|value| value.to_string().contains(ORIGINAL_PAYLOAD)) {
+            Self::Always
+        } else if action_type == ActionKind::SendToAgent.as_str()
+            && config.get("content").is_none_or(Value::is_null)
+        {
+            Self::IfChanged
+        } else {
+            Self::Never
+        }
+    }
+
+    /// The text of a job's event with the field, if it needs one.
+    pub(crate) async fn event(
+        self,
+        owners: &dyn JobOwners,
+        job: &NewJob,
+    ) -> Result<Option<Arc<str>>, StoreError> {
+        if self == Self::Never {
+            return Ok(None);
+        }
+        Ok(owners.payload(job).await?.and_then(|payload| self.add(&job.event, &payload)))
+    }
+
+    pub(crate) fn add(self, event: &str, payload: &str) -> Option<Arc<str>> {
+        let fields = members(event).filter(|_| self != Self::Never)?;
+        // The node's fields are scalars, so a list or an object is the payload's own.
+        let is_kept = |(name, own): (&String, &&RawValue)| {
+            fields
+                .get(name)
+                .is_some_and(|field| field.get().starts_with(['{', '[']) || field.get() == own.get())
+        };
+        if self == Self::IfChanged && members(payload).is_some_and(|own| own.iter().all(is_kept)) {
+            return None;
+        }
+        let mut name = ORIGINAL_PAYLOAD.to_owned();
+        while fields.contains_key(&name) {
+            name.insert(0, '_');
+        }
+        let comma = if fields.is_empty() { "" } else { "," };
+        Some(format!("{}{comma}\"{name}\":{payload}}}", event.strip_suffix('}')?).into())
+    }
+}
+
+fn members(object: &str) -> Option<BTreeMap<String, &RawValue>> {
+    serde_json::from_str(object).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_payload_is_added_when_it_differs_and_replaces_nothing() {
+        let add = |event, payload| PayloadUse::IfChanged.add(event, payload).map(|text| text.to_string());
+        assert_eq!(add(r#"{"a":[1],"b":2,"c":3}"#, r#"{"a": [ 1 ], "b": 2}"#), None);
+        assert_eq!(add(r#"{"b":2}"#, r#"{"b":1}"#).unwrap(), r#"{"b":2,"original_payload":{"b":1}}"#);
+        assert_eq!(
+            add(r#"{"original_payload":2}"#, "[1]").unwrap(),
+            r#"{"original_payload":2,"_original_payload":[1]}"#
+        );
+    }
+}

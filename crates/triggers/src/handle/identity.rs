@@ -1,0 +1,112 @@
+//! Decides which stored action each action of an edited trigger continues.
+//!
+//! Jobs belong to an action's ID and run with its current settings. So an action without an `id` inherits one only if no other
+//! action could be meant.
+
+use bowline_deliveries::ActionRules;
+use bowline_deliveries::tables::{ActionRecord, JobFilter, JobState};
+
+use super::Handle;
+use crate::input::ActionInput;
+use crate::tables::TriggerRecord;
+use crate::{FieldProblem, TriggerError, trigger_owner};
+
+/// Settings that change neither the receiver nor the content.
+const TUNING: &str = "deadline_secs enabled expected_status_codes gas_limit max_attempts old_secrets_until \
+    ordering_key_template rate_limit_per_minute record_outcome retractions retry_secs signing_secrets timeout_ms timeout_seconds";
+
+/// Settings that name the receiver, or what is paid.
+const TARGET: &str = "agent args chat_id command contract endpoint_id entry event_type routing_key server_url \
+    subject_template to tool_name url value workflow";
+
+/// For each action, the stored one that it continues.
+pub(super) fn kept_actions<'a>(
+    before: &'a TriggerRecord,
+    input: &[ActionInput],
+    rules: &dyn ActionRules,
+    problems: &mut Vec<FieldProblem>,
+) -> Vec<Option<&'a ActionRecord>> {
+    let mut kept: Vec<Option<usize>> = Vec::with_capacity(input.len());
+    for (index, action) in input.iter().enumerate() {
+        let found = before.actions.iter().position(|stored| Some(stored.action_id) == action.id);
+        if action.id.is_some() && (found.is_none() || kept.contains(&found)) {
+            let problem = "the trigger has no such action, or it is listed twice";
+            problems.push(FieldProblem::new(format!("actions[{index}].id"), problem));
+        }
+        kept.push(found);
+    }
+    let mut pairs = Vec::new();
+    for (new, action) in input.iter().enumerate().filter(|(_, action)| action.id.is_none()) {
+        for (old, stored) in before.actions.iter().enumerate() {
+            if stored.action_type == action.action_type {
+                let changed = rules.changed_settings(before.tenant_id, &action.config, stored);
+                pairs.push((Change::of(&changed), new, old));
+            }
+        }
+    }
+    pairs.sort_unstable();
+    for &(change, new, old) in &pairs {
+        let rivals = pairs.iter().filter(|other| other.0 <= change && (other.1 == new || other.2 == old));
+        if kept[new].is_none()
+            && !kept.contains(&Some(old))
+            && (change == Change::Nothing || rivals.count() == 1)
+        {
+            kept[new] = Some(old);
+        }
+    }
+    kept.into_iter().map(|old| before.actions.get(old?)).collect()
+}
+
+/// How much two actions of one type differ.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    Nothing,
+    Tuning,
+    Content,
+    Target,
+}
+
+impl Change {
+    fn of(settings: &[String]) -> Self {
+        let changes = settings.iter().map(|name| {
+            let is_in = |list: &str| list.split(' ').any(|listed| listed == name);
+            match (is_in(TUNING), is_in(TARGET)) {
+                (true, _) => Self::Tuning,
+                (_, true) => Self::Target,
+                _ => Self::Content,
+            }
+        });
+        changes.max().unwrap_or(Self::Nothing)
+    }
+}
+
+impl Handle {
+    /// Rejects an edit that may mean either to correct or to replace an action, if deliveries depend on the answer.
+    pub(super) async fn check_replacements(
+        &self,
+        before: &TriggerRecord,
+        after: &TriggerRecord,
+    ) -> Result<(), TriggerError> {
+        let lacks = |record: &TriggerRecord, action: &ActionRecord| {
+            record.actions.iter().all(|other| other.action_id != action.action_id)
+        };
+        for (index, (old, new)) in before.actions.iter().zip(&after.actions).enumerate() {
+            if old.action_type != new.action_type || !lacks(after, old) || !lacks(before, new) {
+                continue;
+            }
+            for state in [JobState::Running, JobState::Waiting, JobState::Parked, JobState::Dead] {
+                let owner = Some(trigger_owner(before.trigger_id));
+                let filter = JobFilter { owner, state: Some(state), ..JobFilter::default() };
+                if !self.jobs_of_action(filter, old.action_id, 1).await?.is_empty() {
+                    let problem = format!(
+                        "is required, because action {} at this position has undelivered events: give that ID to correct \
+                         the action, or remove the action in a separate update to cancel them",
+                        old.action_id
+                    );
+                    return Err(TriggerError::field(format!("actions[{index}].id"), problem));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,69 @@
+//! Retries a waiting delivery early, or skips it.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_deliveries::tables::control;
+use bowline_http::{ApiError, Data, Member, NoMembers, PathParams, data};
+use bowline_store::Permission;
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use super::deliveries::{Delivery, find, flag_execution, summary};
+use super::{TriggerRoutes, authorize_actions};
+use crate::ActionInput;
+
+/// End a waiting delivery's backoff. An open circuit breaker still applies.
+#[utoipa::path(post, path = "/api/v1/deliveries/{id}/retry-now", operation_id = "retry_now_delivery", tag = "triggers",
+    params(("id" = String, Path, description = "The delivery")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The delivery", body = Data<Delivery>),
+    (status = 400, description = "The delivery is not waiting, or is behind another with the same ordering key"),
+    (status = 404, description = "`DELIVERY_NOT_FOUND`")))]
+pub(super) async fn retry_now(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    _: NoMembers,
+) -> Result<Json<Data<Delivery>>, ApiError> {
+    let tenant_id = authorize(&state, &member, id).await?;
+    if !control::retry_now(&state.line.store.engine(), id, state.line.clock.now()).await? {
+        return Err(ApiError::field(
+            "id",
+            "the delivery is not waiting, or is behind another with the same ordering key",
+        ));
+    }
+    state.record(&member, tenant_id, "delivery.retried_now", id).await;
+    let mut delivery = summary(&find(&state, Some(tenant_id), id).await?);
+    flag_execution(&state, &mut delivery).await?;
+    Ok(data(delivery))
+}
+
+/// Cancel a waiting or parked delivery, so that the next one with its ordering key can start.
+#[utoipa::path(post, path = "/api/v1/deliveries/{id}/skip", operation_id = "skip_delivery", tag = "triggers",
+    params(("id" = String, Path, description = "The delivery")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The cancelled delivery", body = Data<Delivery>),
+    (status = 400, description = "The delivery is in flight or has finished"),
+    (status = 404, description = "`DELIVERY_NOT_FOUND`")))]
+pub(super) async fn skip(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    _: NoMembers,
+) -> Result<Json<Data<Delivery>>, ApiError> {
+    let tenant_id = authorize(&state, &member, id).await?;
+    if !control::skip(&state.line.store.engine(), id, state.line.clock.now()).await? {
+        return Err(ApiError::field("id", "the delivery is in flight or has finished"));
+    }
+    state.record(&member, tenant_id, "delivery.skipped", id).await;
+    let mut delivery = summary(&find(&state, Some(tenant_id), id).await?);
+    flag_execution(&state, &mut delivery).await?;
+    Ok(data(delivery))
+}
+
+/// The delivery's organization, if the member may manage its type of action.
+async fn authorize(state: &TriggerRoutes, member: &Member, id: Uuid) -> Result<TenantId, ApiError> {
+    let job = find(state, member.any(Permission::Write)?, id).await?.job;
+    let action =
+        ActionInput { id: None, action_type: job.action_type, priority: 0, config: serde_json::Map::new() };
+    authorize_actions(member, &[action])?;
+    Ok(job.tenant_id)
+}
