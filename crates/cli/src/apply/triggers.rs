@@ -47,10 +47,11 @@ pub(super) async fn plan_endpoint(api: &Api, resource: &Resource) -> Result<Plan
         cause: failure.cause.replace("actions[0].", "").replace("conditions[0].value", "event_types"),
         ..failure
     })?;
+    let stored = api.find(Kind::Endpoint, &resource.name).await?;
+    input.enabled &= !stays_disabled(resource, stored.as_ref());
     let mut body = select(&json!(input), ENDPOINT_MEMBERS);
     let has_secrets = mask_secrets(&mut input.config);
     let desired = select(&json!(input), ENDPOINT_MEMBERS);
-    let stored = api.find(Kind::Endpoint, &resource.name).await?;
     // Earlier releases reject the member, so it is sent only to set or clear it.
     if input.signed_by.is_none()
         && stored.as_ref().is_none_or(|stored| stored["signed_by"].is_null())
@@ -83,18 +84,22 @@ pub(super) async fn plan_trigger(api: &Api, resource: &Resource) -> Result<Plan,
         let breaker =
             [stored, &body].into_iter().filter_map(|trigger| trigger["breaker"].as_object().cloned());
         desired["breaker"] = breaker.flatten().collect();
-        // The node would pair actions that have secrets by position, and so redirect the deliveries of reordered ones.
-        let mut unpaired = items(&stored["actions"]).to_vec();
-        for (action, masked) in objects(&mut body, "actions").zip(items(&desired["actions"])) {
-            let is_same = |known: &Value| {
-                ["action_type", "config"].iter().all(|member| known[member] == masked[member])
-            };
-            if let Some(index) = unpaired.iter().position(is_same) {
-                action.insert("id".to_owned(), unpaired.remove(index)["id"].take());
+        if stays_disabled(resource, Some(stored)) {
+            (body["enabled"], desired["enabled"]) = (false.into(), false.into());
+        }
+        // The node pairs the other actions, because only it can compare their secrets. IDs from another node are ignored.
+        for (action, given) in objects(&mut body, "actions").zip(&input.actions) {
+            if items(&stored["actions"]).iter().any(|known| known["id"] == json!(given.id)) {
+                action.insert("id".to_owned(), json!(given.id));
             }
         }
     }
     Ok(Plan { has_secrets, warnings, ..Plan::new(stored, body, &desired, without_ids) })
+}
+
+/// Only a file that sets `enabled` changes it.
+fn stays_disabled(resource: &Resource, stored: Option<&Value>) -> bool {
+    resource.definition.get("enabled").is_none() && stored.is_some_and(|stored| stored["enabled"] == false)
 }
 
 pub(super) async fn write(api: &Api, kind: Kind, plan: &mut Plan) -> Result<(), Failure> {

@@ -32,6 +32,8 @@ pub(crate) enum Command {
     /// Retry dead deliveries with the same id
     #[command(name = "retry", alias = "redeliver")]
     Redeliver(ManyOptions),
+    /// Cancel a waiting delivery, so that the next one with its ordering key can start
+    Skip(ShowOptions),
     /// Delete finished deliveries and their logs
     #[command(name = "delete", alias = "purge")]
     Purge(PurgeOptions),
@@ -86,6 +88,9 @@ pub(crate) struct ManyOptions {
     /// All that match the options below; dead ones if no state is given
     #[arg(long)]
     all: bool,
+    /// End the backoff of waiting deliveries instead
+    #[arg(long, conflicts_with = "all")]
+    now: bool,
     #[command(flatten)]
     filter: Filter,
 }
@@ -104,6 +109,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::List(options) => list(context, options).await,
         Command::Show(options) => show(context, options).await,
         Command::Redeliver(options) => redeliver(context, options).await,
+        Command::Skip(options) => skip(context, options).await,
         Command::Purge(options) => purge(context, options).await,
         Command::Breakers(options) => breakers::run(context, options).await,
     }
@@ -133,7 +139,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         let problem = job.last_error.as_deref().unwrap_or_default();
         [
             or_dash(&job.id),
-            or_dash(&job.state),
+            state_of(job),
             or_dash(&job.action_type),
             or_dash(&job.attempts),
             or_dash(&job.created_at),
@@ -159,7 +165,7 @@ async fn show(context: &Context, options: ShowOptions) -> Outcome {
         ("trigger", or_dash(&job.trigger_id)),
         ("action", format!("{} ({})", or_dash(&job.action_id), or_dash(&job.action_type))),
         ("event", or_dash(&job.event_id)),
-        ("state", or_dash(&job.state)),
+        ("state", state_of(&job)),
         ("made at", or_dash(&job.created_at)),
         ("tries", or_dash(&job.attempts)),
     ];
@@ -234,9 +240,9 @@ async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {
         }
         bar.finish_and_clear();
     } else {
+        let verb = if options.now { "retry-now" } else { "redeliver" };
         for id in &options.id {
-            let call =
-                Call::post(&[&PATH[..], &[id.to_string().as_str(), "redeliver"]].concat(), &json!({}))?;
+            let call = Call::post(&[&PATH[..], &[id.to_string().as_str(), verb]].concat(), &json!({}))?;
             client.text(&options.filter.organization.on(call)).await?;
             again.push(*id);
         }
@@ -250,6 +256,24 @@ async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {
         output::talk("next: `bowline queue drain` waits until they have finished");
     }
     Ok(Exit::Done)
+}
+
+async fn skip(context: &Context, options: ShowOptions) -> Outcome {
+    let id = options.id.to_string();
+    let call = Call::post(&[&PATH[..], &[id.as_str(), "skip"]].concat(), &json!({}))?;
+    let Some(text) = context.call(&options.organization.on(call)).await? else { return Ok(Exit::Done) };
+    match context.is_json() {
+        true => output::line(&text)?,
+        false => {
+            output::line(&format!("delivery {id} is {}", state_of(&response::data::<Delivery>(&text)?)))?
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn state_of(job: &Delivery) -> String {
+    let note = if job.may_have_executed { " (may have executed)" } else { "" };
+    format!("{}{note}", or_dash(&job.state))
 }
 
 async fn purge(context: &Context, options: PurgeOptions) -> Outcome {

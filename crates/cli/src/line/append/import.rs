@@ -8,8 +8,8 @@ use std::io::BufRead as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use bowline_client::Call;
-use bowline_types::{StreamId, public_tenant};
+use bowline_client::{Call, Client};
+use bowline_types::{StreamId, Timestamp, public_tenant};
 use bowline_ves::{Envelope, ExportedKey, MlDsaSignature, erasure};
 use clap::Args;
 use serde::Deserialize;
@@ -31,6 +31,7 @@ use crate::verify::export;
 The events keep their stream, ids and signatures, and get new numbers and receipts. Commitments are not imported:
 `bowline commitments create` makes new ones. Importing a file again is safe.
 Erased events and erasure events are skipped.
+Webhooks are sent, but native actions such as approvals and payments are cancelled unless you pass --run-actions.
 
 Example: copy a stream to another server:
   bowline export --out line.ndjson && bowline --url https://other.example import line.ndjson")]
@@ -41,6 +42,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "COUNT", default_value_t = 500)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=BATCH_EVENTS_MAX))]
     batch: u64,
+    /// Run triggers' native actions for these events, even if they ran at the source
+    #[arg(long)]
+    run_actions: bool,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
@@ -67,8 +71,15 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         ));
     }
     let client = context.client()?;
-    let file = File::open(path)
-        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+    let unreadable =
+        |error: std::io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
+    if !options.run_actions
+        && report.stream.tenant_id != public_tenant()
+        && let Some(newest) = tokio::task::block_in_place(|| newest_creation(path)).map_err(unreadable)?
+    {
+        announce(&client, report.stream, newest).await?;
+    }
+    let file = File::open(path).map_err(unreadable)?;
     let bar = progress::bytes(context.quiet(), file.metadata().ok().map(|found| found.len()));
     let batch = options.batch as usize;
     let (items, received) = mpsc::channel(2 * batch);
@@ -82,6 +93,46 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let sender = Sender { client: &client, batch, bar: &bar };
     let origin = Origin::Export { first: report.sequence_start };
     send(context, report.stream, &sender, received, origin).await
+}
+
+/// The latest `created_at` in an export.
+fn newest_creation(path: &Path) -> std::io::Result<Option<Timestamp>> {
+    let mut newest = None;
+    for text in bowline_files::JsonLines::new(File::open(path)?).lines() {
+        if let Ok(Line { event: Some(event), .. }) = serde_json::from_str(&text?)
+            && let Ok(envelope) = Envelope::parse_stored(event.get())
+        {
+            newest = newest.max(envelope.created_at.parse().ok());
+        }
+    }
+    Ok(newest)
+}
+
+/// Tells the node that the events are history.
+async fn announce(client: &Client, stream: StreamId, newest: Timestamp) -> Result<(), Failure> {
+    let body = serde_json::json!({ "store_id": stream.store_id, "created_until": newest });
+    let call = Call::post(&["api", "v1", "triggers", "imports"], &body)?
+        .header("X-Organization-ID", stream.tenant_id.to_string());
+    match client.text(&call).await {
+        Ok(text) => {
+            if bowline_types::json_value(&text).is_ok_and(|body| body["data"]["cancels_actions"] == true) {
+                output::talk(
+                    "native actions will not run for these events; see `bowline deliveries list --state cancelled`",
+                );
+            }
+        }
+        Err(error) if matches!(error.status(), Some(404 | 405)) => {
+            output::talk(
+                "warning: this server cannot mark imported events, so any triggers that it has will act on them",
+            );
+        }
+        Err(error) if error.status() == Some(403) => {
+            return Err(Failure::from(error)
+                .next("use a key that can manage the organization's triggers, or pass --run-actions"));
+        }
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
 }
 
 /// A line of an export, as far as it is appended.

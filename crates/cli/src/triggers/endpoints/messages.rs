@@ -100,22 +100,19 @@ pub(super) async fn replay(context: &Context, options: ReplayOptions) -> Outcome
     let client = context.client()?;
     let id = options.one.find(context).await?;
     let mut replayed = Vec::new();
-    // Dead ones last: the other way round one that succeeds at once would be sent twice.
-    let states: &[&str] = if options.delivered { &["succeeded", "dead"] } else { &["dead"] };
-    for state in states {
-        let mut cursor: Option<String> = None;
-        loop {
-            let range = json!({
-                "since": options.since, "until": options.until, "state": state, "cursor": cursor,
-            });
-            let call = Call::post(&One::path(&id, &["replay"]), &range)?;
-            let batch: ReplayedMessages =
-                response::data(&client.text(&options.one.organization.on(call)).await?)?;
-            replayed.extend(batch.replayed);
-            cursor = batch.next;
-            if cursor.is_none() {
-                break;
-            }
+    let state = if options.delivered { "both" } else { "dead" };
+    let mut cursor: Option<String> = None;
+    loop {
+        let range = json!({
+            "since": options.since, "until": options.until, "state": state, "cursor": cursor,
+        });
+        let call = Call::post(&One::path(&id, &["replay"]), &range)?;
+        let batch: ReplayedMessages =
+            response::data(&client.text(&options.one.organization.on(call)).await?)?;
+        replayed.extend(batch.replayed);
+        cursor = batch.next;
+        if cursor.is_none() {
+            break;
         }
     }
     let count = replayed.len();
