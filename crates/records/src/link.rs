@@ -29,7 +29,7 @@ pub struct EventRef {
 /// The trigger or agent that requested an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Initiator {
-    /// `trigger` or `agent`.
+    /// `trigger`, `endpoint`, `agent` or `timer`.
     pub kind: String,
     /// Its ID.
     pub id: Uuid,

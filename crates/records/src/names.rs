@@ -19,7 +19,7 @@ pub const APPROVALS_SIGNER: AgentId = AgentId::from_bytes(id(*b"clock\0"));
 /// The store of agents' lifecycle events and audited messages.
 pub const AGENTS_STORE: StoreId = StoreId::from_bytes(id(*b"agents"));
 
-/// A message for an agent. The event's ID is the message's.
+/// A message for an agent.
 pub const MESSAGE_ISSUED: &str = "agent.message_issued";
 /// A transaction that an organization's account signed.
 pub const CONTRACT_SIGNED: &str = "contract.signed";

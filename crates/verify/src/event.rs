@@ -152,8 +152,7 @@ impl EventEvidence {
     /// Checks that every file belongs to this event and is valid.
     pub fn verify(&self, event: &EventFile, policy: &Policy) -> Result<Report, Error> {
         // A proof can be checked without a key. The event's own receipt is then listed as unproven.
-        let own =
-            event.receipt.as_ref().filter(|_| self.proofs.is_empty() || !receipt_keys(policy).is_empty());
+        let own = event.receipt.as_ref().filter(|own| self.proofs.is_empty() || !lacks_key(own, policy));
         let mut receipts: Vec<_> = self.receipts.iter().chain(own).collect();
         receipts.dedup();
         let is_pinned = (policy.is_pinned() && !receipts.is_empty())
@@ -244,11 +243,18 @@ pub fn signer_of(
     signing_hash: Option<&Hash>,
     policy: &Policy,
 ) -> Result<AgentPublicKey, Error> {
+    if lacks_key(receipt, policy) {
+        return Err(Error::incomplete("a receipt can be verified only with its sequencer's key"));
+    }
     let mut checks = receipt_keys(policy).iter().map(|key| receipt.verify(signing_hash, key).map(|()| *key));
-    let first = checks
-        .next()
-        .ok_or_else(|| Error::incomplete("a receipt can be verified only with the sequencer's key"))?;
+    let first = checks.next().unwrap_or(Err(ReceiptError::Signature));
     first.or_else(|error| checks.find_map(Result::ok).ok_or_else(|| Error::invalid(error)))
+}
+
+/// Unpinned keys are only candidates: the receipt may be from another node.
+fn lacks_key(receipt: &Receipt, policy: &Policy) -> bool {
+    !policy.is_pinned()
+        && policy.unpinned_keys.iter().all(|key| receipt.verify(None, key) == Err(ReceiptError::Signature))
 }
 
 /// One line about a verified erasure.

@@ -421,6 +421,7 @@ pub(crate) async fn an_api_key_changes_only_its_own_requests(site: Arc<TestSite>
     let (owner, other, mut template) = (key().await, key().await, purchase(1));
     template["transitions"][0]["requiredRoles"] = json!(["MACHINE"]);
     let id = draft(&owner, &company.publish(template).await, json!({"amount": 5})).await;
+    assert_eq!(act(&other, &id, "documents?name=offer", json!(0)).await, "DRAFT");
     for (action, body, status) in [
         ("update-data", json!({"data": {"amount": 50_000}}), "DRAFT"),
         ("documents?name=offer", json!(1), "DRAFT"),

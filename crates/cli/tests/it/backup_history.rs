@@ -81,7 +81,7 @@ pub(crate) async fn every_released_export_verifies(site: Arc<TestSite>) {
         bowline(&folder, &["verify", "export", "export.ndjson"]).await.must(0);
         let verified = bowline(&folder, &["verify", "export", "export-edge-cases.ndjson"]).await;
         assert_eq!(
-            verified.must(0).stderr.contains("duplicate key"),
+            verified.must(0).stdout.contains("duplicate key"),
             duplicate_keys(&folder) > 0,
             "{verified:?}"
         );

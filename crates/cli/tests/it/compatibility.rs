@@ -252,7 +252,7 @@ pub(crate) async fn verifiers_ask_for_an_upgrade(site: Arc<TestSite>) {
         (&receipt, "proofs/receipt.json", version, newer_version),
         (&receipt, "proofs/event.json", ves, newer_ves),
         ("proof proofs/inclusion.json --event", "proofs/event.json", ves, newer_ves),
-        ("approval", "proofs/approval.json", "approval-proof/1", "approval-proof/3"),
+        ("approval", "proofs/approval.json", "approval-proof/1", "approval-proof/4"),
         ("approval", "proofs/approval.json", r#""attestation":{"version":"#, r#""attestation":{"version":9"#),
         ("state-proof", "proofs/state.json", version, newer_version),
         ("state-proof", "proofs/state.json", r#""header":"01"#, r#""header":"0200"#),

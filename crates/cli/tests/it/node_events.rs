@@ -1,4 +1,6 @@
 //! A client's event does not pass as the node's: at ingest, in triggers, endpoints and subscriptions, or in look-ups by ID.
+//!
+//! A client can copy an event's type and ID, but neither its store nor its signer.
 
 use std::sync::Arc;
 

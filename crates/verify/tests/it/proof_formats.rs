@@ -1,4 +1,6 @@
 //! The product agrees with the vectors of `docs/proof-formats.md`, which a Python program computes without this code.
+//!
+//! The generator shares no code with the product.
 
 use std::process::Command;
 

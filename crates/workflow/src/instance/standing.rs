@@ -134,7 +134,10 @@ impl Instance {
     pub(super) fn is_foreign_edit(&self, actor: &Actor, action: &Action) -> bool {
         let is_reserved = match action {
             Action::Change { .. } | Action::Resubmit { .. } => true,
-            Action::Document { .. } => actor.roles.is_disjoint(&self.definition.document_roles),
+            // Integrations add attachments to the requests of triggers.
+            Action::Document { name, .. } => {
+                self.documents.contains_key(name) && actor.roles.is_disjoint(&self.definition.document_roles)
+            }
             _ => false,
         };
         is_reserved && !self.is_requested_by(actor)

@@ -15,7 +15,7 @@ fn a_whole_export_is_valid_and_says_whose_keys_were_trusted() {
     assert_eq!(ran.code, Some(0), "{}", ran.stderr);
     assert!(ran.stdout.contains("the export is valid"), "{}", ran.stdout);
     assert!(ran.stdout.contains(&format!("0x{}", evidence.sequencer_key)), "{}", ran.stdout);
-    assert!(ran.stderr.contains("trusted from the file"), "{}", ran.stderr);
+    assert!(ran.stdout.starts_with("NOT PINNED"), "{}", ran.stdout);
 
     let key = evidence.sequencer_key.to_string();
     let agent = format!("{}:1:{}", evidence.agent_id, evidence.agent_key);
