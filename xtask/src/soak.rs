@@ -24,6 +24,14 @@ use crate::{new_subsystem, toolchains};
 
 #[derive(Args)]
 pub(crate) struct Options {
+    /// Run only the whole-product test, on each topology
+    #[arg(value_parser = ["stories"], conflicts_with_all = ["fuzz", "filter"])]
+    only: Option<String>,
+
+    /// Run the whole-product test with this seed, instead of the seeds 1 to 10
+    #[arg(long, value_name = "N", conflicts_with = "fuzz")]
+    seed: Option<u64>,
+
     /// Minutes for killing nodes, tripled for cluster faults; with --fuzz, for fuzzing alone
     #[arg(long, default_value_t = 10, value_name = "MINUTES")]
     minutes: u64,
@@ -46,7 +54,8 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 18] = [
+const TESTS: [&str; 19] = [
+    STORY_TESTS,
     UPGRADE_TESTS,
     CLUSTER_TESTS,
     "what_was_acknowledged_survives_every_kill",
@@ -75,6 +84,8 @@ const TESTS: [&str; 18] = [
     // Once, with a hundred times as many modules.
     "both_engines_agree_on_generated_modules",
 ];
+/// The whole-product test, once per seed.
+const STORY_TESTS: &str = "keeps_the_guarantees";
 /// Faults on three and on five nodes, for three times as long as the other experiments.
 const CLUSTER_TESTS: &str = "histories_survive_faults";
 /// Rolling upgrades and rollbacks with the real binary of an earlier release.
@@ -128,7 +139,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     }
     let binary =
         options.binary.as_ref().map(fs::canonicalize).transpose().context("there is no such binary")?;
-    let wanted = options.filter.as_deref().unwrap_or_default();
+    let wanted = options.only.as_ref().map(|_| STORY_TESTS).or(options.filter.as_deref()).unwrap_or_default();
     let all = || TESTS.into_iter().chain([NEW_SUBSYSTEM, TOOLCHAINS]);
     let tests: Vec<&str> = all().filter(|test| test.contains(wanted)).collect();
     if tests.is_empty() {
@@ -136,7 +147,8 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     }
     let mut lines = Vec::new();
     let mut all_passed = true;
-    for filter in tests {
+    let seeds = |test| options.seed.map_or(1..=if test == STORY_TESTS { 10 } else { 1 }, |seed| seed..=seed);
+    for (filter, seed) in tests.into_iter().flat_map(|test| seeds(test).map(move |seed| (test, seed))) {
         if filter == CASPER_NODE_TEST && std::env::var_os(CASPER_NODE).is_none() {
             lines.push(format!(
                 "{filter}: not run: {CASPER_NODE} names no casper-node 2.0.3, so none was looked at"
@@ -160,7 +172,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         };
         let options = test::Options {
             filter: Some(filter.to_owned()),
-            soak: Some(Soak { secs, binary: binary.clone(), previous }),
+            soak: Some(Soak { secs, seed, binary: binary.clone(), previous }),
             ..test::Options::default()
         };
         let outcome = match filter {

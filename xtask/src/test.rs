@@ -60,6 +60,8 @@ pub(crate) struct Options {
 #[derive(Debug, Clone)]
 pub(crate) struct Soak {
     pub(crate) secs: u64,
+    /// The schedule of the whole-product test.
+    pub(crate) seed: u64,
     /// The program of the nodes; that of the tests' own build if absent.
     pub(crate) binary: Option<PathBuf>,
     /// The binary of the previous release, for the tests of upgrades.
@@ -156,8 +158,9 @@ impl TestRun<'_> {
     fn run_steps(&self, socket: &Path) -> Result<Outcome> {
         let mut variables = vec![(provisioner::SOCKET_VARIABLE, OsString::from(socket))];
         let arguments = self.selection.arguments();
-        if let Some(Soak { secs, binary, previous }) = &self.options.soak {
+        if let Some(Soak { secs, seed, binary, previous }) = &self.options.soak {
             variables.push(("BOWLINE_SOAK_SECS", secs.to_string().into()));
+            variables.push(("BOWLINE_SOAK_SEED", seed.to_string().into()));
             variables.extend(binary.iter().map(|binary| ("BOWLINE_SOAK_BINARY", binary.into())));
             variables.extend(previous.iter().map(|binary| ("BOWLINE_SOAK_PREVIOUS", binary.into())));
             return self.nextest.run("soak", &arguments, &variables);

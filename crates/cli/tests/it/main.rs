@@ -195,6 +195,7 @@ mod of_chain;
 mod of_cluster;
 mod of_compatibility;
 mod rotation;
+mod whole_product;
 
 on_both! {
     stateset {

@@ -9,8 +9,9 @@ import os
 import subprocess
 
 from deployment import ADMIN_KEY, Node, address, check, until
-from episodes.stories import APPROVE, REJECT, REQUESTS, WORKFLOW, decide, sign_in
 from organization import action, trigger
+
+from episodes.stories import APPROVE, REJECT, REQUESTS, WORKFLOW, decide, sign_in
 
 CONTRACT = "0x" + "11" * 20
 TOPIC = "ddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef"

@@ -1,10 +1,11 @@
 """Edits of triggers, and endpoints that are disabled while events arrive."""
 
 from deployment import check, until
-from episodes.reorgs import configured
-from episodes.stories import WORKFLOW, review
 from organization import action, agent, trigger
 from receiver import LOST
+
+from episodes.reorgs import configured
+from episodes.stories import WORKFLOW, review
 
 SIGNING_SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 BODY = {"body_template": {"n": "{{ body.data.n }}"}}

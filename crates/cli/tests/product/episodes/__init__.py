@@ -1,0 +1,1 @@
+"""What users and operators do, one file per area."""

@@ -1,0 +1,90 @@
+"""The whole-product test: seeded episodes of users and operators, interleaved with each other and with faults.
+
+An episode is a generator in `episodes/` whose name starts with `episode_`. It gets its own organization. At each
+`yield`, other episodes continue and a node may be killed or paused. One that stops or restores the whole deployment is
+named `episode_alone_…`. The attribute `topologies` limits where an episode applies.
+
+The seed fixes the schedule but not the timing, so the folder keeps `history.log` and the nodes' logs.
+This program shares no code with the product.
+"""
+
+import argparse
+import importlib
+import random
+import sys
+import traceback
+from pathlib import Path
+
+from deployment import TOPOLOGIES, Deployment, ViolationError, check
+from organization import Organization
+
+FAULT_CHANCE = 0.15
+
+
+def find_episodes(options):
+    episodes = {}
+    for file in sorted((Path(__file__).parent / "episodes").glob("*.py")):
+        for name, episode in vars(importlib.import_module(f"episodes.{file.stem}")).items():
+            if name.startswith("episode_") and options.topology in getattr(episode, "topologies", TOPOLOGIES):
+                episodes[f"{file.stem}.{name.removeprefix('episode_')}"] = episode
+    return {name: episode for name, episode in episodes.items() if any(part in name for part in options.only)}
+
+
+def play(site, episode, seed):
+    organization = Organization(site, random.Random(seed))
+    yield from episode(organization)
+    organization.audit()
+
+
+def interleave(site, running, schedule, options):
+    """Runs the episodes to their ends, and returns the number that failed."""
+    failures = 0
+    while running:
+        name = schedule.choice(sorted(running))
+        site.log(f"== {name}")
+        try:
+            next(running[name])
+        except StopIteration:
+            del running[name]
+            print(f"passed: {name}", flush=True)
+        except ViolationError:
+            del running[name]
+            failures += 1
+            print(f"VIOLATED: {name}\n{traceback.format_exc()}", flush=True)
+        if running and options.faults > 0 and schedule.random() < FAULT_CHANCE:
+            options.faults -= 1
+            node = schedule.choice(site.nodes)
+            if schedule.random() < 0.7:
+                site.crash(node)
+            else:
+                site.pause(node, schedule.uniform(0.5, 5))
+    return failures
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", type=Path, required=True)
+    parser.add_argument("--folder", type=Path, required=True, help="a new folder")
+    parser.add_argument("--topology", choices=TOPOLOGIES, default="sqlite")
+    parser.add_argument("--database-url", help="an empty database, for postgres-cluster")
+    parser.add_argument("--redis-url")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--faults", type=int, default=6, help="kills and pauses at most")
+    parser.add_argument("--only", nargs="+", default=[""], help="parts of the episodes' names")
+    parser.add_argument("--defect", default="", help="a defect to plant in a debug build")
+    options = parser.parse_args()
+    options.folder.mkdir(parents=True)
+    site, schedule = Deployment(options), random.Random(options.seed)
+    plays = {name: play(site, episode, f"{options.seed} {name}") for name, episode in find_episodes(options).items()}
+    check(plays, "no episode was selected")
+    groups = [{name: plays.pop(name)} for name in sorted(plays) if ".alone_" in name] + [plays]
+    schedule.shuffle(groups)
+    try:
+        site.start()
+        return min(1, sum(interleave(site, group, schedule, options) for group in groups))
+    finally:
+        site.stop()
+
+
+if __name__ == "__main__":
+    sys.exit(main())
