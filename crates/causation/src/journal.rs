@@ -146,8 +146,33 @@ impl Journal {
         event_id: EventId,
     ) -> Result<(), ActionError> {
         let Some(cause) = caused_by.event else { return Ok(()) };
-        let id = Self::pointer_id(&format!("{}/{event_id}", stream.store_id));
+        let id = Self::effect_pointer_id(stream, event_id);
         self.write(NewEvent::pointer(id, cause.event_id.to_string(), (stream, event_id))).await
+    }
+
+    /// Keeps a JSON object under a key, once. Its event has the key's [`Self::pointer_id`], and triggers ignore it.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub async fn note(&self, tenant_id: TenantId, key: String, payload: Value) -> Result<(), ActionError> {
+        self.write(NewEvent::listed((tenant_id, Self::pointer_id(&key)), names::POINTER, key, payload)).await
+    }
+
+    /// The ID of the `contract.signed` event of a call's transaction. `round` counts from 0.
+    pub fn transaction_id(call_id: EventId, round: u32) -> EventId {
+        EventId::new(Uuid::new_v5(&call_id.uuid(), format!("transaction/{round}").as_bytes()))
+    }
+
+    /// Whether a transaction was signed for a call. Only the chain can then decide the call's outcome.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn has_signed(&self, tenant_id: TenantId, call_id: EventId) -> Result<bool, StoreError> {
+        Ok(self.get(tenant_id, Self::transaction_id(call_id, 0)).await?.is_some())
+    }
+
+    pub(crate) fn effect_pointer_id(stream: StreamId, event_id: EventId) -> EventId {
+        Self::pointer_id(&format!("{}/{event_id}", stream.store_id))
     }
 
     /// The ID of the event that [`Self::point`] appends for a key.

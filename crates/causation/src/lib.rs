@@ -6,13 +6,17 @@
 
 mod action;
 mod automation;
+pub mod defect;
 mod eraser;
+mod imports;
 mod journal;
 mod lineage;
+mod retraction;
 
 pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_arguments};
-pub use automation::{Automation, DeliveryIndex, DeliveryStatus, RegistryGuard, Subscriptions};
+pub use automation::{Automation, DeliveryIndex, DeliveryStatus, Finality, RegistryGuard, Subscriptions};
 pub use bowline_records::{CausedBy, EventRef, Initiator, Link, is_bookkeeping, names};
 pub use eraser::CopyEraser;
 pub use journal::{Journal, NewEvent};
-pub use lineage::Provenance;
+pub use lineage::{Provenance, TIMER_INITIATOR};
+pub use retraction::EVENT_RETRACTED;

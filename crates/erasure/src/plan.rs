@@ -141,7 +141,7 @@ impl<'j> Planner<'j> {
     pub(crate) async fn follow(&mut self, first: StoredEvent) -> Result<(), StoreError> {
         let mut causes = VecDeque::from([first]);
         while let Some(cause) = causes.pop_front() {
-            let effects = self.effects(&cause).await?;
+            let effects = self.journal.effects(self.tenant_id, &cause, EFFECTS_MAX).await?;
             let mut is_truncated = effects.len() >= EFFECTS_MAX;
             for effect in effects {
                 if self.seen.len() >= EVENTS_MAX {
@@ -164,15 +164,6 @@ impl<'j> Planner<'j> {
             Box::pin(self.follow(event)).await?;
         }
         Ok(())
-    }
-
-    async fn effects(&self, cause: &StoredEvent) -> Result<Vec<StoredEvent>, StoreError> {
-        let mut effects = self.journal.effects(self.tenant_id, cause, EFFECTS_MAX).await?;
-        // An effect that was erased earlier has lost its link, but its own effects may remain.
-        let listed =
-            self.journal.listed(self.tenant_id, cause.envelope.event_id.to_string(), EFFECTS_MAX).await?;
-        effects.extend(listed.into_iter().filter(|effect| effect.envelope.payload.is_removed()));
-        Ok(effects)
     }
 
     /// Returns whether the event is new to the plan.

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bowline_causation::names;
 use bowline_http::ApiError;
 use bowline_line::{CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError};
 use bowline_store::{CommitmentOrigin, StoredEvent};
@@ -22,6 +23,9 @@ const COMMITS_MAX: usize = 16;
 
 /// Returns the bundle as JSON.
 pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Result<String, ApiError> {
+    if let Some(first) = story.orphan() {
+        return Err(imported(first));
+    }
     if !story.is_complete {
         let mib = PAYLOAD_BYTES_MAX >> 20;
         return Err(ApiError::field(
@@ -63,11 +67,17 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
                 block_number: mark.block_number,
             }));
         }
+        let public_key = signer_key(line, &event.envelope).await?;
+        if event.envelope.source_agent_id == names::DERIVED_SIGNER
+            && !manifest.sequencer_keys.values().any(|key| *key == public_key)
+        {
+            return Err(imported(&event));
+        }
         manifest.steps.push(ManifestStep {
             event_id: event.envelope.event_id,
             event_type: event.envelope.event_type.clone(),
             hash: event.signing_hash,
-            public_key: signer_key(line, &event.envelope).await?,
+            public_key,
             cause,
         });
         if !event.envelope.signs_controls() {
@@ -128,6 +138,14 @@ async fn inclusion_proof(
         }
     }
     Err(ApiError::new(Code::ServiceUnavailable, "the stream is being committed; try again"))
+}
+
+fn imported(event: &StoredEvent) -> ApiError {
+    let event_id = event.envelope.event_id;
+    ApiError::field(
+        "id",
+        format!("has the imported step {event_id}; prove the story on the node that derived it"),
+    )
 }
 
 fn internal(problem: impl std::fmt::Display) -> ApiError {

@@ -47,6 +47,14 @@ impl Story {
         let path = journal.path_to(tenant_id, event).await?.into_iter().enumerate();
         let mut steps: Vec<_> = path.map(|(position, event)| (event, position.checked_sub(1))).collect();
         let (mut unvisited, mut bytes, mut is_complete) = (Vec::from_iter(steps.pop()), 0, true);
+        // Other effects of earlier steps are left out, but not that a chain retracted one of them.
+        for position in 0..steps.len() {
+            let next =
+                steps.get(position + 1).or(unvisited.first()).map(|(event, _)| event.envelope.event_id);
+            let notice = journal.retraction_notice(tenant_id, &steps[position].0).await?;
+            let notice = notice.filter(|notice| Some(notice.envelope.event_id) != next);
+            unvisited.extend(notice.map(|notice| (notice, Some(position))));
+        }
         while let Some((event, cause)) = unvisited.pop() {
             if is_complete {
                 for effect in journal.effects(tenant_id, &event, STEPS_MAX).await?.into_iter().rev() {
@@ -58,7 +66,14 @@ impl Story {
             }
             steps.push((event, cause));
         }
-        Ok(Self { tenant_id, subject, steps, is_complete })
+        let story = Self { tenant_id, subject, steps, is_complete };
+        Ok(Self { is_complete: is_complete && story.orphan().is_none(), ..story })
+    }
+
+    /// The first step, if it names a cause that this node does not have.
+    pub(crate) fn orphan(&self) -> Option<&StoredEvent> {
+        let (first, _) = self.steps.first()?;
+        matches!(Link::of(&first.envelope), Some(Link::Event(_))).then_some(first)
     }
 }
 
@@ -85,6 +100,15 @@ async fn resolve(
         None => id.parse().map_err(|_| ApiError::field("id", "must be a UUID or a transaction hash"))?,
     };
     let is_visible = |tenant_id: TenantId| viewer.is_none_or(|viewer| viewer == tenant_id);
+    // The ID of an action's message points to the event that issued it.
+    for stream in journal.line().store.streams_of_event(Journal::pointer_id(&event_id.to_string())).await? {
+        if stream.store_id == names::JOURNAL_STORE
+            && is_visible(stream.tenant_id)
+            && let Some(issued) = journal.listed(stream.tenant_id, event_id.to_string(), 1).await?.pop()
+        {
+            return Ok(Some((stream.tenant_id, issued.envelope.stream, issued.envelope.event_id)));
+        }
+    }
     let mut streams = journal.line().store.streams_of_event(event_id).await?;
     streams.retain(|stream| is_visible(stream.tenant_id) || stream.tenant_id == public_tenant());
     // A client can reuse the ID of one of the node's events or deliveries.

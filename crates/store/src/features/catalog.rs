@@ -86,6 +86,14 @@ impl Feature {
     pub const APPROVAL_SEATS: Self = Self { name: "approval_seats", since: Release::CURRENT };
     /// Filters on who signed an event.
     pub const SIGNED_BY: Self = Self { name: "signed_by", since: Release::CURRENT };
+    /// An `Idempotency-Key` template in the headers of an agent's tool.
+    pub const TOOL_KEYS: Self = Self { name: "tool_keys", since: Release::CURRENT };
+    /// Templates that read `original_payload`.
+    pub const ORIGINAL_PAYLOAD: Self = Self { name: "original_payload", since: Release::CURRENT };
+    /// Imports whose native actions are cancelled.
+    pub const IMPORT_MARKS: Self = Self { name: "import_marks", since: Release::CURRENT };
+    /// Payments that are named after an EVM log's position. Version 0.3.0 would pay again for a log that is mined again.
+    pub const LOG_PAYMENTS: Self = Self { name: "log_payments", since: Release::CURRENT };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 
