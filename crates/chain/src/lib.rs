@@ -45,6 +45,7 @@ mod service;
 mod state;
 pub mod sync;
 mod tables;
+mod trigger_gate;
 mod unique;
 mod watchdog;
 

@@ -184,6 +184,7 @@ impl Part for ChainPart {
         if self.config.id.is_none() {
             return Ok(without(ChainRoutes::Unset));
         }
+        crate::trigger_gate::register(&self.config, automation);
         if !dependencies.runs_here {
             return Ok(without(ChainRoutes::Elsewhere));
         }
@@ -202,6 +203,7 @@ impl Part for ChainPart {
         tracing::info!(component = "chain", chain = %id, account = %chain.handle.account(), settings, "Chain is open");
         let accounts = Arc::new(Accounts::new(chain.clone(), automation.journal().clone(), block_seed));
         automation.register(ActionKind::CallContract, Arc::clone(&accounts) as _);
+        let (settler, automation) = (Arc::clone(&accounts), automation.clone());
         let listeners = Listeners::bind(&chain, &dependencies.metrics).await?;
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(ChainRoutes::here(chain.clone(), accounts))),
@@ -211,6 +213,13 @@ impl Part for ChainPart {
             start: Box::new(move |PartTasks { followers, .. }| {
                 service.spawn(followers);
                 listeners.spawn(followers);
+                let shutdown = followers.shutdown().clone();
+                followers.spawn("chain settler", async move {
+                    tokio::select! {
+                        () = shutdown.begun() => Ok(()),
+                        () = settler.run_settler(automation) => Ok::<_, std::convert::Infallible>(()),
+                    }
+                });
             }),
             ..Built::default()
         })

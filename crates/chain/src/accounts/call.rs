@@ -9,14 +9,14 @@ use bowline_causation::{
 };
 use bowline_records::chain::CallResult;
 use bowline_store::{StoreError, StoredEvent};
-use bowline_types::TenantId;
+use bowline_types::{EventId, TenantId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{Accounts, Order, Signed};
 use crate::answers::FoundReceipt;
 use crate::rpc::Refusal;
-use crate::{Action, Address, SignedTransaction, execution};
+use crate::{Action, Address, SignedTransaction, Transaction, execution};
 
 const GAS_LIMIT_DEFAULT: u64 = 5_000_000;
 const TRANSFER_GAS: u64 = 50_000;
@@ -32,7 +32,7 @@ pub(super) struct Call {
     #[serde(default)]
     pub(super) value: u64,
     #[serde(default, skip_serializing)]
-    gas_limit: Option<u64>,
+    pub(super) gas_limit: Option<u64>,
 }
 
 impl Call {
@@ -63,8 +63,11 @@ impl Accounts {
         let (tenant_id, caused_by) = (request.tenant_id, &request.provenance.caused_by);
         self.chain.prepare_read().await?;
         for round in 0..ROUNDS_MAX {
-            let event_id = request.derived_id(&format!("transaction/{round}"));
+            let event_id = Journal::transaction_id(request.key, round);
             let Some(event) = self.journal.get(tenant_id, event_id).await? else {
+                if round > 0 {
+                    Box::pin(self.journal.require_unretracted(tenant_id, caused_by)).await?;
+                }
                 let call: Call = parse_arguments(&request.arguments)?;
                 if self.contract(&call.contract)?.is_none() {
                     return Err(ActionError::Rejected(format!("there is no contract {}", call.contract)));
@@ -77,7 +80,7 @@ impl Accounts {
                     caused_by,
                     action: call.action(),
                     gas_limit,
-                    call: Some(call),
+                    call: Some((request.key, call)),
                 })
                 .await?;
                 return Err(self.pending());
@@ -88,21 +91,39 @@ impl Accounts {
                 .clone()
                 .ok_or_else(|| StoreError::damaged("a journaled call has no arguments"))?;
             if let Some(found) = self.settle(tenant_id, &signed, &call).await? {
-                let result = self.result(call, found).await?;
-                let event_type =
-                    if result.error.is_none() { names::CONTRACT_CALLED } else { names::CONTRACT_FAILED };
-                return self
-                    .journal
-                    .append(NewEvent::entry(
-                        (tenant_id, request.key),
-                        event_type,
-                        &CausedBy::event(&event),
-                        json!(result),
-                    ))
-                    .await;
+                return self.record_result(request.key, &event, call, found).await;
             }
         }
         Err(ActionError::Rejected(format!("other transactions took the call's nonce {ROUNDS_MAX} times")))
+    }
+
+    /// Appends `contract.called` or `contract.failed` as the effect of `signing`.
+    pub(super) async fn record_result(
+        &self,
+        call_id: EventId,
+        signing: &StoredEvent,
+        call: Call,
+        found: FoundReceipt,
+    ) -> Result<StoredEvent, ActionError> {
+        let (result, tenant_id) = (self.result(call, found).await?, signing.envelope.stream.tenant_id);
+        let event_type = if result.error.is_none() { names::CONTRACT_CALLED } else { names::CONTRACT_FAILED };
+        self.journal
+            .append(NewEvent::entry(
+                (tenant_id, call_id),
+                event_type,
+                &CausedBy::event(signing),
+                json!(result),
+            ))
+            .await
+    }
+
+    /// Replaces a pending transaction with an empty transfer. The original still wins if a block has taken it already.
+    pub(super) async fn abandon(&self, tenant_id: TenantId, signed: &Signed) -> Result<(), ActionError> {
+        let empty = signed.with(Action::Transfer { to: signed.account, amount: 0 });
+        let gas_price = signed.gas_price.saturating_mul(2).max(self.chain.config.pool.price_min).max(1);
+        let replacement =
+            self.sign(tenant_id, Transaction { gas_limit: TRANSFER_GAS, gas_price, ..empty })?;
+        self.chain.handle.submit(replacement).await.map(drop).map_err(|refused| Refusal::from(refused).into())
     }
 
     /// The transaction's final receipt, or `None` if it can never execute.
@@ -166,10 +187,22 @@ impl Accounts {
             ActionError::Rejected(problem) => ActionError::Interrupted(problem),
             other => other,
         };
-        self.require_funds(&transaction, &mut spending).await.map_err(undecided)?;
+        let funds = self.require_funds(&transaction, &mut spending).await;
+        if let Err(ActionError::Rejected(_)) = funds {
+            // Once its nonce is used, the next round rejects the call for good.
+            if let Err(error) = self.abandon(tenant_id, signed).await {
+                tracing::debug!(component = "chain", %error, "An unaffordable transaction is not replaced yet");
+            }
+        } else {
+            funds.clone()?;
+        }
         let filler =
             self.sign_next(tenant_id, Action::Transfer { to: signed.account, amount: 0 }, TRANSFER_GAS)?;
-        let missing = if filler.nonce() < signed.nonce { filler } else { transaction };
+        let missing = match (filler.nonce() < signed.nonce, funds) {
+            (true, _) => filler,
+            (false, Ok(())) => transaction,
+            (false, Err(_)) => return Ok(()),
+        };
         if handle.pool().get(&missing.id()).is_none() {
             handle.submit(missing).await.map_err(|refused| undecided(Refusal::from(refused).into()))?;
         }

@@ -6,6 +6,8 @@
 mod call;
 mod deploy;
 mod evidence;
+mod recovery;
+mod settler;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,7 +21,7 @@ use bowline_ves::SecretKey;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OnceCell, OwnedMutexGuard};
 
 use self::call::Call;
 pub use self::deploy::Change;
@@ -27,6 +29,7 @@ pub(crate) use self::deploy::Deployment;
 use crate::execution::{self, AccountState, cost_max};
 use crate::rpc::Refusal;
 use crate::service::Chain;
+use crate::unique::valid_until_of_call;
 use crate::{
     Account, Action, ChainCode, ChainId, Height, SignedTransaction, Transaction, TxId, unique_valid_until,
 };
@@ -62,6 +65,10 @@ pub(crate) struct Accounts {
     secret: Secret,
     /// An organization's lock also serializes the choice of its nonces.
     spending: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Spending>>>>,
+    /// The `contract.signed` events of calls whose result this process has not seen yet.
+    unsettled: Mutex<Vec<(TenantId, EventId)>>,
+    /// The furthest peer's height when this process first signed.
+    peers_height: OnceCell<Height>,
 }
 
 /// What this process has read of one day's transactions.
@@ -89,6 +96,9 @@ struct Signed {
     height: Height,
     /// Absent for deployments.
     call: Option<Call>,
+    /// The ID of the call's result. Absent for deployments, and before version 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    call_id: Option<EventId>,
 }
 
 /// A transaction to sign.
@@ -98,10 +108,28 @@ struct Order<'a> {
     caused_by: &'a CausedBy,
     action: Action,
     gas_limit: u64,
-    call: Option<Call>,
+    call: Option<(EventId, Call)>,
 }
 
 impl Signed {
+    fn new(transaction: &SignedTransaction, height: Height, call: Option<(EventId, Call)>) -> Self {
+        let Transaction { sender: account, nonce, gas_limit, gas_price, valid_until, .. } =
+            *transaction.transaction();
+        let (chain, (call_id, call)) = (transaction.transaction().chain.clone(), call.unzip());
+        Self {
+            transaction: transaction.id(),
+            chain,
+            account,
+            nonce,
+            gas_limit,
+            gas_price,
+            valid_until,
+            height,
+            call,
+            call_id,
+        }
+    }
+
     fn with(&self, action: Action) -> Transaction {
         let Self { account: sender, nonce, gas_limit, gas_price, valid_until, .. } = *self;
         Transaction { chain: self.chain.clone(), sender, nonce, gas_limit, gas_price, valid_until, action }
@@ -111,7 +139,14 @@ impl Signed {
 impl Accounts {
     pub(crate) fn new(chain: Chain, journal: Journal, block_seed: Secret) -> Self {
         let secret = chain.config.accounts.secret.clone().unwrap_or(block_seed);
-        Self { chain: OpaqueArc::new(chain), journal, secret, spending: Mutex::default() }
+        Self {
+            chain: OpaqueArc::new(chain),
+            journal,
+            secret,
+            spending: Mutex::default(),
+            unsettled: Mutex::default(),
+            peers_height: OnceCell::new(),
+        }
     }
 
     pub(crate) fn account(&self, tenant_id: TenantId) -> Account {
@@ -130,7 +165,16 @@ impl Accounts {
     async fn send(&self, order: Order<'_>) -> Result<StoredEvent, ActionError> {
         let Order { tenant_id, event_id, caused_by, action, gas_limit, call } = order;
         let (handle, mut spending) = (&self.chain.handle, self.lock(tenant_id).await?);
-        let transaction = self.sign_next(tenant_id, action, gas_limit)?;
+        Box::pin(self.index_forgotten(tenant_id)).await?;
+        let call_id = call.as_ref().map(|(id, _)| *id);
+        if let Some(call_id) = call_id
+            && let Some(signed) = self.forgotten(tenant_id, call_id).await?
+        {
+            return self.record((tenant_id, event_id), caused_by, &signed, &spending).await;
+        }
+        let valid_until = call_id.map_or_else(unique_valid_until, valid_until_of_call);
+        let transaction =
+            self.sign(tenant_id, Transaction { valid_until, ..self.next(tenant_id, action, gas_limit)? })?;
         let (cost, limit) = (cost_max(transaction.transaction()), self.chain.config.accounts.daily_spend_max);
         if limit == 0 || spending.spent + cost > limit.into() {
             return Err(ActionError::SpendingLimit(format!(
@@ -138,23 +182,35 @@ impl Accounts {
                 spending.spent
             )));
         }
+        // Read before the balance, so that a block in between cannot hide a payment.
+        let reserved = handle.pool().cost_of(&transaction.sender());
         self.require_funds(&transaction, &mut spending).await?;
         let (sender, height) = handle.judge(&transaction).await.map_err(Refusal::from)?;
         handle.pool().judge(&transaction, sender, height).map_err(Refusal::from)?;
+        // Otherwise it could wait in the pool, and execute after some later top-up.
+        if cost + reserved > u128::from(sender.balance) {
+            return Err(self.pending());
+        }
+        let signed = Signed::new(&transaction, height, call);
+        let event = self.record((tenant_id, event_id), caused_by, &signed, &spending).await?;
+        if Journal::payload::<Signed>(&event)?.transaction == signed.transaction {
+            let submitted = handle.submit(transaction).await;
+            // A journaled call is submitted again when it is settled, so this is not its outcome.
+            submitted.map_err(|refused| {
+                call_id.map_or_else(|| Refusal::from(refused).into(), |_| self.pending())
+            })?;
+        }
+        Ok(event)
+    }
 
-        let Transaction { sender: account, nonce, gas_price, valid_until, .. } = *transaction.transaction();
-        let chain = handle.chain().clone();
-        let signed = Signed {
-            transaction: transaction.id(),
-            chain,
-            account,
-            nonce,
-            gas_limit,
-            gas_price,
-            valid_until,
-            height,
-            call,
-        };
+    /// Appends `contract.signed`, which charges the day's limit.
+    async fn record(
+        &self,
+        (tenant_id, event_id): (TenantId, EventId),
+        caused_by: &CausedBy,
+        signed: &Signed,
+        spending: &Spending,
+    ) -> Result<StoredEvent, ActionError> {
         let new = NewEvent {
             entity: (SPENDING.to_owned(), spending.day.clone()),
             // Of two processes that charge the limit at once, one reads again.
@@ -167,9 +223,7 @@ impl Accounts {
             self.journal.point(signed.transaction.0.to_string(), new.stream, event_id),
         )?;
         let event = self.journal.append(new).await?;
-        if Journal::payload::<Signed>(&event)?.transaction == signed.transaction {
-            handle.submit(transaction).await.map_err(Refusal::from)?;
-        }
+        self.watch(tenant_id, event_id);
         Ok(event)
     }
 
@@ -208,8 +262,12 @@ impl Accounts {
         action: Action,
         gas_limit: u64,
     ) -> Result<SignedTransaction, Refusal> {
+        self.sign(tenant_id, self.next(tenant_id, action, gas_limit)?)
+    }
+
+    fn next(&self, tenant_id: TenantId, action: Action, gas_limit: u64) -> Result<Transaction, Refusal> {
         let (handle, sender) = (&self.chain.handle, self.account(tenant_id));
-        let transaction = Transaction {
+        Ok(Transaction {
             chain: handle.chain().clone(),
             sender,
             nonce: handle.pool().next_nonce(&sender, self.state(&sender)?.nonce),
@@ -217,7 +275,10 @@ impl Accounts {
             gas_price: self.chain.config.pool.price_min,
             valid_until: unique_valid_until(),
             action,
-        };
+        })
+    }
+
+    fn sign(&self, tenant_id: TenantId, transaction: Transaction) -> Result<SignedTransaction, Refusal> {
         // Decoding applies the limits of the encoding to what the user chose.
         Ok(SignedTransaction::decode(SignedTransaction::sign(transaction, &self.key(tenant_id)).encode())?)
     }

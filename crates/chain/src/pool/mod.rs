@@ -344,6 +344,11 @@ impl Pool {
         self.lock().senders.get(account).map_or(nonce, |sender| sender.next_nonce(nonce))
     }
 
+    /// The most that an account's pending transactions may cost.
+    pub(crate) fn cost_of(&self, account: &Account) -> u128 {
+        self.lock().senders.get(account).map_or(0, |sender| sender.cost)
+    }
+
     /// Figures for `/mempool/stats` and the metrics.
     pub fn stats(&self) -> PoolStats {
         let pending = self.lock();

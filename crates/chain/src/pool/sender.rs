@@ -16,7 +16,7 @@ pub(super) struct Sender {
     entries: BTreeMap<u64, Arc<Entry>>,
     /// Each price with its nonce.
     prices: BTreeSet<(u64, u64)>,
-    cost: u128,
+    pub(super) cost: u128,
     /// The first nonce after the first transaction that is missing.
     gap: u64,
     /// The account's next nonce and balance, as the chain last said them; none after a restart.

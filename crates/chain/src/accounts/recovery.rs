@@ -1,0 +1,122 @@
+//! Recognizes calls that the chain executed but a restored journal has forgotten.
+//!
+//! Followers return their blocks after a restore, and jobs from the backup then run again. Before an account signs anything, its
+//! transactions that the journal lacks are indexed by their `valid_until`, which derives from the call's ID.
+
+use bowline_causation::{ActionError, Journal};
+use bowline_store::StoreError;
+use bowline_types::{EventId, TenantId, parse_foreign};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::call::Call;
+use super::{Accounts, Signed};
+use crate::rpc::Refusal;
+use crate::state::ReceiptQuery;
+use crate::unique::valid_until_of_call;
+use crate::{Action, Height, SignedTransaction, TxId};
+
+/// Receipts per page. Usually the newest is journaled, which ends the search.
+const PAGE_RECEIPTS: usize = 2;
+
+#[derive(Deserialize)]
+struct IndexEntry {
+    executed: TxId,
+}
+
+fn key(valid_until: Height) -> String {
+    format!("executed/{valid_until}")
+}
+
+impl Accounts {
+    /// Indexes the account's transactions after the last one that the journal has.
+    pub(super) async fn index_forgotten(&self, tenant_id: TenantId) -> Result<(), ActionError> {
+        let handle = &self.chain.handle;
+        let furthest = async || {
+            handle
+                .shared()
+                .peers
+                .look()
+                .await
+                .iter()
+                .map(|peer| peer.place())
+                .filter(|(epoch, _)| *epoch >= handle.shared().epoch())
+                .map(|(_, height)| height)
+                .max()
+                .unwrap_or(0)
+        };
+        if *self.peers_height.get_or_init(furthest).await > handle.state().view().height() {
+            return Err(self.pending());
+        }
+        let sender = Some(self.account(tenant_id));
+        let mut query =
+            ReceiptQuery { sender, limit: PAGE_RECEIPTS, newest_first: true, ..ReceiptQuery::default() };
+        loop {
+            let page = handle
+                .state()
+                .receipts(query.clone())
+                .map_err(|error| ActionError::Interrupted(error.to_string()))?;
+            for (_, receipt) in page.receipts {
+                if self
+                    .journal
+                    .get(tenant_id, Journal::pointer_id(&receipt.id.0.to_string()))
+                    .await?
+                    .is_some()
+                {
+                    return Ok(());
+                }
+                let (_, signed) = self.executed(receipt.id).await?;
+                if matches!(signed.transaction().action, Action::Call { .. }) {
+                    self.journal
+                        .note(
+                            tenant_id,
+                            key(signed.transaction().valid_until),
+                            json!({ "executed": receipt.id }),
+                        )
+                        .await?;
+                }
+            }
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The forgotten transaction of a call, with the arguments that were executed.
+    pub(super) async fn forgotten(
+        &self,
+        tenant_id: TenantId,
+        call_id: EventId,
+    ) -> Result<Option<Signed>, ActionError> {
+        let entry =
+            self.journal.get(tenant_id, Journal::pointer_id(&key(valid_until_of_call(call_id)))).await?;
+        let Some(entry) = entry else { return Ok(None) };
+        let (height, transaction) = self.executed(Journal::payload::<IndexEntry>(&entry)?.executed).await?;
+        let Action::Call { contract, entry, input, value } = transaction.transaction().action.clone() else {
+            return Err(StoreError::damaged("an indexed transaction is not a call").into());
+        };
+        let call = Call {
+            contract,
+            entry,
+            args: parse_foreign(&input).map_err(StoreError::damaged)?,
+            value,
+            gas_limit: None,
+        };
+        Ok(Some(Signed::new(&transaction, height.saturating_sub(1), Some((call_id, call)))))
+    }
+
+    async fn executed(&self, id: TxId) -> Result<(Height, SignedTransaction), ActionError> {
+        let missing = || {
+            ActionError::Interrupted(format!(
+                "transaction {id} was executed, but this node no longer has its block"
+            ))
+        };
+        let (height, index) = self.chain.handle.state().find_transaction(id).ok_or_else(missing)?;
+        let block = self.chain.handle.block(height).await.map_err(Refusal::from)?;
+        Ok((
+            height,
+            block.and_then(|block| block.transactions.into_iter().nth(index as usize)).ok_or_else(missing)?,
+        ))
+    }
+}

@@ -1,0 +1,115 @@
+//! Settles signed calls that nobody waits for any more.
+//!
+//! A job can be cancelled, erased or given up while its transaction is pending, and an agent can be deleted. If the transaction
+//! executes, its result is still recorded. The transaction of such a job is withdrawn while that is possible.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use bowline_causation::{ActionError, Automation, CausedBy, Journal, names};
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::{EventId, TenantId};
+
+use super::{Accounts, PAGE_BYTES, PAGE_EVENTS, Signed};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The end of each journal that is searched for unsettled calls at startup.
+const RECENT_EVENTS: u64 = 20_000;
+
+impl Accounts {
+    /// Runs until it is dropped.
+    pub(crate) async fn run_settler(&self, automation: Automation) {
+        while let Err(error) = self.watch_recent().await {
+            tracing::warn!(component = "chain", %error, "Cannot read the recent contract calls");
+            tokio::time::sleep(10 * INTERVAL).await;
+        }
+        loop {
+            let unsettled =
+                std::mem::take(&mut *self.unsettled.lock().unwrap_or_else(PoisonError::into_inner));
+            // Most are settled by their own job meanwhile.
+            tokio::time::sleep(INTERVAL).await;
+            for (tenant_id, event_id) in unsettled {
+                if let Err(error) = Box::pin(self.settle_unattended(&automation, tenant_id, event_id)).await {
+                    tracing::debug!(component = "chain", %event_id, %error, "A contract call is not settled yet");
+                    self.watch(tenant_id, event_id);
+                }
+            }
+        }
+    }
+
+    pub(super) fn watch(&self, tenant_id: TenantId, signing: EventId) {
+        self.unsettled.lock().unwrap_or_else(PoisonError::into_inner).push((tenant_id, signing));
+    }
+
+    async fn watch_recent(&self) -> Result<(), StoreError> {
+        let store = &self.journal.line().store;
+        for head in store.streams().await?.iter().filter(|head| head.stream.store_id == names::JOURNAL_STORE)
+        {
+            let mut next = Some(head.head.saturating_sub(RECENT_EVENTS) + 1);
+            while let Some(from) = next {
+                let event_type = Some(names::CONTRACT_SIGNED.to_owned());
+                let page = store
+                    .read(ReadQuery {
+                        event_type,
+                        bytes_max: PAGE_BYTES,
+                        ..ReadQuery::from(head.stream, from, PAGE_EVENTS)
+                    })
+                    .await?;
+                page.events
+                    .iter()
+                    .for_each(|event| self.watch(head.stream.tenant_id, event.envelope.event_id));
+                next = page.next;
+            }
+        }
+        Ok(())
+    }
+
+    /// Succeeds once the call has a result, or the transaction can no longer execute.
+    async fn settle_unattended(
+        &self,
+        automation: &Automation,
+        tenant_id: TenantId,
+        event_id: EventId,
+    ) -> Result<(), ActionError> {
+        let Some(event) = self.journal.get(tenant_id, event_id).await? else { return Ok(()) };
+        let signed: Signed = Journal::payload(&event)?;
+        let Some((call_id, call)) = signed.call_id.zip(signed.call.clone()) else { return Ok(()) };
+        if self.journal.get(tenant_id, call_id).await?.is_some() {
+            return Ok(());
+        }
+        self.chain.prepare_read().await?;
+        let (handle, is_nonce_used) = (&self.chain.handle, self.state(&signed.account)?.nonce > signed.nonce);
+        if let Some(found) = self.chain.receipt_of(signed.transaction) {
+            return self.record_result(call_id, &event, call, found).await.map(drop);
+        }
+        if is_nonce_used
+            && handle.state().find_transaction(signed.transaction).is_none()
+            && handle.state().fault().is_none()
+        {
+            return Ok(());
+        }
+        if handle.pool().get(&signed.transaction).is_some()
+            && has_job_ended(automation, &event, call_id).await?
+        {
+            self.abandon(tenant_id, &signed).await?;
+        }
+        Err(self.pending())
+    }
+}
+
+/// Whether the call belongs to a trigger's job that has ended or was deleted.
+async fn has_job_ended(
+    automation: &Automation,
+    signing: &StoredEvent,
+    call_id: EventId,
+) -> Result<bool, StoreError> {
+    let caused_by = CausedBy::of(&signing.envelope).unwrap_or_default();
+    let cause = caused_by.event.filter(|_| caused_by.via.is_some_and(|via| via.kind == "trigger"));
+    let Some((cause, deliveries)) = cause.zip(automation.deliveries()) else { return Ok(false) };
+    let jobs = deliveries.of_event(signing.envelope.stream.tenant_id, cause.event_id).await?;
+    match jobs.iter().find(|job| job.id == call_id.uuid()) {
+        Some(job) => Ok(["dead", "cancelled"].contains(&job.state)),
+        // The list has a limit.
+        None => Ok(deliveries.event_of(call_id.uuid()).await?.is_none()),
+    }
+}
