@@ -51,6 +51,11 @@ impl ApiError {
         self.code
     }
 
+    /// The message for people.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
     /// Adds details for programs.
     pub fn with_details(mut self, details: Value) -> Self {
         self.details = Some(Box::new(details));

@@ -8,6 +8,7 @@
 #[cfg(not(test))]
 extern crate bowline_route_macros as utoipa;
 
+mod dead_letters;
 mod formats;
 mod part;
 pub mod responses;

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::Fragment;
-use bowline_part::{Built, Dependencies, Part, PartError};
-use bowline_runtime::parse_secrets_key;
+use bowline_part::{Built, CheckName, Dependencies, Look, Part, PartError};
+use bowline_runtime::{Checked, parse_secrets_key};
 use bowline_store::Migration;
 use bowline_types::Secret;
 
+use crate::dead_letters::{CHECKS, failing};
 use crate::routes::{InboundRoutes, routes};
 use crate::source::NodeKey;
 use crate::tables;
@@ -49,6 +50,19 @@ impl Part for InboundPart {
             Fragment::embedded(NAME, include_str!("../openapi.json"))
                 .tagged(NAME, "CloudEvents and signed webhooks from other systems."),
         )
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        bowline_part::names(CHECKS)
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        let sources = match look.inspector {
+            _ if !look.wants_any(CHECKS) => return Vec::new(),
+            Ok(inspector) => failing(inspector.as_ref()).await.map_err(|error| error.to_string()),
+            Err(reason) => Err(reason.clone()),
+        };
+        bowline_part::run(CHECKS, &sources, look)
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {

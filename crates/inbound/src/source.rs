@@ -7,6 +7,7 @@ use bowline_store::sealed_columns::{Resealed, SealedRow};
 use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp};
 use bowline_ves::{Draft, SecretKey};
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::formats::{Message, hmac};
@@ -29,6 +30,16 @@ pub(crate) fn agent_id(tenant_id: TenantId, name: &str) -> AgentId {
     AgentId::new(Uuid::new_v5(&tenant_id.uuid(), format!("inbound/{name}").as_bytes()))
 }
 
+/// A subject that an envelope cannot hold is represented by its hash. The payload still has it.
+fn entity_id(subject: String) -> String {
+    const BYTES_MAX: usize = 512;
+    if subject.len() <= BYTES_MAX && !subject.contains('\0') {
+        subject
+    } else {
+        format!("sha256:{}", hex::encode(Sha256::digest(subject)))
+    }
+}
+
 impl Source {
     pub(crate) fn agent_id(&self) -> AgentId {
         agent_id(self.stream.tenant_id, &self.name)
@@ -49,7 +60,7 @@ impl Source {
             source_agent_id: self.agent_id(),
             agent_key_id,
             entity_type: "inbound".to_owned(),
-            entity_id: subject.unwrap_or(id),
+            entity_id: entity_id(subject.unwrap_or(id)),
             event_type: format!("{}.{event_type}", self.name),
             created_at: now.to_string(),
             payload: format!(r#"{{"body":{body},"inbound":{origin}}}"#).into(),

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use bowline_runtime::Clock;
 use bowline_store::key_bundles::MlDsaSignatures;
 use bowline_store::{
-    AppendOutcome, DeadLetter, LetterFilter, LetterOrder, LetterReason, LineStore, RetryEnd, StoreError,
+    AppendOutcome, DeadLetter, LetterFilter, LetterLimits, LetterOrder, LetterReason, LineStore,
+    NewDeadLetter, RetryEnd, StoreError,
 };
 use bowline_types::LetterId;
 use bowline_ves::Rejection;
@@ -48,14 +49,30 @@ pub enum RetryOutcome {
 /// The dead letters of a line; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Letters {
+    limits: LetterLimits,
     store: Arc<dyn LineStore>,
     clock: Arc<dyn Clock>,
     intake: Intake,
 }
 
 impl Letters {
-    pub(crate) fn new(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>, intake: Intake) -> Self {
-        Self { store, clock, intake }
+    pub(crate) fn new(
+        store: Arc<dyn LineStore>,
+        clock: Arc<dyn Clock>,
+        intake: Intake,
+        limits: LetterLimits,
+    ) -> Self {
+        Self { limits, store, clock, intake }
+    }
+
+    /// Stores a dead letter durably. Returns false if a quota is exhausted.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn keep(&self, letter: NewDeadLetter) -> Result<bool, StoreError> {
+        let kept = self.store.keep_letters(vec![letter], self.limits, self.clock.now()).await?;
+        self.measure().await;
+        Ok(kept.refused == 0)
     }
 
     /// Letters that match, in that order, `limit` at most.

@@ -132,7 +132,12 @@ impl Service {
         let handle = Handle {
             verifier,
             appender,
-            letters: Letters::new(Arc::clone(&store), Arc::clone(&clock), intake.clone()),
+            letters: Letters::new(
+                Arc::clone(&store),
+                Arc::clone(&clock),
+                intake.clone(),
+                crate::letters::limits(&config.dead_letters),
+            ),
             intake,
             reader: LineReader::new(Arc::clone(&store), poll),
             commitments,

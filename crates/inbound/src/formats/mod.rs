@@ -1,17 +1,22 @@
 //! The wire formats of senders: how a request is authenticated, and which message it carries.
 //!
 //! Pure functions without dependencies on the node, so that the fuzz target can compile this folder alone. A JSON body is kept as it was
-//! written and never becomes a tree of values.
+//! written, except for numbers that cannot be signed, and never becomes a tree of values.
 
 mod cloudevents;
+mod numbers;
 mod signatures;
 
 use std::collections::BTreeMap;
 
+use percent_encoding::percent_decode;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 pub(crate) use self::signatures::hmac;
+
+/// GitHub's default content type is a form with the JSON in this single field.
+const FORM_FIELD: &[u8] = b"payload=";
 
 /// A sender's convention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +70,13 @@ impl Format {
             Self::CloudEvents if !cloudevents::is_structured(request)? => {
                 cloudevents::to_structured(request)?
             }
+            Self::GitHub if request.body.starts_with(FORM_FIELD) => {
+                let spaced: Vec<u8> = request.body[FORM_FIELD.len()..]
+                    .iter()
+                    .map(|byte| if *byte == b'+' { b' ' } else { *byte })
+                    .collect();
+                percent_decode(&spaced).decode_utf8().map_err(|_| "the body is not UTF-8")?.into_owned()
+            }
             _ => str::from_utf8(request.body).map_err(|_| "the body is not UTF-8")?.to_owned(),
         };
         let object = Object::parse(&body)?;
@@ -97,7 +109,7 @@ impl Format {
                 (member("id")?, member("id")?, member("type")?, subject)
             }
         };
-        Ok(Message { id, deduplication_key, event_type, subject, body })
+        Ok(Message { id, deduplication_key, event_type, subject, body: numbers::quote_inexact(&body) })
     }
 }
 

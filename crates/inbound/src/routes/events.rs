@@ -17,7 +17,10 @@ use utoipa::ToSchema;
 use super::InboundRoutes;
 use crate::formats::{Format, Request};
 use crate::source::Source;
-use crate::tables;
+use crate::{dead_letters, tables};
+
+/// GitHub's largest payload.
+const BODY_BYTES_MAX: usize = 25 << 20;
 
 /// Attempts to append while agent keys change concurrently.
 const APPEND_ATTEMPTS_MAX: usize = 5;
@@ -54,10 +57,10 @@ pub(super) async fn receive(
     guest: Guest,
     PathParams((organization, name)): PathParams<(String, String)>,
     headers: HeaderMap,
-    RawBody(body): RawBody,
+    incoming: axum::extract::Request,
 ) -> Result<Json<Data<InboundReceipt>>, ApiError> {
     let line = &state.line;
-    check_size(&access, body.len())?;
+    let RawBody(body) = RawBody::read_up_to(incoming, BODY_BYTES_MAX).await?;
     let tenant_id = organization.parse().map_err(|_| unauthenticated())?;
     let source =
         tables::list(&line.store.engine(), tenant_id, Some(name)).await?.pop().ok_or_else(unauthenticated)?;
@@ -69,15 +72,26 @@ pub(super) async fn receive(
     }
     guest.admit(tenant_id).await?;
     let message =
-        format.message(&request).map_err(|problem| ApiError::new(Code::InvalidRequestBody, problem))?;
+        format.message(&request).map_err(|problem| ApiError::new(Code::InvalidRequestBody, problem));
+    let event_id = message.as_ref().ok().map(|message| source.event_id(message));
     // Checked first, because a schema that was added since could reject the redelivery.
-    if let Some(receipt) = find_duplicate(line, &source, source.event_id(&message)).await? {
+    if let Some(event_id) = event_id
+        && let Some(receipt) = find_duplicate(line, &source, event_id).await?
+    {
         return Ok(data(receipt));
     }
-    let draft = source.draft(message, key_id(line, &source, &signing_key).await?, now);
-    check_size(&access, draft.payload.len())?;
-    let envelope = sign_envelope(draft, &signing_key).map_err(|rejection| rejected(&rejection))?;
-    append(line, &source, envelope).await.map(data)
+    let signed = async {
+        let draft = source.draft(message?, key_id(line, &source, &signing_key).await?, now);
+        check_size(&access, draft.payload.len())?;
+        sign_envelope(draft, &signing_key).map_err(|rejection| rejected(&rejection))
+    };
+    match signed.await {
+        Ok(envelope) => append(line, &source, envelope).await.map(data),
+        Err(error) => {
+            dead_letters::keep(line, &source, (event_id, &request), error.message()).await?;
+            Err(error)
+        }
+    }
 }
 
 fn request<'r>(headers: &'r HeaderMap, body: &'r [u8]) -> Request<'r> {

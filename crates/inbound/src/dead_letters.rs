@@ -1,0 +1,94 @@
+//! Keeps authenticated messages that cannot become events, and reports their sources.
+//!
+//! Some senders never retry, so the raw body becomes a dead letter of the line, within its quotas. Credentials and signatures
+//! are not kept.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_line::Handle;
+use bowline_runtime::{Check, Fact, Finding};
+use bowline_store::tables::postgres::refuse;
+use bowline_store::{Diagnostics, LetterReason, NewDeadLetter, Reader, StoreError};
+use bowline_types::EventId;
+use serde_json::json;
+use sqlx::PgConnection;
+use uuid::Uuid;
+
+use crate::formats::Request;
+use crate::source::Source;
+
+const KEPT_HEADERS: [&str; 4] = ["content-type", "ce-", "webhook-id", "x-github-"];
+
+/// Valid on both engines.
+const FAILING: &str = "SELECT substr(event_type, 9), count(*) FROM dead_letter_events
+    WHERE event_type LIKE 'inbound:%' AND status <> 'resolved' GROUP BY event_type ORDER BY 2 DESC LIMIT 10";
+
+/// The names of sources, each with its number of dead letters.
+type Failing = Vec<(String, i64)>;
+
+pub(crate) const CHECKS: &[Check<Fact<Failing>>] =
+    &[Check { name: "inbound", about: "every authenticated inbound message became an event", judge }];
+
+/// With the ID that the event would have, the dead letter is resolved once a redelivery succeeds.
+pub(crate) async fn keep(
+    line: &Handle,
+    source: &Source,
+    (event_id, request): (Option<EventId>, &Request<'_>),
+    problem: &str,
+) -> Result<(), StoreError> {
+    let mut headers = request.headers.clone();
+    headers.retain(|name, _| KEPT_HEADERS.iter().any(|prefix| name.starts_with(prefix)));
+    let payload = json!({ "headers": headers, "body_base64": STANDARD.encode(request.body) }).to_string();
+    let letter = NewDeadLetter {
+        event_id: event_id
+            .unwrap_or_else(|| EventId::new(Uuid::new_v5(&source.agent_id().uuid(), payload.as_bytes()))),
+        stream: source.stream,
+        event_type: format!("inbound:{}", source.name),
+        reason: LetterReason::InvariantViolation,
+        // PostgreSQL's text cannot hold this character.
+        error_message: problem.replace('\0', " "),
+        follower: String::new(),
+        sequence_number: None,
+        payload,
+        metadata: "{}".to_owned(),
+    };
+    if !line.letters.keep(letter).await? {
+        tracing::error!(
+            component = "inbound", tenant_id = %source.stream.tenant_id, source = source.name,
+            "A rejected inbound message was not kept: delete dead letters, or raise line.dead_letters"
+        );
+    }
+    Ok(())
+}
+
+pub(crate) async fn failing(inspector: &dyn Diagnostics) -> Result<Failing, StoreError> {
+    match inspector.reader().await? {
+        Reader::Sqlite(file) => {
+            let rows = file.run(|connection| {
+                let mut select = connection.prepare(FAILING)?;
+                let rows: rusqlite::Result<_> =
+                    select.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect();
+                Ok(rows?)
+            });
+            rows.await
+        }
+        Reader::Postgres(mut server) => {
+            let connection: &mut PgConnection = &mut server;
+            sqlx::query_as(FAILING).fetch_all(connection).await.map_err(|error| refuse(&error))
+        }
+    }
+}
+
+fn judge(failing: &Fact<Failing>) -> Finding {
+    match failing {
+        Err(reason) => Finding::skipped(format!("no store: {reason}")),
+        Ok(sources) if sources.is_empty() => Finding::ok("no inbound source has rejected messages"),
+        Ok(sources) => {
+            let finding = Finding::warn(
+                "inbound sources have messages that did not become events",
+                "see the causes with `bowline dead-letters list`, fix them and have the sender deliver again",
+            );
+            sources.iter().fold(finding, |finding, (source, count)| finding.with(source.clone(), *count))
+        }
+    }
+}

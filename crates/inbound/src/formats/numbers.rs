@@ -1,0 +1,46 @@
+//! Keeps the digits of numbers that a signature cannot cover.
+//!
+//! Canonical JSON has only doubles, so a 64-bit ID would be rounded or rejected. It becomes a string with the same characters.
+
+use bowline_ves::canonicalize;
+
+/// Without an exponent, a double represents every number of this length.
+const EXACT_CHARACTERS: usize = 15;
+
+/// `json` must be valid.
+pub(super) fn quote_inexact(json: &str) -> String {
+    let (bytes, mut quoted) = (json.as_bytes(), String::with_capacity(json.len()));
+    let (mut at, mut copied, mut is_in_string) = (0, 0, false);
+    while let Some(byte) = bytes.get(at) {
+        let start = at;
+        at += 1;
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => at += 1,
+            b'-' | b'0'..=b'9' if !is_in_string => {
+                at += bytes[at..].iter().take_while(|byte| b"0123456789+-.eE".contains(byte)).count();
+                let number = &json[start..at];
+                if (number.len() > EXACT_CHARACTERS || number.contains(['e', 'E']))
+                    && canonicalize(number).is_err()
+                {
+                    quoted.extend([&json[copied..start], "\"", number, "\""]);
+                    copied = at;
+                }
+            }
+            _ => {}
+        }
+    }
+    quoted + &json[copied..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::quote_inexact;
+
+    #[test]
+    fn only_inexact_numbers_change() {
+        let exact = r#"{"é\"9007199254740993\\":[1.5e3,-0.1,9007199254740991,true]}"#;
+        assert_eq!(quote_inexact(exact), exact);
+        assert_eq!(quote_inexact("[-9007199254740993, 1e999,7]"), r#"["-9007199254740993", "1e999",7]"#);
+    }
+}
