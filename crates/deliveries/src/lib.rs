@@ -52,4 +52,4 @@ pub use redis::{
 pub use redis_settings::RedisSettings;
 pub use service::{Deliveries, Dependencies};
 pub use test_send::{TestAttempt, TestSend};
-pub use tools::{ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
+pub use tools::{PreparedToolCall, ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
