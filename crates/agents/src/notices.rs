@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use bowline_causation::names;
+use bowline_causation::{EventRef, names};
 use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
 use bowline_runtime::{Shutdown, compute};
 use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
@@ -17,6 +17,7 @@ use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId, TenantId, Times
 use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, canonicalize, sign_envelope};
 use serde::Serialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use tokio::sync::broadcast;
 use uuid::Uuid;
@@ -221,7 +222,10 @@ impl Notices {
     }
 
     /// Writes one organization's notices to its line, in their order.
-    async fn tell(&self, tenant_id: TenantId, notices: Vec<NoticeRecord>) -> Result<(), Delay> {
+    async fn tell(&self, tenant_id: TenantId, mut notices: Vec<NoticeRecord>) -> Result<(), Delay> {
+        for notice in &mut notices {
+            self.omit_erased_content(notice).await?;
+        }
         let line = &self.0.line;
         let key = Arc::clone(&self.0.key.read().unwrap_or_else(PoisonError::into_inner));
         let public_key = key.public().to_bytes();
@@ -256,6 +260,19 @@ impl Notices {
                 None | Some(Rejection::DuplicateEventId) => {}
                 Some(rejection) => not_told(notice, &rejection.message()),
             }
+        }
+        Ok(())
+    }
+
+    /// A message can be handled after its story was erased. Its event then keeps only the content's hash.
+    async fn omit_erased_content(&self, notice: &mut NoticeRecord) -> Result<(), StoreError> {
+        if let Some(first) = EventRef::of_conversation(notice.tenant_id, &notice.entity_id)
+            && let Some(event) = self.0.line.store.event(first.stream(), first.event_id).await?
+            && event.envelope.payload.is_removed()
+            && let Ok(mut members) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(&notice.payload)
+        {
+            members.retain(|name, _| !["content", "content_text"].contains(name));
+            notice.payload = serde_json::to_string(&members).map_err(StoreError::damaged)?;
         }
         Ok(())
     }

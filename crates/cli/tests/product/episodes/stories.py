@@ -105,3 +105,16 @@ def episode_alone_an_imported_step_is_not_proven_without_its_cause(org):
     status, response = org.request("POST", f"stories/{noted}/bundle", {})
     check(status == 400 and "imported" in str(response), f"prove gave {status}: {response}")
     check(not org.api("GET", f"stories/{noted}")["is_complete"], "a story without its cause is complete")
+
+
+def episode_erased_content_does_not_return(org):
+    send = action("send_to_agent", agent="echo", content={"name": "{{ body.data.name }}"})
+    org.apply(agents=[agent("echo", "echo", audit=True)], triggers=[trigger("greet", "shop.order", send)])
+    org.api("POST", "agents/echo/suspend", {})
+    order = org.emit("order", name="personal")
+    org.drain(1)
+    erase(org, order)
+    yield
+    org.api("POST", "agents/echo/resume", {})
+    events = org.events("agent.message", wait_for(org, order, "agent.message")["store_id"])
+    check("personal" not in str(events), "an audited message brought erased content back")
