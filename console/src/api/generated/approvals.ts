@@ -818,6 +818,7 @@ export interface components {
       assignees: components["schemas"]["NamedPerson"][];
       availableTransitions: components["schemas"]["AllowedTransition"][];
       blockedReason?: string | null;
+      concerns?: string[];
       createdAt: string;
       currentState?: components["schemas"]["ApprovalState"] | null;
       data: unknown;
@@ -835,6 +836,7 @@ export interface components {
       registration?: components["schemas"]["ApprovalRegistration"] | null;
       requester: components["schemas"]["NamedPerson"];
       requireVersion: boolean;
+      seats?: components["schemas"]["ApprovalSeat"][];
       status: string;
       summary?: components["schemas"]["ApprovalSummaryLine"][] | null;
       title: string;
@@ -921,12 +923,16 @@ export interface components {
     ApprovalProofVerdict: {
       approvalId?: string | null;
       isValid: boolean;
+      isVerified: boolean;
+      organizationId?: string | null;
       problem?: string | null;
       status?: string | null;
       steps?: components["schemas"]["ProvenApprovalAction"][] | null;
+      warnings: string[];
     };
     ApprovalReassignment: {
       reason: string;
+      rule?: number | null;
       userIds: string[];
       version?: number | null;
     };
@@ -938,6 +944,12 @@ export interface components {
       status: string;
       transactionHash: string;
       workflowId?: string | null;
+    };
+    ApprovalSeat: {
+      description: string;
+      isDefault: boolean;
+      isReassigned: boolean;
+      rule: number;
     };
     ApprovalState: {
       id: number;
@@ -1339,6 +1351,7 @@ export interface components {
       name?: string | null;
       password?: string | null;
       roles?: string[] | null;
+      version?: number | null;
     };
     PersonCredentials: {
       login: string;
@@ -1359,6 +1372,7 @@ export interface components {
       name: string;
       publicKey: string;
       roles: string[];
+      version: number;
     };
     PersonInvitation: {
       invitation: string;
@@ -1394,6 +1408,7 @@ export interface components {
       number: number;
       on_behalf_of?: string | null;
       roles: string[];
+      signed_by: string;
       told: string;
       wallet?: string | null;
     };
@@ -2453,6 +2468,9 @@ export interface operations {
   change_person: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -2868,6 +2886,9 @@ export interface operations {
       query?: {
         name?: string;
       };
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -3233,6 +3254,9 @@ export interface operations {
   publish_workflow_version: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -3253,6 +3277,9 @@ export interface operations {
   retire_workflow: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };
@@ -3269,6 +3296,9 @@ export interface operations {
   change_workflow: {
     parameters: {
       query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
       path: {
         id: string;
       };

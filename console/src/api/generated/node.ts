@@ -1192,6 +1192,26 @@ export interface paths {
     post: operations["redeliver_delivery"];
     delete?: never;
   };
+  "/api/v1/deliveries/{id}/retry-now": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["retry_now_delivery"];
+    delete?: never;
+  };
+  "/api/v1/deliveries/{id}/skip": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["skip_delivery"];
+    delete?: never;
+  };
   "/api/v1/endpoints": {
     parameters: {
       query?: never;
@@ -1610,6 +1630,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["dry_run_new_trigger"];
+    delete?: never;
+  };
+  "/api/v1/triggers/imports": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["announce_import"];
     delete?: never;
   };
   "/api/v1/triggers/{id}": {
@@ -2469,6 +2499,7 @@ export interface components {
       priority?: components["schemas"]["AgentPriority"];
       resources?: components["schemas"]["AgentResources"];
       scaling?: components["schemas"]["AgentScaling"];
+      signed_by?: string | null;
       subscriptions?: string[];
       supervision?: components["schemas"]["AgentSupervision"];
       tools?: {
@@ -2843,6 +2874,9 @@ export interface components {
       fix: string;
       message: string;
       since: string;
+    };
+    AnnouncedImport: {
+      cancels_actions: boolean;
     };
     ApiKey: {
       active: boolean;
@@ -3665,6 +3699,9 @@ export interface components {
     Data_ActionTest: {
       data: components["schemas"]["ActionTest"];
     };
+    Data_AnnouncedImport: {
+      data: components["schemas"]["AnnouncedImport"];
+    };
     Data_Backtest: {
       data: components["schemas"]["Backtest"];
     };
@@ -3783,6 +3820,7 @@ export interface components {
       id: string;
       last_error?: string | null;
       log?: components["schemas"]["Attempt"][] | null;
+      may_have_executed?: boolean;
       occurrence: string;
       organization_id: string;
       priority: number;
@@ -3884,6 +3922,7 @@ export interface components {
       enabled?: boolean | null;
       event_types?: string[] | null;
       name?: string | null;
+      signed_by?: components["schemas"]["SignedBy"] | null;
     };
     EndpointHealth: {
       blocked_since?: string | null;
@@ -3899,6 +3938,7 @@ export interface components {
       enabled?: boolean;
       event_types?: string[];
       name: string;
+      signed_by?: components["schemas"]["SignedBy"] | null;
     };
     EndpointOutage: {
       disabled_at: string;
@@ -3921,6 +3961,7 @@ export interface components {
       name: string;
       outage?: components["schemas"]["EndpointOutage"] | null;
       revision: number;
+      signed_by?: components["schemas"]["SignedBy"] | null;
       updated_at: string;
     };
     EntityHistory: {
@@ -4077,6 +4118,10 @@ export interface components {
       ingest_ms?: number | null;
       received_per_sec: number;
       rejected_per_sec: number;
+    };
+    ImportAnnouncement: {
+      created_until: string;
+      store_id: string;
     };
     InboundReceipt: {
       event_id: string;
@@ -4809,6 +4854,7 @@ export interface components {
         [key: string]: unknown;
       };
     };
+    SignedBy: "node";
     SignedTransaction: {
       fee_max_wei: string;
       signed_at: string;
@@ -4981,6 +5027,7 @@ export interface components {
       enabled?: boolean | null;
       name?: string | null;
       registry?: string | null;
+      signed_by?: components["schemas"]["SignedBy"] | null;
     };
     TriggerInput: {
       actions?: components["schemas"]["Action"][];
@@ -4991,6 +5038,7 @@ export interface components {
       enabled?: boolean;
       name: string;
       registry?: string | null;
+      signed_by?: components["schemas"]["SignedBy"] | null;
     };
     TriggerView: {
       actions: components["schemas"]["Action"][];
@@ -7538,6 +7586,46 @@ export interface operations {
       };
     };
   };
+  retry_now_delivery: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_Delivery"];
+        };
+      };
+    };
+  };
+  skip_delivery: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_Delivery"];
+        };
+      };
+    };
+  };
   list_endpoints: {
     parameters: {
       query?: {
@@ -8513,6 +8601,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Data_DryRunResult"];
+        };
+      };
+    };
+  };
+  announce_import: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ImportAnnouncement"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_AnnouncedImport"];
         };
       };
     };
