@@ -48,8 +48,10 @@ impl CausalAttempt<'_> {
         let automation = automation
             .ok_or_else(|| ActionError::Rejected("these workers cannot append events".to_owned()))?;
         let via = self.initiator().await?;
-        let provenance =
-            automation.journal().trace(job.tenant_id, Some((job.stream, job.event_id)), via).await?;
+        let provenance = automation
+            .journal()
+            .trace((job.tenant_id, EventId::new(job.job_id)), Some((job.stream, job.event_id)), via)
+            .await?;
         let mut request = ActionRequest {
             tenant_id: job.tenant_id,
             key: EventId::new(job.job_id),

@@ -79,6 +79,7 @@ impl Format {
             }
             _ => str::from_utf8(request.body).map_err(|_| "the body is not UTF-8")?.to_owned(),
         };
+        let body = Object::parse(&body).map(|_| numbers::quote_inexact(&body))?;
         let object = Object::parse(&body)?;
         let member =
             |name: &str| object.text(name).ok_or_else(|| format!("`{name}` must be a non-empty string"));
@@ -109,7 +110,7 @@ impl Format {
                 (member("id")?, member("id")?, member("type")?, subject)
             }
         };
-        Ok(Message { id, deduplication_key, event_type, subject, body: numbers::quote_inexact(&body) })
+        Ok(Message { id, deduplication_key, event_type, subject, body })
     }
 }
 

@@ -1,4 +1,6 @@
 //! Keeps the order of a key when deliveries are repeated, or when their action moves to another address.
+//!
+//! Jobs return to their original places in the order of matching.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bowline_causation::{ActionError, ActionKind};
 use bowline_deliveries::tables::{JobFilter, NewJob, control};
-use bowline_store::features::{self, Feature, Release};
+use bowline_store::features::{self, Feature};
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EventId, public_tenant};
 use serde::Deserialize;
@@ -15,9 +15,6 @@ use uuid::Uuid;
 
 use super::{MatchingContext, job_id};
 use crate::rules::{Facts, RETRACTED};
-
-/// Version 0.3.0 would not recognize these IDs, and would pay again for a log that is mined again.
-const LOG_PAYMENTS: Feature = Feature { name: "log_payments", since: Release::CURRENT };
 
 const PAGE_JOBS: usize = 1_000;
 const PAGE_EVENTS: u16 = 32;
@@ -55,7 +52,7 @@ impl MatchingContext {
             return Ok(());
         }
         let Some(log) = Log::of(event) else { return Ok(()) };
-        match features::require(&self.store.engine(), LOG_PAYMENTS).await {
+        match features::require(&self.store.engine(), Feature::LOG_PAYMENTS).await {
             Err(StoreError::UpgradeIncomplete(_)) => return Ok(()),
             result => result?,
         }
