@@ -226,7 +226,7 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
     // Characters that turn the text around them are named.
     browser.until_told("⟨202e⟩gnp").await;
     browser.press("Verify").await;
-    browser.until_told("The commitment's state root is the hash of its other fields").await;
+    browser.until_told("Each commitment's state root is the hash of its other fields").await;
     browser.until_told("The agent signed the event").await;
     assert_eq!(browser.run("document.querySelector('main li.wrong') === null").await, true);
     browser.open(&pages[4].0, HOSTILE).await;

@@ -25,7 +25,7 @@ pub(crate) async fn a_story_is_drawn_and_its_bundle_is_checked(site: Arc<TestSit
     browser.open("#/check", "Verify files").await;
     browser.write("keys", shown["sequencer_key"].as_str().unwrap()).await;
     browser.choose(&site.path(file)).await;
-    browser.until("document.querySelector('.verdict').innerText === 'Verified'").await;
+    browser.until("document.querySelector('.verdict strong')?.innerText === 'Verified'").await;
     // The browser and the node tell the same story.
     let page = browser.run("document.querySelector('.steps').textContent.replace(/[“”]/g, '`')").await;
     for step in shown["approved"]["steps"].as_array().unwrap() {

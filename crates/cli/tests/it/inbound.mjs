@@ -66,4 +66,4 @@ const binary = cloudEvent(HTTP.binary, "/a")(secret);
 assert.ok((await post("cloudevents", binary, 200)).is_duplicate, "the mode does not identify an event");
 await post("unknown", binary, 401);
 await post("cloudevents", { ...binary, headers: { ...binary.headers, "ce-specversion": "0.3" } }, 400);
-await post("cloudevents", { ...binary, body: " ".repeat(2 ** 20 + 1) }, 413);
+await post("cloudevents", { ...binary, body: " ".repeat(25 * 2 ** 20 + 1) }, 413);
