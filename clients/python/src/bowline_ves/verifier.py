@@ -108,7 +108,7 @@ def _chunks(content: Content) -> Iterator[bytes]:
         data = content.encode() if isinstance(content, str) else content
         for start in range(0, len(data), _CHUNK_BYTES):
             yield bytes(data[start : start + _CHUNK_BYTES])
-    elif isinstance(content, io.IOBase):
+    elif isinstance(content, (io.BufferedIOBase, io.RawIOBase, io.TextIOBase)):
         while chunk := content.read(_CHUNK_BYTES):
             yield from _chunks(chunk)
     elif isinstance(content, Mapping):
