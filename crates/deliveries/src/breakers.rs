@@ -228,17 +228,19 @@ impl Breakers {
         Some(BreakerReport { key, succeeded, settings })
     }
 
-    /// Writes reports to the store.
+    /// Writes reports to the store, and returns the breakers that opened.
     ///
     /// # Errors
     /// The store's.
-    pub(crate) async fn write(&self, reports: Vec<BreakerReport>) -> Result<(), StoreError> {
+    pub(crate) async fn write(&self, reports: Vec<BreakerReport>) -> Result<Vec<BreakerKey>, StoreError> {
         if reports.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let changed = self.jobs.report_deliveries(reports, self.clock.now()).await?;
+        let opened = changed.iter().filter(|record| record.state == BreakerState::Open);
+        let opened = opened.map(|record| record.key.clone()).collect();
         self.take_note(changed);
-        Ok(())
+        Ok(opened)
     }
 
     /// Makes breakers half open whose recovery time has passed, and releases the jobs behind those that closed.

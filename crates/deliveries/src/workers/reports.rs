@@ -19,7 +19,7 @@ use super::conclusion::Conclusion;
 use super::successors::Successors;
 use crate::breakers::Breakers;
 use crate::service::DeliveryContext;
-use crate::tables::JobEnd;
+use crate::tables::{BreakerKey, JobEnd};
 
 /// Reports of one transaction at most.
 const GROUP_MAX: usize = 256;
@@ -150,8 +150,9 @@ impl ReportWriter {
             probes.extend(conclusion.probes);
         }
         let told = async {
-            self.breakers.write(breakers).await?;
-            self.breakers.return_probes(probes).await
+            let opened = self.breakers.write(breakers).await?;
+            self.breakers.return_probes(probes).await?;
+            close_orphaned(&self.context, opened).await
         };
         if let Err(error) = told.await {
             tracing::warn!(component = "triggers", %error, "Circuit breakers can't be told of deliveries");
@@ -164,6 +165,19 @@ impl ReportWriter {
             tracing::warn!(component = "triggers", %error, "Dead letters can't be shown in Redis");
         }
     }
+}
+
+/// Closes the breakers of owners that were deleted while an attempt was in flight, since no later attempt will.
+async fn close_orphaned(context: &DeliveryContext, opened: Vec<BreakerKey>) -> Result<(), StoreError> {
+    for key in opened {
+        if let BreakerKey::Owner(owner) = &key
+            && let Some(owners) = context.owners.get(&owner.kind)
+            && owners.owner(owner.id).await?.is_none()
+        {
+            context.jobs.reset_breaker(&key, context.clock.now()).await?;
+        }
+    }
+    Ok(())
 }
 
 fn log_trouble(error: &StoreError) {

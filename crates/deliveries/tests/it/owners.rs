@@ -28,6 +28,10 @@ impl TestOwners {
 }
 
 impl TestOwners {
+    pub(crate) fn delete(&self, owner: JobOwner) {
+        self.0.lock().unwrap().remove(&owner.id);
+    }
+
     /// Enables or disables an owner.
     pub(crate) fn switch(&self, owner: JobOwner, is_enabled: bool) {
         let next = self.revision() + 1;

@@ -24,6 +24,7 @@ on_both! {
     a_tenant_whose_receiver_hangs_does_not_hold_up_another,
     who_stops_gives_back_what_it_has_not_finished,
     what_was_deleted_is_cancelled,
+    a_deleted_owner_leaves_no_open_breaker,
     a_row_that_can_not_be_written_stops_no_other_report,
 }
 
@@ -242,6 +243,27 @@ async fn who_stops_gives_back_what_it_has_not_finished(engine: Engine) {
         assert_eq!(rig.job(job).await.attempts as usize, attempts.len());
     }
     assert_eq!(begun, 4);
+    rig.end().await;
+}
+
+async fn a_deleted_owner_leaves_no_open_breaker(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let (respond, held) = tokio::sync::watch::channel(false);
+    let receiver =
+        Receiver::start(move |_, _| Reply { held: Some(held.clone()), ..Reply::status(500) }).await;
+    let settings = BreakerSettings { failure_threshold: 1, recovery_secs: 60, half_open_calls_max: 1 };
+    let trigger = rig.trigger_of(rig.tenant_id, "rest", json!({ "url": receiver.url("/") }), settings).await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    rig.jobs(&trigger, 1).await;
+    until("the attempt is in flight", || async { receiver.count() == 1 }).await;
+    rig.owners.delete(trigger.owner);
+    respond.send(true).unwrap();
+    until("the breaker that the failure opened is closed", || async {
+        let found = rig.queue.breakers(Some(vec![BreakerKey::Owner(trigger.owner)])).await.unwrap();
+        found.first().is_some_and(|record| record.state == BreakerState::Closed)
+    })
+    .await;
+    running.stop().await;
     rig.end().await;
 }
 
