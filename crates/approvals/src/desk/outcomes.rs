@@ -29,6 +29,21 @@ impl Desk {
         Ok(())
     }
 
+    /// Like [`Self::announce`], but registers no signing key if every announcement already exists.
+    pub(super) async fn announce_missing(
+        &self,
+        tenant_id: TenantId,
+        outcomes: Vec<OutcomeEvent>,
+    ) -> Result<(), StoreError> {
+        let mut missing = Vec::new();
+        for outcome in outcomes {
+            if self.line().store.event(stream_of(tenant_id), outcome.event_id()).await?.is_none() {
+                missing.push(outcome);
+            }
+        }
+        self.announce(tenant_id, missing).await
+    }
+
     async fn announce_batch(&self, tenant_id: TenantId, outcomes: &[OutcomeEvent]) -> Result<(), StoreError> {
         let key = self.node_key();
         let agent_key_id =

@@ -131,7 +131,7 @@ impl Desk {
         if entries.is_empty() {
             return Ok(Vec::new());
         }
-        self.announce(tenant_id, outcomes).await?;
+        self.announce_missing(tenant_id, outcomes).await?;
         let count = entries.len();
         let replacement = Replacement { tenant_id, kind: E::KIND, expected, cursor, entries };
         let changed = engine.transact(move |tx| Box::pin(repair::replace(tx, replacement))).await?;

@@ -98,6 +98,7 @@ struct Named {
     request_body(content((Content = "application/octet-stream"), (DocumentForm = "multipart/form-data"))),
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader, Named), responses(
     (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
+#[allow(clippy::too_many_arguments, reason = "each argument is an extractor")]
 async fn add(
     State(desk): State<Desk>,
     caller: Caller,
