@@ -1,6 +1,6 @@
 //! Runs the whole-product test of `tests/product` on each topology, and with each planted defect.
 //!
-//! CI runs one short seed, and on the clusters only some episodes. `cargo xtask soak stories` runs all of them with more faults.
+//! CI runs one short seed, with some of the episodes on each topology. `cargo xtask soak stories` runs all of them with more faults.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ mod postgres {
 }
 
 async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
-    assert_passes("--topology sqlite", "").await;
+    assert_passes("--topology sqlite", "--only triggers. runs. inbound. erased_content a_log_is_paid_once")
+        .await;
 }
 
 async fn a_sqlite_cluster_keeps_the_guarantees(_: Arc<TestSite>) {

@@ -160,8 +160,14 @@ class Deployment:
         node = self.nodes[0]
         env = {**node.env, "BOWLINE_URL": node.url, "BOWLINE_DATA": str(data or node.data), "BOWLINE_OUTPUT": "json"}
         command = [self.binary, *map(str, words)]
-        done = subprocess.run(command, env=env, cwd=self.folder, capture_output=True, text=True, check=False)
-        self.log(f"bowline {' '.join(command[1:])}: {done.returncode}")
+
+        def attempt():
+            done = subprocess.run(command, env=env, cwd=self.folder, capture_output=True, text=True, check=False)
+            self.log(f"bowline {' '.join(command[1:])}: {done.returncode}")
+            # A restored node is ready before its chain has rebuilt its state.
+            return None if done.returncode and "re-executing blocks" in done.stdout + done.stderr else done
+
+        done = until("the chain to re-execute its blocks", attempt)
         check(done.returncode in exits, f"{command[1:]} exited with {done.returncode}: {done.stdout}{done.stderr}")
         return json.loads(done.stdout or "null")
 
