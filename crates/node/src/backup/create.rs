@@ -139,7 +139,12 @@ async fn write(
             manifest.files.extend(write_key(target, &manifest.id, data, name).await?);
         }
     }
-    let text = serde_json::to_vec_pretty(&manifest)
+    // The pause is reported to the caller, and is not part of the stored format.
+    let mut stored = manifest.clone();
+    for mark in &mut stored.parts {
+        mark.paused_ms = None;
+    }
+    let text = serde_json::to_vec_pretty(&stored)
         .map_err(|error| BackupError::Manifest { id: manifest.id.to_string(), problem: error.to_string() })?;
     target.destination.put(&manifest.id, MANIFEST_FILE, text).await?;
     Ok(manifest)
