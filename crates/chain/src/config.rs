@@ -141,7 +141,8 @@ pub struct ReservedNamespace {
 pub struct ExecutionConfig {
     /// Number of threads that execute a block's transactions. It does not affect the result.
     pub workers: usize,
-    /// Maximum number of queued queries and simulations, up to 256. One account may use half. Further requests are rejected.
+    /// Maximum number of queued queries and simulations. Values above 256, including the default, are treated as 256.
+    /// One tenant, chain API key or anonymous address may use half of the queue. Further requests are rejected.
     pub queue_size: usize,
     /// Maximum gas limit per transaction. Transactions with a higher limit are rejected.
     pub gas_limit: u64,

@@ -3,7 +3,7 @@
 //! A host function, a price or a rules version cannot be added without its documentation.
 
 use bowline_chain::execution::{CALL_DEPTH_MAX, abi_of};
-use bowline_chain::limits;
+use bowline_chain::{Config, limits};
 use bowline_wasm::{Limits, Rules, Schedule, ValueType};
 
 const PAGE: &str = include_str!("../../../../../docs/contract-abi.md");
@@ -62,7 +62,7 @@ fn limits_are_documented() {
     let (rows, module) = (rows("Limits"), Limits::default());
     for (name, value) in [
         ("Module bytes", limits::CODE_BYTES_MAX),
-        ("Memory pages of 64 KiB (default; fixed at genesis)", module.pages_max as usize),
+        ("Memory pages of 64 KiB (default; fixed at genesis)", Config::default().wasm.pages_max as usize),
         ("Table elements", module.table_max as usize),
         ("Imports", module.imports_max as usize),
         ("Exports", module.exports_max as usize),
