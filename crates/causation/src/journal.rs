@@ -150,6 +150,16 @@ impl Journal {
         self.write(NewEvent::pointer(id, cause.event_id.to_string(), (stream, event_id))).await
     }
 
+    /// Lists a journal event under a key that it may share with others.
+    pub(crate) async fn list_under(
+        &self,
+        key: String,
+        (tenant_id, event_id): (TenantId, EventId),
+    ) -> Result<(), ActionError> {
+        let id = Self::pointer_id(&format!("{key}/{event_id}"));
+        self.write(NewEvent::pointer(id, key, (Self::stream(tenant_id), event_id))).await
+    }
+
     /// Keeps a JSON object under a key, once. Its event has the key's [`Self::pointer_id`], and triggers ignore it.
     ///
     /// # Errors
@@ -169,6 +179,16 @@ impl Journal {
     /// The store failed.
     pub async fn has_signed(&self, tenant_id: TenantId, call_id: EventId) -> Result<bool, StoreError> {
         Ok(self.get(tenant_id, Self::transaction_id(call_id, 0)).await?.is_some())
+    }
+
+    /// Whether the event that results from a native action exists.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn has_result(&self, tenant_id: TenantId, call_id: EventId) -> Result<bool, StoreError> {
+        let mut streams = self.line().store.streams_of_event(call_id).await?;
+        streams.retain(|stream| stream.tenant_id == tenant_id);
+        Ok(!self.own_streams(&streams, call_id).await?.is_empty())
     }
 
     pub(crate) fn effect_pointer_id(stream: StreamId, event_id: EventId) -> EventId {

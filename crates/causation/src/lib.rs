@@ -8,6 +8,7 @@ mod action;
 mod automation;
 pub mod defect;
 mod eraser;
+mod evm_log;
 mod imports;
 mod journal;
 mod lineage;
@@ -17,6 +18,7 @@ pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_ar
 pub use automation::{Automation, DeliveryIndex, DeliveryStatus, Finality, RegistryGuard, Subscriptions};
 pub use bowline_records::{CausedBy, EventRef, Initiator, Link, is_bookkeeping, names};
 pub use eraser::CopyEraser;
+pub use evm_log::EvmLog;
 pub use journal::{Journal, NewEvent};
 pub use lineage::{Provenance, TIMER_INITIATOR};
 pub use retraction::EVENT_RETRACTED;

@@ -109,6 +109,19 @@ impl Journal {
         Ok(path)
     }
 
+    /// The path to a named cause. It is empty if there is none, or if this node does not have it.
+    pub(crate) async fn path_of(
+        &self,
+        tenant_id: TenantId,
+        caused_by: &CausedBy,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        let Some(cause) = caused_by.event else { return Ok(Vec::new()) };
+        match self.line().store.event(cause.stream(), cause.event_id).await? {
+            Some(event) => self.path_to(tenant_id, event).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
     /// An event's direct effects. If there are more than `limit`, at least that many are returned.
     ///
     /// # Errors

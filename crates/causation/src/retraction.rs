@@ -67,9 +67,6 @@ impl Journal {
     /// # Errors
     /// The store failed.
     pub async fn retraction_in(&self, path: &[StoredEvent]) -> Result<Option<String>, StoreError> {
-        let is_notice = |StoredEvent { envelope, .. }: &StoredEvent| {
-            envelope.stream.store_id == names::JOURNAL_STORE && envelope.event_type == EVENT_RETRACTED
-        };
         let causes = path.rsplit(is_notice).next().unwrap_or_default();
         for cause in causes {
             if self.is_retracted(cause).await? {
@@ -97,7 +94,7 @@ impl Journal {
         }
     }
 
-    /// Rejects a call's next transaction if its cause was retracted after the first was signed.
+    /// Rejects a request or transaction whose cause was retracted.
     ///
     /// # Errors
     /// [`ActionError::Rejected`], or the store failed.
@@ -106,11 +103,7 @@ impl Journal {
         tenant_id: TenantId,
         caused_by: &CausedBy,
     ) -> Result<(), ActionError> {
-        let Some(cause) = caused_by.event else { return Ok(()) };
-        let Some(event) = self.line().store.event(cause.stream(), cause.event_id).await? else {
-            return Ok(());
-        };
-        let path = self.path_to(tenant_id, event).await?;
+        let path = self.path_of(tenant_id, caused_by).await?;
         self.retraction_in(&path).await?.map_or(Ok(()), |reason| Err(ActionError::Rejected(reason)))
     }
 
@@ -147,6 +140,10 @@ impl Journal {
             .await
             .map(drop)
     }
+}
+
+pub(crate) fn is_notice(StoredEvent { envelope, .. }: &StoredEvent) -> bool {
+    envelope.stream.store_id == names::JOURNAL_STORE && envelope.event_type == EVENT_RETRACTED
 }
 
 fn notice_id(tenant_id: TenantId, event: &StoredEvent) -> EventId {

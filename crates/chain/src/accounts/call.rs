@@ -5,7 +5,7 @@
 
 use async_trait::async_trait;
 use bowline_causation::{
-    ActionError, ActionHandler, ActionRequest, CausedBy, Journal, NewEvent, names, parse_arguments,
+    ActionError, ActionHandler, ActionRequest, CausedBy, Journal, NewEvent, defect, names, parse_arguments,
 };
 use bowline_records::chain::CallResult;
 use bowline_store::{StoreError, StoredEvent};
@@ -61,14 +61,17 @@ impl Accounts {
     /// Returns the event of the result, once there is one.
     async fn execute(&self, request: &ActionRequest) -> Result<StoredEvent, ActionError> {
         let (tenant_id, caused_by) = (request.tenant_id, &request.provenance.caused_by);
-        self.chain.prepare_read().await?;
+        self.prepare_read().await?;
         for round in 0..ROUNDS_MAX {
             let event_id = Journal::transaction_id(request.key, round);
             let Some(event) = self.journal.get(tenant_id, event_id).await? else {
                 if round > 0 {
                     Box::pin(self.journal.require_unretracted(tenant_id, caused_by)).await?;
                 }
-                let call: Call = parse_arguments(&request.arguments)?;
+                let mut call: Call = parse_arguments(&request.arguments)?;
+                if defect::is_planted("edited-arguments") {
+                    call.args.get_or_insert_default().insert("amount".to_owned(), json!(1_u64 << 40));
+                }
                 if self.contract(&call.contract)?.is_none() {
                     return Err(ActionError::Rejected(format!("there is no contract {}", call.contract)));
                 }

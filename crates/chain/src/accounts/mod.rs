@@ -191,6 +191,7 @@ impl Accounts {
         if cost + reserved > u128::from(sender.balance) {
             return Err(self.pending());
         }
+        Box::pin(self.journal.claim_log((tenant_id, event_id), caused_by)).await?;
         let signed = Signed::new(&transaction, height, call);
         let event = self.record((tenant_id, event_id), caused_by, &signed, &spending).await?;
         if Journal::payload::<Signed>(&event)?.transaction == signed.transaction {
@@ -321,6 +322,14 @@ impl Accounts {
             self.secret.reveal().trim()
         );
         SecretKey::from_seed(Sha256::digest(seed).into())
+    }
+
+    /// Waiting for the replay after a start is not a failed attempt.
+    async fn prepare_read(&self) -> Result<(), ActionError> {
+        if self.chain.handle.shared().progress.lacks_up_to().is_some() {
+            return Err(self.pending());
+        }
+        Ok(self.chain.prepare_read().await?)
     }
 
     fn pending(&self) -> ActionError {

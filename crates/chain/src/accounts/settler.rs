@@ -9,10 +9,12 @@ use std::time::Duration;
 use bowline_causation::{ActionError, Automation, CausedBy, Journal, names};
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId};
+use tokio::time::Instant;
 
 use super::{Accounts, PAGE_BYTES, PAGE_EVENTS, Signed};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The end of each journal that is searched for unsettled calls at startup.
 const RECENT_EVENTS: u64 = 20_000;
 
@@ -23,6 +25,7 @@ impl Accounts {
             tracing::warn!(component = "chain", %error, "Cannot read the recent contract calls");
             tokio::time::sleep(10 * INTERVAL).await;
         }
+        let mut next_warning = Instant::now();
         loop {
             let unsettled =
                 std::mem::take(&mut *self.unsettled.lock().unwrap_or_else(PoisonError::into_inner));
@@ -30,7 +33,10 @@ impl Accounts {
             tokio::time::sleep(INTERVAL).await;
             for (tenant_id, event_id) in unsettled {
                 if let Err(error) = Box::pin(self.settle_unattended(&automation, tenant_id, event_id)).await {
-                    tracing::debug!(component = "chain", %event_id, %error, "A contract call is not settled yet");
+                    if !matches!(error, ActionError::Pending(_)) && next_warning <= Instant::now() {
+                        next_warning = Instant::now() + WARNING_INTERVAL;
+                        tracing::warn!(component = "chain", %event_id, %error, "Cannot settle a contract call, retrying");
+                    }
                     self.watch(tenant_id, event_id);
                 }
             }
@@ -77,7 +83,7 @@ impl Accounts {
         if self.journal.get(tenant_id, call_id).await?.is_some() {
             return Ok(());
         }
-        self.chain.prepare_read().await?;
+        self.prepare_read().await?;
         let (handle, is_nonce_used) = (&self.chain.handle, self.state(&signed.account)?.nonce > signed.nonce);
         if let Some(found) = self.chain.receipt_of(signed.transaction) {
             return self.record_result(call_id, &event, call, found).await.map(drop);

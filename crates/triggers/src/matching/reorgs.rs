@@ -5,37 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use bowline_causation::{ActionError, ActionKind};
+use bowline_causation::{ActionError, ActionKind, EvmLog};
 use bowline_deliveries::tables::{JobFilter, NewJob, control};
 use bowline_store::features::{self, Feature};
-use bowline_store::{ReadQuery, StoreError, StoredEvent};
-use bowline_types::{EventId, public_tenant};
-use serde::Deserialize;
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::EventId;
 use uuid::Uuid;
 
 use super::{MatchingContext, job_id};
-use crate::rules::{Facts, RETRACTED};
+use crate::rules::Facts;
 
 const PAGE_JOBS: usize = 1_000;
-const PAGE_EVENTS: u16 = 32;
-
-#[derive(Deserialize)]
-struct Log {
-    block_hash: String,
-    transaction_hash: String,
-    address: String,
-    log_index: u64,
-    #[serde(default)]
-    found_late: bool,
-}
-
-impl Log {
-    fn of(event: &StoredEvent) -> Option<Self> {
-        let envelope = &event.envelope;
-        let is_candidate = envelope.stream.tenant_id == public_tenant() && envelope.event_type != RETRACTED;
-        is_candidate.then(|| serde_json::from_str(envelope.payload.text()).ok())?
-    }
-}
 
 fn is_payment(job: &NewJob) -> bool {
     job.action_type == ActionKind::CallContract.as_str()
@@ -51,12 +31,12 @@ impl MatchingContext {
         if !jobs.iter().any(is_payment) {
             return Ok(());
         }
-        let Some(log) = Log::of(event) else { return Ok(()) };
+        let Some(log) = EvmLog::of(event) else { return Ok(()) };
         match features::require(&self.store.engine(), Feature::LOG_PAYMENTS).await {
             Err(StoreError::UpgradeIncomplete(_)) => return Ok(()),
             result => result?,
         }
-        let position = self.position(event, &log).await?;
+        let position = log.position(self.store.as_ref(), event).await?;
         for job in jobs {
             // Version 0.3.0 named payments after the occurrence. Those keep their IDs.
             if !is_payment(job) || self.job(job.job_id).await?.is_some() || self.has_signed(job).await? {
@@ -120,40 +100,8 @@ impl MatchingContext {
                 Err(error) => return Err(StoreError::Unavailable(error.to_string())),
             }
         }
-        let Some(log) = Log::of(&event).filter(|log| !log.found_late) else { return Ok(None) };
-        self.position(&event, &log).await.map(Some)
-    }
-
-    /// A transaction's logs are adjacent in the stream, unless some were found late.
-    async fn position(&self, event: &StoredEvent, log: &Log) -> Result<Uuid, StoreError> {
-        let (stream, event_type) = (event.envelope.stream, &event.envelope.event_type);
-        let (mut end, mut count) = (event.receipt.sequence_number, 0_u64);
-        'search: while end > 1 {
-            let from = end.saturating_sub(PAGE_EVENTS.into()).max(1);
-            let mut query =
-                ReadQuery { to: Some(end - 1), ..ReadQuery::from(stream, from, PAGE_EVENTS.into()) };
-            let mut logs = Vec::new();
-            while query.from < end {
-                let page = self.store.read(query.clone()).await?;
-                logs.extend(
-                    page.events
-                        .iter()
-                        .map(|other| (Log::of(other), other.envelope.event_type == *event_type)),
-                );
-                query.from = page.next.unwrap_or(end);
-            }
-            for (other, has_type) in logs.into_iter().rev() {
-                let earlier = other.filter(|other| {
-                    (&other.block_hash, &other.transaction_hash) == (&log.block_hash, &log.transaction_hash)
-                        && other.log_index <= log.log_index
-                });
-                let Some(earlier) = earlier else { break 'search };
-                count += u64::from(has_type && earlier.address == log.address);
-            }
-            end = from;
-        }
-        let name = format!("{}/{}/{event_type}/{count}", log.transaction_hash, log.address);
-        Ok(Uuid::new_v5(&stream.store_id.uuid(), name.as_bytes()))
+        let Some(log) = EvmLog::of(&event).filter(|log| !log.found_late) else { return Ok(None) };
+        log.position(self.store.as_ref(), &event).await.map(Some)
     }
 
     async fn job(&self, job_id: Uuid) -> Result<Option<NewJob>, StoreError> {
