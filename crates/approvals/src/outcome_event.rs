@@ -41,6 +41,9 @@ pub(crate) struct OutcomeEvent {
     reason: Option<String>,
     pub(crate) decided_at: Timestamp,
     deciding_event_id: EventId,
+    /// Names an approved request's deliveries, so that approving it again after a restore repeats their IDs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    occurrence: Option<Uuid>,
     #[serde(default, rename = "caused_by")]
     caused_by: CausedBy,
 }
@@ -70,6 +73,7 @@ impl OutcomeEvent {
             },
             decided_at: instance.entered_at,
             deciding_event_id: event.envelope.event_id,
+            occurrence: (outcome == Outcome::Approved).then(|| Uuid::new_v5(&instance.id, b"approved")),
             caused_by: CausedBy::event(event),
         })
     }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_causation::{EVENT_RETRACTED, is_bookkeeping};
+use bowline_causation::{EVENT_RETRACTED, is_bookkeeping, names};
 use bowline_line::authorship::is_node_event;
 use bowline_store::StoredEvent;
 use bowline_types::{
@@ -127,7 +127,11 @@ impl Facts {
         ] {
             fields.insert(name.to_owned(), value);
         }
-        let facts = Self::of_line(fields, envelope.stream.tenant_id, happened_at, envelope.event_id.uuid());
+        let is_outcome = envelope.stream.store_id == names::APPROVALS_STORE
+            && envelope.entity_type == names::APPROVAL_OUTCOME;
+        let named = is_outcome.then(|| fields.get("occurrence")?.as_str()?.parse().ok()).flatten();
+        let occurrence = named.unwrap_or(envelope.event_id.uuid());
+        let facts = Self::of_line(fields, envelope.stream.tenant_id, happened_at, occurrence);
         Ok(Self { is_node_event: is_node_event(envelope), tree_bytes, lazy, ..facts })
     }
 
