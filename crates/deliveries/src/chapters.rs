@@ -110,20 +110,20 @@ fn delivered(record: &JobRecord) -> Chapter {
     let kind = &record.job.action_type;
     let why = record.last_error.as_deref().unwrap_or("no reason was recorded");
     let chapter = match record.state {
-        JobState::Waiting => Chapter::pending("delivered", format!("a {kind} job is waiting")),
+        JobState::Waiting => Chapter::pending("delivered", format!("the {kind} job is waiting")),
         JobState::Parked => Chapter::pending(
             "delivered",
-            format!("a {kind} job is parked until its {} is enabled", record.job.owner.kind),
+            format!("the {kind} job is parked until its {} is enabled", record.job.owner.kind),
         ),
-        JobState::Running => Chapter::pending("delivered", format!("a {kind} job is running")),
+        JobState::Running => Chapter::pending("delivered", format!("the {kind} job is running")),
         JobState::Succeeded => {
-            Chapter::done("delivered", record.ended_at, format!("a {kind} job was delivered"))
+            Chapter::done("delivered", record.ended_at, format!("the {kind} job was delivered"))
         }
         JobState::Dead => {
-            Chapter::wrong("delivered", record.ended_at, format!("a {kind} job is a dead letter: {why}"))
+            Chapter::wrong("delivered", record.ended_at, format!("the {kind} job is a dead letter: {why}"))
         }
         JobState::Cancelled => {
-            Chapter::done("delivered", record.ended_at, format!("a {kind} job was cancelled: {why}"))
+            Chapter::done("delivered", record.ended_at, format!("the {kind} job was cancelled: {why}"))
         }
     };
     chapter

@@ -30,6 +30,7 @@ mod service;
 pub mod tables;
 mod test_send;
 mod tools;
+mod uncertainty;
 mod workers;
 
 pub use actions::{
@@ -53,3 +54,4 @@ pub use redis_settings::RedisSettings;
 pub use service::{Deliveries, Dependencies};
 pub use test_send::{TestAttempt, TestSend};
 pub use tools::{PreparedToolCall, ToolClient, ToolError, ToolOptions, ToolOutcome, ToolRequest};
+pub use uncertainty::may_have_executed;

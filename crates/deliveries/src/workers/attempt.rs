@@ -223,6 +223,21 @@ impl AttemptRunner {
         true
     }
 
+    /// Whether the job's owner or action was disabled or deleted since the claim. Such a job returns to the queue.
+    async fn is_stopped(&self, job: &PreparedJob) -> bool {
+        let is_active = |ready: &ReadyOwner| {
+            let action = ready.action(job.claimed.action_id);
+            ready.is_enabled
+                && action.is_some_and(|action| action.as_ref().ok().is_none_or(|action| action.is_enabled))
+        };
+        if matches!(self.owners.owner(job.owner).await, Ok(Some(ready)) if is_active(&ready)) {
+            return false;
+        }
+        let now = self.context.clock.now();
+        self.report(give_back(&job.claimed, BUSY_PAUSE, ReturnReason::Disabled, now)).await;
+        true
+    }
+
     /// Disables an action whose receiver says that it is gone for good, and says so in the attempt's error.
     async fn disable_if_gone(&self, job: &PreparedJob, failure: &mut Failure) {
         let record = &job.claimed;
@@ -331,7 +346,10 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
         }
     }
     // And after they answered: an outage of the store may have outlasted the lease.
-    if runner.has_lost(&job).await || (job.claimed.is_unfinished && !begin_unfinished(&runner, &job).await) {
+    if runner.is_stopped(&job).await
+        || runner.has_lost(&job).await
+        || (job.claimed.is_unfinished && !begin_unfinished(&runner, &job).await)
+    {
         // Nothing is tried, so that another job may try the breakers out.
         let probes = keys.into_iter().filter_map(|key| runner.breakers.unused_probe(key)).collect();
         if let Err(error) = runner.breakers.return_probes(probes).await {

@@ -96,13 +96,8 @@ impl CausalAttempt<'_> {
     /// Whether the job was retried by hand although its event exists.
     async fn is_repeat(&self, automation: &Automation) -> Result<bool, ActionError> {
         let JobRecord { job, attempts_before, .. } = self.record;
-        if *attempts_before == 0 {
-            return Ok(false);
-        }
-        let (journal, event_id) = (automation.journal(), EventId::new(job.job_id));
-        let mut streams = journal.line().store.streams_of_event(event_id).await?;
-        streams.retain(|stream| stream.tenant_id == job.tenant_id);
-        Ok(!journal.own_streams(&streams, event_id).await?.is_empty())
+        Ok(*attempts_before > 0
+            && automation.journal().has_result(job.tenant_id, EventId::new(job.job_id)).await?)
     }
 
     /// The event has no URL path, response or error text, since those may contain secrets and events are permanent.

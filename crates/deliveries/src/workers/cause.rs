@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bowline_causation::ActionKind;
+use bowline_causation::{ActionKind, names};
 use bowline_store::StoreError;
 use bowline_types::{EventId, public_tenant};
 use serde::Deserialize;
@@ -14,6 +14,8 @@ use crate::service::DeliveryContext;
 use crate::tables::{ClaimedJob, EVENT_RETRACTED};
 
 const FINALITY_PAUSE: Duration = Duration::from_millis(500);
+
+const APPROVED: &str = "approval.approved";
 
 const IMPORTED: &str = "IMPORTED: the event came from an import; retry this delivery to run its action";
 
@@ -32,6 +34,16 @@ pub(super) async fn obstacle(
 ) -> Result<Option<Conclusion>, StoreError> {
     let Some(automation) = context.automation.get() else { return Ok(None) };
     let (journal, is_native) = (automation.journal(), ActionKind::parse(&job.action_type).is_some());
+    // A receiver acts on an approval as a native action does. Other events only report what has happened.
+    if !is_native
+        && job.stream.store_id == names::APPROVALS_STORE
+        && event.contains(APPROVED)
+        && let Some(cause) = journal.line().store.event(job.stream, job.event_id).await?
+        && cause.envelope.event_type == APPROVED
+        && let Some(reason) = journal.retraction_in(&journal.path_to(job.tenant_id, cause).await?).await?
+    {
+        return Ok(Some(cancel(job, format!("CAUSE_RETRACTED: {reason}"))));
+    }
     if job.stream.tenant_id != public_tenant() {
         let is_history =
             is_native && job.attempts_before == 0 && journal.is_imported(job.stream, job.event_id).await?;

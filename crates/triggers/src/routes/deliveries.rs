@@ -6,6 +6,7 @@
 use axum::Json;
 use axum::extract::State;
 use bowline_causation::{ActionKind, names};
+use bowline_deliveries::may_have_executed;
 use bowline_deliveries::tables::ordering::HELD_UNTIL;
 use bowline_deliveries::tables::{AttemptRecord, JobFilter, JobRecord, JobState};
 use bowline_http::{
@@ -99,7 +100,7 @@ pub struct Delivery {
     pub ended_at: Option<Timestamp>,
     /// The last error, or the reason for cancellation.
     pub last_error: Option<String>,
-    /// Whether a dead or cancelled `call_contract` delivery has a signed transaction that is not known to have failed.
+    /// Whether a dead or cancelled delivery may nevertheless have taken effect, so that its outcome is unknown.
     #[serde(default)]
     pub may_have_executed: bool,
     /// The event.
@@ -218,35 +219,44 @@ pub(super) async fn list(
         without_events: true,
         ..JobFilter::default()
     };
-    let mut page = page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope);
-    for delivery in &mut page.data {
-        flag_execution(&state, delivery).await?;
-    }
-    Ok(Json(page))
+    page_of(&state, filter, limit, member.principal.scope).await.map(Json)
 }
 
-/// Sets `may_have_executed` from the journal.
+/// Sets `may_have_executed` from the journal or, for an external receiver, from the attempts.
 pub(super) async fn flag_execution(state: &TriggerRoutes, delivery: &mut Delivery) -> Result<(), ApiError> {
-    let (tenant_id, call_id) = (delivery.organization_id, EventId::new(delivery.id));
-    if delivery.action_type == ActionKind::CallContract.as_str()
-        && matches!(JobState::parse(&delivery.state), Some(JobState::Dead | JobState::Cancelled))
-        && state.journal.has_signed(tenant_id, call_id).await?
-    {
-        let result = state.journal.get(tenant_id, call_id).await?;
-        delivery.may_have_executed =
-            result.is_none_or(|event| event.envelope.event_type != names::CONTRACT_FAILED);
+    if !matches!(JobState::parse(&delivery.state), Some(JobState::Dead | JobState::Cancelled)) {
+        return Ok(());
     }
+    let (tenant_id, call_id) = (delivery.organization_id, EventId::new(delivery.id));
+    delivery.may_have_executed = match ActionKind::parse(&delivery.action_type) {
+        Some(ActionKind::CallContract) => match state.journal.get(tenant_id, call_id).await? {
+            Some(result) => result.envelope.event_type != names::CONTRACT_FAILED,
+            None => state.journal.has_signed(tenant_id, call_id).await?,
+        },
+        Some(_) => state.journal.has_result(tenant_id, call_id).await?,
+        None => may_have_executed(delivery.attempts, &state.triggers.jobs().attempts(delivery.id).await?),
+    };
     Ok(())
 }
 
-/// A page of jobs, of which one more than is shown was read. Jobs of other stores are omitted, so the page may be short.
-pub(super) fn page_of(mut jobs: Vec<JobRecord>, limit: usize, scope: ReadScope) -> DeliveryPage {
+/// A page of jobs. The filter must ask for one more than `limit`. Jobs of other stores are omitted, so the page may be short.
+pub(super) async fn page_of(
+    state: &TriggerRoutes,
+    filter: JobFilter,
+    limit: usize,
+    scope: ReadScope,
+) -> Result<DeliveryPage, ApiError> {
+    let mut jobs = state.triggers.jobs().jobs(filter).await?;
     let has_more = jobs.len() > limit;
     jobs.truncate(limit);
     let next = jobs.last().filter(|_| has_more).map(mark_of);
     jobs.retain(|record| scope.includes_store(record.job.stream.store_id));
     let pagination = DeliveryPagination { limit, has_more, next_cursor: next.clone() };
-    DeliveryPage { data: jobs.iter().map(summary).collect(), next, pagination }
+    let mut data: Vec<Delivery> = jobs.iter().map(summary).collect();
+    for delivery in &mut data {
+        flag_execution(state, delivery).await?;
+    }
+    Ok(DeliveryPage { data, next, pagination })
 }
 
 /// Retrieve a delivery, including the event as passed to templates and its last 50 attempts.

@@ -100,7 +100,7 @@ pub(super) async fn messages(
 ) -> Result<Json<DeliveryPage>, ApiError> {
     let (filter, limit) = query.filter(&state, &member, id).await?;
     room.reserve(limit * LISTED_BYTES).await?;
-    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope)))
+    Ok(Json(page_of(&state, filter, limit, member.principal.scope).await?))
 }
 
 /// List the last 50 attempts for each of an endpoint's messages, paginated by message.
@@ -118,7 +118,7 @@ pub(super) async fn attempts(
     let (filter, limit) = query.filter(&state, &member, id).await?;
     room.reserve(limit * ATTEMPTS_BYTES).await?;
     let DeliveryPage { data: messages, next, .. } =
-        page_of(state.triggers.jobs().jobs(filter).await?, limit, member.principal.scope);
+        page_of(&state, filter, limit, member.principal.scope).await?;
     let ids: Vec<Uuid> = messages.iter().map(|message| message.id).collect();
     let found = state.triggers.jobs().attempts_at(ids.clone()).await?;
     let of_message = |id: Uuid| {
