@@ -265,7 +265,7 @@ fn letters(facts: &Fact<AgentFacts>) -> Finding {
         .with("evicted", facts.store.letters_evicted),
         letters => Finding::warn(
             "messages were dead-lettered",
-            "`bowline agent letters list` shows the reasons; retry them with `bowline agent letters retry --all`",
+            "`bowline agent letters list` shows the reasons; a failed run needs a new request, and `bowline agent letters retry` resends other messages",
         )
         .with("letters", letters),
     }

@@ -38,9 +38,10 @@ impl Agent {
             receiver: Party::Client(AUTOMATION_SENDER.into()),
             ..last.clone()
         };
+        let run = last.story().map_or_else(|| "a run".to_owned(), |first| format!("run {}", first.event_id));
         let error = SendError::new(
             FailureReason::HandlerFailed,
-            format!("a run of `{}` failed: {problem:.500}", self.name()),
+            format!("{run} of `{}` failed: {problem:.500}", self.name()),
         );
         router.bury(Arc::new(message), error, 1, Some(LetterAddress::Name(self.name().to_string())))
     }

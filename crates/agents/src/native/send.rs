@@ -11,16 +11,18 @@ use bowline_causation::{
 };
 use bowline_store::features::Release;
 use bowline_store::{StoreError, StoredEvent};
+use bowline_types::TenantId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::host::{Host, Origin};
 use crate::model::{
-    AUTOMATION_SENDER, Content, Delivery, Draft, FailureReason, MessageId, Party, Performative,
+    AUTOMATION_SENDER, AgentState, Content, Delivery, Draft, FailureReason, MessageId, Party, Performative,
 };
 use crate::router::Router;
 
 const FULL_MAILBOX_WAIT: Duration = Duration::from_secs(1);
+const STOPPED_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct SendToAgent {
@@ -68,6 +70,7 @@ impl ActionHandler for SendToAgent {
         if self.journal.get(tenant_id, Journal::pointer_id(&accepted)).await?.is_none() {
             let Issued { agent, content, .. } =
                 issued.ok_or_else(|| ActionError::Rejected("the message has been erased".to_owned()))?;
+            self.require_receiver(tenant_id, &agent)?;
             let draft = Draft {
                 message_id: Some(message_id),
                 conversation_id: Some(conversation_id.parse().map_err(StoreError::damaged)?),
@@ -99,12 +102,7 @@ impl ActionHandler for SendToAgent {
 impl SendToAgent {
     async fn issue(&self, request: &ActionRequest) -> Result<StoredEvent, ActionError> {
         let arguments: Arguments = parse_arguments(&request.arguments)?;
-        if self.host.agents().find(request.tenant_id, &arguments.agent).is_none() {
-            return Err(ActionError::Rejected(format!(
-                "the organization has no agent `{:.100}`",
-                arguments.agent
-            )));
-        }
+        self.require_receiver(request.tenant_id, &arguments.agent)?;
         let (id, caused_by) = ((request.tenant_id, request.key), &request.provenance.caused_by);
         let (message_id, mut payload) = (MessageId::of_action(request.key.uuid()), json!(arguments));
         if self.has_earlier_member() {
@@ -117,6 +115,19 @@ impl SendToAgent {
         let event = self.journal.append(NewEvent::entry(id, names::MESSAGE_ISSUED, caused_by, payload));
         let (pointed, event) = tokio::join!(Box::pin(pointer), Box::pin(event));
         pointed.and(event)
+    }
+
+    /// An operator's stop is not a failed attempt. Nothing is journaled meanwhile, so an edit or a skip still applies.
+    fn require_receiver(&self, tenant_id: TenantId, name: &str) -> Result<(), ActionError> {
+        let agents = self.host.agents();
+        match agents.find(tenant_id, name).map(|agent| agent.state()) {
+            None => Err(ActionError::Rejected(format!("the organization has no agent `{name:.100}`"))),
+            Some(AgentState::Failed) => Err(ActionError::Interrupted(format!(
+                "the agent has failed; run `bowline agent restart {name}`"
+            ))),
+            Some(state) if state.takes_messages() && agents.intake().is_ok() => Ok(()),
+            Some(_) => Err(ActionError::Pending(STOPPED_WAIT)),
+        }
     }
 
     /// Such a member would retry a message under the action's key, and deliver it twice if it had another ID.

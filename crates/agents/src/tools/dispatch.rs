@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_causation::defect;
+use bowline_causation::{ActionError, CausedBy, defect};
 use bowline_deliveries::{PreparedToolCall, ToolError, ToolOutcome, ToolRequest};
 use bowline_ves::Hash;
 use serde_json::value::RawValue;
@@ -78,6 +78,7 @@ impl Tools {
             let manifest = asked.agent.manifest();
             let access = manifest.tools.get(&asked.tool).ok_or_else(|| not_called(NO_SUCH_TOOL))?;
             let prepared = self.prepare(access.clone(), asked, arguments).await?;
+            self.require_unretracted(asked).await?;
             if manifest.audit || asked.cause.is_audited {
                 self.record_request(asked, arguments, &prepared).await?;
             }
@@ -89,6 +90,22 @@ impl Tools {
         let result = self.0.abort.run_until_cancelled(self.0.client.send(prepared)).await;
         result.unwrap_or_else(|| {
             Err(ToolError::new(ToolOutcome::Unknown, "the node stopped before the tool responded"))
+        })
+    }
+
+    async fn require_unretracted(&self, asked: &PendingToolCall) -> Result<(), ToolError> {
+        let (Some(automation), event @ Some(_)) = (self.0.automation.get(), asked.cause.story()) else {
+            return Ok(());
+        };
+        let caused_by = CausedBy { event, via: None };
+        let checked =
+            Box::pin(automation.journal().require_unretracted(asked.agent.tenant_id(), &caused_by)).await;
+        checked.map_err(|error| match error {
+            ActionError::Rejected(reason) => not_called(&reason),
+            other => ToolError::new(
+                ToolOutcome::Unreachable,
+                format!("the call's cause cannot be checked: {other}"),
+            ),
         })
     }
 

@@ -92,10 +92,21 @@ impl Tools {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     continue;
                 }
+                Err(AttemptError::Action(error @ ActionError::Interrupted(_))) => {
+                    self.report_to_operator(call, &format!("its outcome is unknown: {error}"));
+                    tool_error(&error)
+                }
                 Err(AttemptError::Action(error)) => tool_error(&error),
             };
             return Some(Err(error));
         }
+    }
+
+    /// Leaves a dead letter for a problem that the agent cannot resolve, and might ignore.
+    fn report_to_operator(&self, call: &PendingToolCall, problem: &str) {
+        let letter =
+            call.agent.bury_run(&self.0.router, &call.cause, &format!("action `{}`: {problem}", call.tool));
+        self.0.router.store().commit(vec![letter], |_| {});
     }
 
     async fn attempt(
@@ -144,13 +155,7 @@ impl Tools {
             .await
         {
             Err(error @ (ActionError::Rejected(_) | ActionError::Loop(_))) => {
-                // The agent can do nothing about its cause, so an operator must see this even if the agent ignores it.
-                let letter = call.agent.bury_run(
-                    &self.0.router,
-                    &call.cause,
-                    &format!("action `{}`: {error}", call.tool),
-                );
-                self.0.router.store().commit(vec![letter], |_| {});
+                self.report_to_operator(call, &error.to_string());
                 return Err(AttemptError::Blocked(tool_error(&error)));
             }
             other => other?,
