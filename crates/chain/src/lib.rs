@@ -73,6 +73,7 @@ pub use original::{Original, sequencers_of};
 pub use part::ChainPart;
 pub use producer::{BlockMaker, Proposal};
 pub use promotion::{Promotion, PromotionError};
+pub use rebuild::follow_restore;
 pub use recheck::{Recheck, RecheckError, Rechecked};
 pub use state::{
     Chunk, Incoming, Key, LinePlace, Manifest, Pending, ProofError, RECEIPT_PAGE_MAX, ReceiptPage,

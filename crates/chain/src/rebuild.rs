@@ -8,6 +8,8 @@ use std::path::Path;
 use std::{fs, io};
 
 const SUFFIX: &str = ".set-aside";
+/// Holds the label of the last restore that the folder has followed.
+const RESTORE_MARKER: &str = "restored-by";
 
 /// A file of the chain's folder, and what replacing it loses.
 #[derive(Debug, Clone, Copy)]
@@ -55,4 +57,27 @@ pub(crate) fn losses(dir: &Path) -> impl Iterator<Item = String> {
         let aside = format!("{name}{SUFFIX}");
         dir.join(&aside).exists().then(|| format!("{name} was unusable and is now {aside}: {loss}"))
     })
+}
+
+/// Moves the chain's folder aside if another node has restored the shared database since this one last started.
+///
+/// `restore` is the label of the database's last restore. The files describe blocks that the database may no longer have, so the
+/// chain is replayed as on the restoring node. A state that cannot be replayed from block 0 is kept.
+///
+/// # Errors
+/// The folder cannot be read, renamed or written.
+pub fn follow_restore(dir: &Path, restore: Option<&str>) -> io::Result<()> {
+    let (marker, label) = (dir.join(RESTORE_MARKER), restore.unwrap_or_default());
+    match fs::read_to_string(&marker) {
+        Ok(known) if known == label || restore.is_none() => return Ok(()),
+        Ok(_) if crate::archive::has_genesis(dir) => {
+            let aside = dir.with_extension(format!("before-{label}"));
+            fs::rename(dir, &aside)?;
+            tracing::warn!(component = "chain", aside = %aside.display(), "The database was restored; the chain's state is rebuilt");
+        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    fs::create_dir_all(dir)?;
+    bowline_durable::write_file(&marker, label.as_bytes())
 }

@@ -267,6 +267,7 @@ impl<'s> Following<'s> {
     /// although there are some.
     async fn find_better(&self, followed: &Peer) -> End {
         let mut last = (self.shared.state().view().height(), Instant::now());
+        let mut previous_best = 0;
         loop {
             sleep(LOOK_PERIOD).await;
             let seen = self.look().await;
@@ -281,7 +282,10 @@ impl<'s> Following<'s> {
                 let problem = PeerError::invalid(format!("it did not send block {}", own + 1));
                 return at_fault(followed, &problem);
             }
-            let is_ahead = best.place().1 >= own + AHEAD_MIN && height < own + AHEAD_MIN;
+            // A quiet chain may never get that far ahead of a peer that has stopped.
+            let is_stale = own.max(height) < previous_best.min(best.place().1);
+            previous_best = best.place().1;
+            let is_ahead = is_stale || (best.place().1 >= own + AHEAD_MIN && height < own + AHEAD_MIN);
             if best.peer.url() != followed.url() && (best.place().0 > epoch || is_ahead) {
                 return End::Switched;
             }

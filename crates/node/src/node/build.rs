@@ -65,6 +65,8 @@ impl Node {
         warn_of_lost_store(&data, &applied);
         // This comes before any part opens its files.
         Box::pin(settle::<Error>(&data, config.store.url.as_ref())).await?;
+        #[cfg(feature = "chain")]
+        Box::pin(follow_restore(&config)).await?;
         let disk = DiskWatch::new(config.disk, &data, store.gate().cloned());
         disk.activate();
         let mut keyring = Keyring::open(&data, &config)?;
@@ -120,6 +122,16 @@ impl Node {
             drain_time: Duration::from_secs(config.drain_secs_max),
         })
     }
+}
+
+/// A restore replaces the chain's files only on the node that runs it.
+#[cfg(feature = "chain")]
+async fn follow_restore(config: &Config) -> Result<(), Error> {
+    let runs_chain = config.chain.id.is_some() && config.roles.words().contains(&"chain");
+    let Some(url) = config.store.url.as_ref().filter(|_| runs_chain) else { return Ok(()) };
+    let (label, path) = (bowline_store::restored_by(url.reveal()).await?, config.data.join("chain"));
+    Ok(bowline_chain::follow_restore(&path, label.as_deref())
+        .map_err(|cause| DataError::Io { path, cause })?)
 }
 
 /// A folder gets its key after its store. So a key beside a new store was put there by hand, or has signed for another store.
