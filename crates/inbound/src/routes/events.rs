@@ -70,7 +70,11 @@ pub(super) async fn receive(
     if !format.authenticates(&request, shared_key.as_ref(), now.micros() / 1_000_000) {
         return Err(unauthenticated());
     }
-    guest.admit(tenant_id).await?;
+    // GitHub does not retry, so its messages are kept even above the rate limit.
+    let admission = match guest.admit(tenant_id).await {
+        Err(error) if format != Format::GitHub => return Err(error),
+        admission => admission,
+    };
     let message =
         format.message(&request).map_err(|problem| ApiError::new(Code::InvalidRequestBody, problem));
     let event_id = message.as_ref().ok().map(|message| source.event_id(message));
@@ -81,6 +85,7 @@ pub(super) async fn receive(
         return Ok(data(receipt));
     }
     let signed = async {
+        admission?;
         let draft = source.draft(message?, key_id(line, &source, &signing_key).await?, now);
         check_size(&access, draft.payload.len())?;
         sign_envelope(draft, &signing_key).map_err(|rejection| rejected(&rejection))

@@ -307,7 +307,7 @@ pub(super) fn dead_letters(facts: &LineFacts) -> Finding {
     let finding = match count > 0 {
         true => Finding::warn(
             "rejected events are awaiting review",
-            "bowline dead-letters list; fix the cause; bowline dead-letters retry --all",
+            "bowline dead-letters list; fix the cause; bowline dead-letters retry --all, or have an inbound sender deliver again",
         ),
         false => Finding::ok("no rejected events are awaiting review"),
     };
