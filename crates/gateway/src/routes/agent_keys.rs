@@ -17,6 +17,7 @@ use metrics::counter;
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::keys_in_use::check_change;
 use super::possession::NewKey;
 use crate::metrics::{AGENT_KEYS, AGENT_KEYS_REVOKED};
 use crate::state::Api;
@@ -429,6 +430,7 @@ pub(super) async fn revoke_key(
 }
 
 async fn change_one(api: &Api, name: AgentKeyName, change: KeyChange) -> Result<ChangedKey, ApiError> {
+    check_change(api, name, &change).await.map_err(ApiError::for_agents)?;
     let changed = api.line.store.change_agent_key(name, change, api.line.clock.now()).await;
     changed.map_err(|error| ApiError::from(error).for_agents())
 }

@@ -28,6 +28,7 @@ mod ingest;
 mod key_bundle;
 mod key_directory;
 mod key_registration;
+mod keys_in_use;
 pub(crate) mod node_keys;
 mod possession;
 mod proofs;

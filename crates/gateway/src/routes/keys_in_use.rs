@@ -1,0 +1,21 @@
+//! Protects the agent keys under which the node has registered its own key.
+//!
+//! The node cannot replace such a key by itself, so ending one would stop the organization's native actions for good.
+
+use bowline_http::ApiError;
+use bowline_store::{AgentKeyName, KeyChange};
+
+use crate::state::Api;
+
+/// Rejects revoking or limiting the key with which the node currently signs.
+pub(super) async fn check_change(api: &Api, name: AgentKeyName, change: &KeyChange) -> Result<(), ApiError> {
+    if matches!(change, KeyChange::Validity { valid_from: Some(None) | None, valid_to: Some(None) | None }) {
+        return Ok(());
+    }
+    let key = api.line.store.agent_key(name.tenant_id, name.agent_id, name.key_id).await?;
+    if key.is_some_and(|key| key.public_key == api.line.current_signer().key.public().to_bytes()) {
+        let problem = "the node signs its own events with this key; rotate the sequencer's key first";
+        return Err(ApiError::field("key_id", problem));
+    }
+    Ok(())
+}
