@@ -169,7 +169,7 @@ async fn wait(
     until_end: bool,
 ) -> Result<Verbatim<Deployment>, Failure> {
     let id = text(&deployment.deployment_id);
-    let (started, mut next_report) = (Instant::now(), Duration::ZERO);
+    let (started, mut next_report) = (Instant::now(), PROGRESS_INTERVAL);
     while deployment.state == DeploymentState::Validating
         || (until_end && deployment.state == DeploymentState::Running)
     {
