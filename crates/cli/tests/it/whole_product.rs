@@ -19,8 +19,11 @@ mod postgres {
 }
 
 async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
-    assert_passes("--topology sqlite", "--only triggers. runs. inbound. erased_content a_log_is_paid_once")
-        .await;
+    assert_passes(
+        "--topology sqlite",
+        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again",
+    )
+    .await;
 }
 
 async fn a_sqlite_cluster_keeps_the_guarantees(_: Arc<TestSite>) {
@@ -44,9 +47,10 @@ async fn planted_defects_are_found(site: Arc<TestSite>) {
 }
 
 /// Each defect, the episode that finds it, and part of the violation.
-const DEFECTS: [(&str, &str, &str); 3] = [
+const DEFECTS: [(&str, &str, &str); 4] = [
     ("fresh-key", "a_retry_keeps_its_key", "could not deduplicate"),
     ("no-stop-check", "starts_after_a_stop", "calls started after"),
+    ("edited-arguments", "purchases", "was approved"),
     ("no-timer-cause", "a_timer_keeps_its_story", "started a new story"),
 ];
 

@@ -12,6 +12,8 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+from network import Network
+
 ROOT = Path(__file__).resolve().parents[4]
 ADMIN_KEY = "test-only-whole-product-admin-key"
 TOPOLOGIES = ("sqlite", "postgres-cluster", "sqlite-cluster")
@@ -65,20 +67,27 @@ class Node:
     def wait_until_ready(self):
         def is_ready():
             check(self.process.poll() is None, f"{self.name} has exited")
-            return self.request("GET", "/ready")[0] == 200
+            return self.request("GET", "/ready")[0] == 200 and self.standing() in ("majority", "alone")
 
         until(f"{self.name} to be ready", is_ready)
+
+    def standing(self):
+        if "cluster" not in self.settings:
+            return "alone"
+        status, body = self.request("GET", "/api/v1/cluster", headers={"X-API-Key": ADMIN_KEY})
+        return status == 200 and body["data"]["standing"]
 
     def kill(self):
         if self.process:
             self.process.kill()
             self.process.wait()
 
-    def request(self, method, path, body=None, headers=None):
+    def request(self, method, path, body=None, headers=None, *, rpc=False):
         """Returns the status and the parsed body; status 0 means no response."""
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         headers = {"Content-Type": "application/json", **(headers or {})}
-        request = urllib.request.Request(self.url + path, data, headers, method=method)
+        url = f"http://{address(self.rpc)}" if rpc else self.url
+        request = urllib.request.Request(url + path, data, headers, method=method)
         try:
             try:
                 response = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60)
@@ -97,6 +106,7 @@ class Deployment:
         self.env = {"PATH": os.environ["PATH"], "BOOTSTRAP_ADMIN_API_KEY": ADMIN_KEY, "BOWLINE_API_KEY": ADMIN_KEY}
         self.env["BOWLINE_BACKUP_DESTINATION"] = str(self.folder / "backups")
         self.env["BOWLINE_PLANTED_DEFECT"] = options.defect
+        self.network = Network()
         self.nodes = [Node(self, f"node-{n}") for n in range(1, 2 if self.topology == "sqlite" else 4)]
         # The members of a SQLite cluster share only their agents.
         self.gateways = self.nodes[:1] if self.topology == "sqlite-cluster" else self.nodes
@@ -131,6 +141,7 @@ class Deployment:
         for node in self.nodes:
             entry = {"bootstrap": True} if node is self.nodes[0] else {"seeds": [address(self.nodes[0].peer)]}
             own = {"node": node.name, "bind_address": address(node.peer), "ca_cert": str(self.folder / "ca/ca.crt")}
+            own["advertise_address"] = self.network.proxy(node.peer.getsockname(), node)
             node.settings["cluster"] = {"enabled": True, **own, **entry}
 
     def log(self, text):
@@ -165,7 +176,7 @@ class Deployment:
             done = subprocess.run(command, env=env, cwd=self.folder, capture_output=True, text=True, check=False)
             self.log(f"bowline {' '.join(command[1:])}: {done.returncode}")
             # A restored node is ready before its chain has rebuilt its state.
-            return None if done.returncode and "re-executing blocks" in done.stdout + done.stderr else done
+            return None if done.returncode not in exits and "re-executing blocks" in done.stdout + done.stderr else done
 
         done = until("the chain to re-execute its blocks", attempt)
         check(done.returncode in exits, f"{command[1:]} exited with {done.returncode}: {done.stdout}{done.stderr}")
@@ -177,8 +188,24 @@ class Deployment:
         node.start()
         self.wait_until_ready()
 
+    def restart(self, node):
+        self.log(f"restart {node.name}")
+        node.process.terminate()
+        check(node.process.wait() == 0, f"{node.name} did not shut down cleanly")
+        node.start()
+        self.wait_until_ready()
+
+    def partition(self, node):
+        """Cuts a member off from its peers until it notices. It keeps its database, and its work goes on."""
+        self.log(f"partition {node.name}")
+        self.network.isolated = node
+        try:
+            until(f"{node.name} to lose its quorum", lambda: node.standing() == "minority")
+        finally:
+            self.network.isolated = None
+        self.wait_until_ready()
+
     def pause(self, node, secs):
-        """To its peers, a paused member is partitioned."""
         self.log(f"pause {node.name} for {secs:.1f} s")
         node.process.send_signal(signal.SIGSTOP)
         time.sleep(secs)
@@ -209,3 +236,5 @@ class Deployment:
         self.cli("backup", "restore", "--replace", "--config", first.config)
         self.cli("cluster", "start") if is_cluster else first.start()
         self.wait_until_ready()
+        for node in self.gateways:
+            until(f"the chain on {node.name}", lambda node=node: node.request("GET", "/health/read", rpc=True)[0] == 200)

@@ -1,8 +1,8 @@
 """The whole-product test: seeded episodes of users and operators, interleaved with each other and with faults.
 
 An episode is a generator in `episodes/` whose name starts with `episode_`. It gets its own organization. At each
-`yield`, other episodes continue and a node may be killed or paused. One that stops or restores the whole deployment is
-named `episode_alone_…`. The attribute `topologies` limits where an episode applies.
+`yield`, other episodes continue and a node may be killed, restarted, paused or partitioned. One that stops or restores
+the whole deployment is named `episode_alone_…`. The attribute `topologies` limits where an episode applies.
 
 The seed fixes the schedule but not the timing, so the folder keeps `history.log` and the nodes' logs.
 This program shares no code with the product.
@@ -27,7 +27,10 @@ def find_episodes(options):
         for name, episode in vars(importlib.import_module(f"episodes.{file.stem}")).items():
             if name.startswith("episode_") and options.topology in getattr(episode, "topologies", TOPOLOGIES):
                 episodes[f"{file.stem}.{name.removeprefix('episode_')}"] = episode
-    return {name: episode for name, episode in episodes.items() if any(part in name for part in options.only)}
+    names = [name for name in episodes if any(part in name for part in options.only)]
+    deal, share = divmod(options.seed - 1, options.shares)
+    random.Random(deal).shuffle(names)
+    return {name: episodes[name] for name in names[share :: options.shares]}
 
 
 def play(site, episode, seed):
@@ -53,11 +56,10 @@ def interleave(site, running, schedule, options):
             print(f"VIOLATED: {name}\n{traceback.format_exc()}", flush=True)
         if running and options.faults > 0 and schedule.random() < FAULT_CHANCE:
             options.faults -= 1
-            node = schedule.choice(site.nodes)
-            if schedule.random() < 0.7:
-                site.crash(node)
-            else:
-                site.pause(node, schedule.uniform(0.5, 5))
+            faults = [site.crash, site.crash, site.restart, lambda node: site.pause(node, schedule.uniform(0.5, 5))]
+            if len(site.nodes) > 1:
+                faults.append(site.partition)
+            schedule.choice(faults)(schedule.choice(site.nodes))
     return failures
 
 
@@ -69,8 +71,9 @@ def main():
     parser.add_argument("--database-url", help="an empty database, for postgres-cluster")
     parser.add_argument("--redis-url")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--faults", type=int, default=6, help="kills and pauses at most")
+    parser.add_argument("--faults", type=int, default=6, help="faults at most")
     parser.add_argument("--only", nargs="+", default=[""], help="parts of the episodes' names")
+    parser.add_argument("--shares", type=int, default=1, help="divide the episodes among this many consecutive seeds")
     parser.add_argument("--defect", default="", help="a defect to plant in a debug build")
     options = parser.parse_args()
     options.folder.mkdir(parents=True)

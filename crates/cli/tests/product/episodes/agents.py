@@ -69,6 +69,29 @@ def episode_alone_no_queued_call_starts_after_a_stop(org):
         until("the waiting action", lambda rounds=rounds: len(org.events("noted", org.id)) == rounds * len(actions))
 
 
+def episode_alone_a_message_waits_during_a_stop(org):
+    def count(number):
+        send = action("send_to_agent", agent="counter", content={"add": number}, max_attempts=1)
+        org.apply(triggers=[trigger("count", "shop.order", send)])
+
+    def was_tried(jobs):
+        return jobs and jobs[0]["state"] != "running" and (jobs[0]["attempts"] or jobs[0]["due_at"] > jobs[0]["created_at"])
+
+    org.apply(agents=[agent("counter", "counter")])
+    count(900)
+    org.api("POST", "agent-node/stop", {})
+    try:
+        org.emit("order")
+        until("the first attempt", lambda: was_tried(org.deliveries()))
+        count(9)
+        yield
+    finally:
+        org.api("POST", "agent-node/start", {})
+    org.drain(1)
+    reply = org.api("POST", "agents/counter/invoke", {"content": {"add": 0}, "delivery": "exactly_once"})
+    check(reply["content"]["total"] == 9, f"the agent got {reply['content']} instead of the edited message")
+
+
 def episode_no_queued_call_starts_after_a_removal(org):
     receiver, clock = org.receiver(deduplicates=False), org.receiver()
     org.apply(triggers=[trigger("later", "shop.later", action("rest", url=clock.url))])

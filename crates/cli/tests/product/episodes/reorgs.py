@@ -9,8 +9,9 @@ import os
 import subprocess
 
 from deployment import ADMIN_KEY, Node, address, check, until
-from organization import action, trigger
+from organization import action, agent, trigger
 
+from episodes.agents import letters
 from episodes.stories import APPROVE, REJECT, REQUESTS, WORKFLOW, decide, sign_in
 
 CONTRACT = "0x" + "11" * 20
@@ -46,10 +47,7 @@ class Anvil(Node):
 
 def restart(site):
     for node in site.gateways:
-        node.process.terminate()
-        node.process.wait()
-        node.start()
-        node.wait_until_ready()
+        site.restart(node)
 
 
 @contextlib.contextmanager
@@ -106,6 +104,47 @@ def episode_alone_a_log_is_paid_once(org):
         check(max(org.paid().values()) == 1, f"a reorg paid twice: {org.paid()}")
         org.site.restore()
         org.drain(6)
+
+
+def episode_alone_a_changed_log_is_paid_once_through_an_agent(org):
+    org.deploy_contract()
+    first, second = ((account, [next(org.amounts), next(org.amounts)]) for account in range(2))
+    org.must_pay |= {*first[1], *second[1]}
+    grant = {"action": "call_contract", "arguments": {"contract": org.contract, "entry": "increment"}}
+    content = {"tool": "pay", "arguments": {"args": {"amount": "{{ amount | int }}"}}}
+    with indexed_chain(org) as anvil:
+        buy = on_log(anvil, action("send_to_agent", agent="buyer", content=content))
+        org.apply(agents=[agent("buyer", "tool-caller", actions={"pay": grant})], triggers=[buy])
+        anvil.send(*first)
+        until("two payments", lambda: len(org.events("contract.called")) == 2)
+        anvil.reorganize(second, first)
+        yield
+        until("six ended runs", lambda: len(org.events("contract.called")) + len(letters(org)) == 6)
+
+
+def episode_alone_no_request_leaves_for_a_retracted_log(org):
+    receiver = org.receiver()
+    caller = agent("caller", "tool-caller", tools={"pay": {"kind": "http", "url": receiver.url}})
+    receiver.status = 422
+    with indexed_chain(org) as anvil:
+        review = action("start_approval", workflow="Purchase", title="Log")
+        send = action("send_to_agent", agent="caller", content={"tool": "pay"})
+        pay = trigger("pay", "approval.approved", action("rest", url=receiver.url))
+        org.apply(workflows=[WORKFLOW], agents=[caller], triggers=[on_log(anvil, review, send), pay])
+        org.api("POST", "agents/caller/suspend", {})
+        anvil.send(0, [1, 2])
+        org.drain(4)
+        decide(org, next(job["id"] for job in org.deliveries() if job["action_type"] == "start_approval"), APPROVE, None)
+        org.drain(5)
+        anvil.reorganize()
+        until("the retractions", lambda: len(org.events("event.retracted")) == 2)
+        yield
+        receiver.status = 200
+        org.cli("deliveries", "retry", "--all")
+        org.api("POST", "agents/caller/resume", {})
+        org.drain()
+        until("both runs to end", lambda: len(letters(org)) + len(receiver.effects()) >= 2)
+        check(not receiver.effects(), f"{len(receiver.effects())} requests were sent for retracted logs")
 
 
 def episode_alone_nothing_starts_for_a_retracted_log(org):
@@ -181,3 +220,5 @@ def episode_alone_nothing_follows_from_a_block_until_it_is_final(org):
 
 
 episode_alone_nothing_follows_from_a_block_until_it_is_final.topologies = ("sqlite", "postgres-cluster")
+episode_alone_a_changed_log_is_paid_once_through_an_agent.topologies = ("sqlite", "postgres-cluster")
+episode_alone_no_request_leaves_for_a_retracted_log.topologies = ("sqlite", "postgres-cluster")

@@ -102,6 +102,8 @@ def episode_a_failed_run_is_reported(org):
     check({letter["content"]["status"] for letter in letters(org)} == {403}, f"the dead letters are {letters(org)}")
     until("the failure in the story", lambda: steps(org, orders[0], "agent.message"))
     check("content" not in org.events("agent.message", AGENTS_STORE)[0]["payload"], "unaudited content was recorded")
+    named = {steps(org, letter["problem"].split()[1], "shop.order")[0]["event_id"] for letter in letters(org)}
+    check(named == set(orders), "the dead letters do not lead to their orders")
     report = org.site.cli("doctor", exits=range(10))
     check("messages were dead-lettered" in json.dumps(report), f"doctor reports {report}")
     status, response = org.request("POST", "agent-letters/replay", {"agent": "caller"})
@@ -140,14 +142,14 @@ def episode_a_client_cannot_suppress_a_message(org):
     org.api("POST", "agents/counter/stop", {})
     yield
     order = org.emit("order")
-    issued = until("the message's event", lambda: org.events("agent.message_issued"))[0]
-    message_id = issued["payload"].get("message_id", issued["event_id"])
+    message_id = until("the delivery", org.deliveries)[0]["id"]
     message = {"to": "echo", "performative": "inform", "delivery": "exactly_once", "message_id": message_id}
     org.request("POST", "messages", message)
     org.api("POST", "agents/counter/resume", {})
     org.drain(1)
     reply = org.api("POST", "agents/counter/invoke", {"content": {"add": 0}, "delivery": "exactly_once"})
     check(reply["content"]["total"] == 1, "the delivery succeeded, but the agent never got the message")
+    message_id = org.events("agent.message_issued")[0]["payload"]["message_id"]
     check(steps(org, message_id, "shop.order")[0]["event_id"] == order, "the message's ID leads to another story")
 
 

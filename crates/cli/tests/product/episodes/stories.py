@@ -72,6 +72,8 @@ def episode_purchases_are_proven_and_survive_erasure(org):
         yield
         story = REVIEWED + (PAID if state == APPROVE else ["approval.rejected"])
         last = wait_for(org, order, story[-1])["event_id"]
+        check(set(org.paid()) == org.must_pay, f"{set(org.paid())} was paid, but {org.must_pay} was approved")
+        org.cli("approvals", "rebuild")
         check(org.proven(order) == set(pairwise(story)), "the bundle differs from the story")
         erase(org, order)
         yield
@@ -81,6 +83,33 @@ def episode_purchases_are_proven_and_survive_erasure(org):
 
 # The agents of a SQLite cluster have no native actions.
 episode_purchases_are_proven_and_survive_erasure.topologies = ("sqlite", "postgres-cluster")
+
+
+def episode_alone_approving_again_after_a_restore_repeats_nothing(org):
+    org.deploy_contract()
+    org.must_pay.add(amount := next(org.amounts))
+    receiver = org.receiver()
+    pay = trigger("pay", "approval.approved", org.payment(amount), action("rest", url=receiver.url), signed_by="node")
+    org.apply(workflows=[WORKFLOW], triggers=[review("shop.order", {}), pay])
+    request_id = wait_for(org, org.emit("order"), "approval.started")["entity_id"]
+    for step in (org.site.back_up, org.site.restore):
+        step()
+        decide(org, request_id, APPROVE, None)
+        yield
+        org.drain(3)
+    check(len(receiver.effects()) == 1, "the receiver could not recognize the second approval")
+
+
+def episode_the_nodes_key_cannot_be_revoked(org):
+    note = action("append_event", event_type="noted", entity_type="note", entity_id="1", store_id=org.id)
+    org.apply(triggers=[trigger("note", "shop.order", note)])
+    wait_for(org, org.emit("order"), "noted")
+    for event in (org.events("noted", org.id)[0], org.events("causation.pointer")[0]):
+        path = f"agents/{event['source_agent_id']}/keys/{event['agent_key_id']}/revoke"
+        status, response = org.request("POST", path, {"tenantId": org.id})
+        check(status == 400 and "rotate" in str(response), f"revoking the node's key gave {status}")
+    yield
+    wait_for(org, org.emit("order"), "noted")
 
 
 def episode_only_a_person_resets_the_loop_limit(org):

@@ -106,6 +106,39 @@ def episode_a_retry_keeps_its_key(org):
     check(numbers(receiver) == [0], f"the receiver could not deduplicate: {receiver.requests}")
 
 
+def episode_an_uncertain_failure_is_reported_as_unknown(org):
+    receiver = org.receiver()
+    org.apply(triggers=[trigger("hook", "shop.order", hook(receiver))])
+    for n, (script, is_unknown) in enumerate([([422], False), ([LOST, 422], True)]):
+        receiver.script = script
+        order = org.emit("order", n=n)
+        org.drain(n + 1)
+        yield
+        (job,) = org.api("GET", f"deliveries?event_id={order}")["data"]
+        check((job["state"], job["may_have_executed"]) == ("dead", is_unknown), f"the delivery is {job}")
+
+
+def episode_alone_no_claimed_delivery_starts_after_its_trigger_is_disabled(org):
+    receiver, settings = org.receiver(), org.site.nodes[0].settings["triggers"]["delivery"]
+    with configured(org.site, "triggers", {"delivery": settings | {"destination_in_flight_max": 1}}):
+        org.apply(triggers=[trigger("hook", "shop.order", *(hook(receiver, body_template={"n": n}) for n in range(4)))])
+        path = f"triggers/{org.id_of('triggers', 'hook')}"
+        receiver.gate.clear()
+        org.emit("order")
+        until("a request", lambda: receiver.requests)
+        org.api("PUT", path, {"enabled": False})
+        receiver.gate.set()
+        until("the claims to end", lambda: not org.deliveries("running"))
+        check(len(receiver.requests) == 1, f"{len(receiver.requests) - 1} deliveries started after the stop")
+        yield
+        org.api("PUT", path, {"enabled": True})
+        until("the other deliveries", lambda: len(receiver.effects()) == 4)
+
+
+# The limit applies to each worker process.
+episode_alone_no_claimed_delivery_starts_after_its_trigger_is_disabled.topologies = ("sqlite", "sqlite-cluster")
+
+
 def episode_a_gone_endpoint_loses_nothing(org):
     receiver = org.receiver()
     receiver.status = 410

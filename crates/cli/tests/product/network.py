@@ -1,0 +1,61 @@
+"""TCP proxies between the members of a cluster, which can cut one process off while it keeps running."""
+
+import contextlib
+import socket
+import threading
+import time
+from pathlib import Path
+
+
+class Network:
+    def __init__(self):
+        #: The node whose connections stall, in both directions.
+        self.isolated = None
+
+    def proxy(self, target, node=None):
+        """Returns an address that leads to `target`, on which `node` listens."""
+        listener = socket.create_server(("127.0.0.1", 0))
+
+        def accept():
+            while True:
+                client, _ = listener.accept()
+                threading.Thread(target=self.connect, args=(client, target, node), daemon=True).start()
+
+        threading.Thread(target=accept, daemon=True).start()
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+    def connect(self, client, target, node):
+        # Either side may be killed at any time.
+        with client, contextlib.suppress(OSError), socket.create_connection(target) as server:
+            ports = client.getpeername()[1], client.getsockname()[1]
+
+            def is_cut():
+                isolated = self.isolated
+                return isolated and (isolated is node or has_connection(isolated.process.pid, *ports))
+
+            back = threading.Thread(target=self.forward, args=(server, client, is_cut), daemon=True)
+            back.start()
+            self.forward(client, server, is_cut)
+            back.join()
+
+    def forward(self, source, sink, is_cut):
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(1 << 16):
+                if is_cut():
+                    while self.isolated:
+                        time.sleep(0.05)
+                sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+def has_connection(pid, local_port, remote_port):
+    rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+    ends = [f"0100007F:{port:04X}" for port in (local_port, remote_port)]
+    sockets = {f"socket:[{row[9]}]" for row in rows if row[1:3] == ends}
+    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            if str(descriptor.readlink()) in sockets:
+                return True
+    return False
