@@ -25,7 +25,8 @@ def deploy_caller(org, receiver):
     note["arguments"]["store_id"] = org.id
     # The agents of a SQLite cluster have no native actions.
     actions = {} if org.site.topology == "sqlite-cluster" else {"note": note}
-    tools = {"pay": {"kind": "http", "url": receiver.url}}
+    # A call that timed out would let a queued one start before the stop.
+    tools = {"pay": {"kind": "http", "url": receiver.url, "timeout_ms": 90_000}}
     org.apply(agents=[agent("caller", "tool-caller", tools=tools, actions=actions)])
     return list(actions)
 
