@@ -198,11 +198,8 @@ class Deployment:
     def partition(self, node):
         """Cuts a member off from its peers until it notices. It keeps its database, and its work goes on."""
         self.log(f"partition {node.name}")
-        self.network.isolated = node
-        try:
+        with self.network.without(node):
             until(f"{node.name} to lose its quorum", lambda: node.standing() == "minority")
-        finally:
-            self.network.isolated = None
         self.wait_until_ready()
 
     def pause(self, node, secs):

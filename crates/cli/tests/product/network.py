@@ -3,7 +3,6 @@
 import contextlib
 import socket
 import threading
-import time
 from pathlib import Path
 
 
@@ -11,6 +10,17 @@ class Network:
     def __init__(self):
         #: The node whose connections stall, in both directions.
         self.isolated = None
+        self.healed = threading.Event()
+
+    @contextlib.contextmanager
+    def without(self, node):
+        self.healed.clear()
+        self.isolated = node
+        try:
+            yield
+        finally:
+            self.isolated = None
+            self.healed.set()
 
     def proxy(self, target, node=None):
         """Returns an address that leads to `target`, on which `node` listens."""
@@ -43,8 +53,7 @@ class Network:
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 16):
                 if is_cut():
-                    while self.isolated:
-                        time.sleep(0.05)
+                    self.healed.wait()
                 sink.sendall(data)
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)
