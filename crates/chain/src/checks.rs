@@ -238,6 +238,9 @@ fn execution(facts: &Fact<ChainFacts>) -> Finding {
     })
 }
 
+const RETRY_LETTERS: &str =
+    "list them with `bowline chain letters`, and retry one with `bowline chain retry ID`";
+
 fn bridge(facts: &Fact<ChainFacts>) -> Finding {
     judged(facts, |facts| {
         let bridge = &facts.bridge;
@@ -251,11 +254,13 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
         }
         let error = bridge.last_error.as_deref().unwrap_or("no reason was reported");
         let is_inactive = facts.mode != "sequencer" || facts.is_leading == Some(false);
-        let finding = if is_inactive && bridge.failed > 0 {
+        let finding = if facts.mode != "sequencer" && bridge.failed > 0 {
             Finding::warn(
                 "this node has dead letters from when it was the active sequencer",
                 "`bowline chain letters` lists them; make this node active to retry them",
             )
+        } else if is_inactive && bridge.failed > 0 {
+            Finding::warn("writes were permanently rejected", RETRY_LETTERS)
         } else if is_inactive {
             Finding::nothing("only the sequencer writes to the external ledger")
         } else if !bridge.connected && bridge.last_error.is_some() {
@@ -277,10 +282,7 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
                 "check the key page, its credits and chain.bridge.endpoints; the log's `bridge` lines have the cause",
             )
         } else if bridge.failed > 0 {
-            Finding::warn(
-                format!("writes were permanently rejected: {error}"),
-                "list them with `bowline chain letters`, and retry one with `bowline chain retry ID`",
-            )
+            Finding::warn(format!("writes were permanently rejected: {error}"), RETRY_LETTERS)
         } else if bridge.credits == Some(0) {
             Finding::fail(
                 "the key page has no credits",

@@ -264,6 +264,13 @@ impl Chain {
         }
     }
 
+    async fn maintain_bridge(self, shutdown: Shutdown) {
+        tokio::select! {
+            () = self.bridge.maintain_shared() => {}
+            () = shutdown.begun() => {}
+        }
+    }
+
     async fn run_watchdog(self, shutdown: Shutdown) {
         while pause(&shutdown).await {
             let chain = self.clone();
@@ -343,7 +350,9 @@ impl Service {
         let (chain, ledger, clock) =
             (handle.chain().clone(), Arc::clone(handle.ledger()), Arc::clone(&line.clock));
         let settings = config.bridge.clone();
-        let opened = compute(move || Bridge::new(settings, &dir, chain, ledger, clock)).await;
+        let tables = handle.shared().tables.as_ref().and_then(crate::tables::Tables::bridge);
+        let opened =
+            compute(move || Bridge::new(settings, &dir, chain, ledger, clock)?.sharing(tables)).await;
         let bridge = opened.map_err(BuildError::from)??;
         metrics::declare();
         let chain = Chain(Arc::new(Inner {
@@ -367,6 +376,7 @@ impl Service {
         let shutdown = tasks.shutdown();
         tasks.spawn("chain", ended(node.run(shutdown.clone())));
         tasks.spawn("chain bridge", ended(chain.clone().run_bridge(shutdown.clone())));
+        tasks.spawn("chain bridge records", ended(chain.clone().maintain_bridge(shutdown.clone())));
         tasks.spawn("chain figures", ended(chain.clone().show_figures(shutdown.clone())));
         tasks.spawn("chain watchdog", ended(chain.clone().run_watchdog(shutdown.clone())));
         let stops = shutdown.clone();

@@ -63,7 +63,7 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         is_built: CHAIN,
         sections: &["chain"],
         role: Some(Role { word: "chain", application_name: "accumen" }),
-        migrations: &[76],
+        migrations: &[76, 87],
         key_files: &["chain.key"],
         has_files: true,
     },

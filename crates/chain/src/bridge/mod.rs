@@ -15,6 +15,7 @@ mod outbox;
 mod pause;
 mod queue;
 mod row;
+mod shared;
 mod source;
 mod stager;
 mod stats;
@@ -24,6 +25,7 @@ mod takeover;
 mod term;
 mod upkeep;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,17 +36,21 @@ use bowline_runtime::{Clock, Shutdown};
 use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::Instant;
 
 use self::budget::Spending;
 use self::config::Accounts;
 use self::content::Content;
 use self::history::Known;
 use self::outbox::Outbox;
+use self::row::Outcome;
+use self::shared::SharedRecords;
 use self::stager::Stager;
 use self::stats::Counts;
 use self::submitter::Submitter;
 use self::upkeep::Upkeep;
 use crate::model::{ChainId, Height};
+use crate::tables::bridge::BridgeTables;
 
 pub use self::config::{Config, CreditsConfig, StagerConfig, SubmitterConfig};
 pub(crate) use self::content::cost;
@@ -55,6 +61,9 @@ pub use self::store::{AnchoredHeader, StoreError};
 
 /// Most dead letters in one page.
 pub const LETTERS_MAX: usize = 1_000;
+
+const SHARED_POLL_PERIOD: Duration = Duration::from_secs(1);
+const SHARED_PRUNE_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The bridge can't start.
 #[derive(Debug, thiserror::Error)]
@@ -153,6 +162,7 @@ impl Bridge {
         };
         let submitter = Submitter {
             outbox,
+            shared: None,
             client,
             signer: Signer::new(accounts.page.clone(), accounts.key.clone()),
             anchors: accounts.anchors.clone(),
@@ -175,6 +185,49 @@ impl Bridge {
         Ok(Self { config, on: Some(On { accounts, submitter, stager }) })
     }
 
+    /// Shares spending, dead letters and transaction IDs through these tables, if there are any. Blocks its thread.
+    pub(crate) fn sharing(mut self, tables: Option<BridgeTables>) -> Result<Self, BridgeError> {
+        if let (Some(On { submitter, .. }), Some(tables)) = (&mut self.on, tables) {
+            submitter.shared = Some(SharedRecords {
+                tables,
+                outbox: submitter.outbox.clone(),
+                source: Arc::clone(&submitter.source),
+                clock: Arc::clone(&submitter.clock),
+                file_id: submitter.outbox.store().file_id()?,
+                unchecked_height: AtomicU64::new(0),
+            });
+        }
+        Ok(self)
+    }
+
+    /// Whether every node of the database lists and retries the same dead letters.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.on.as_ref().is_some_and(|on| on.submitter.shared.is_some())
+    }
+
+    /// Imports this node's records, prunes the shared ones and keeps their gauge current. Standbys run it too; it never returns.
+    pub(crate) async fn maintain_shared(&self) {
+        let Some(On { submitter: Submitter { shared: Some(shared), counts, .. }, .. }) = &self.on else {
+            return std::future::pending().await;
+        };
+        let mut prune_at = Instant::now();
+        loop {
+            let round = async {
+                if Instant::now() >= prune_at {
+                    shared.import().await?;
+                    prune_at = Instant::now() + SHARED_PRUNE_PERIOD;
+                    shared.prune(self.config.history_max).await?;
+                }
+                Ok::<_, StoreError>(shared.tables.letter_count().await?)
+            };
+            match Box::pin(round).await {
+                Ok(count) => metrics::show_letters(count),
+                Err(problem) => counts.note(&problem.to_string()),
+            }
+            tokio::time::sleep(SHARED_POLL_PERIOD).await;
+        }
+    }
+
     /// Carries blocks to the network until shutdown. Safe to cancel: the next run looks up the outcome of
     /// writes in flight. Only the sequencer may run this.
     pub async fn run(&self, shutdown: &Shutdown) {
@@ -195,6 +248,7 @@ impl Bridge {
                     Box::pin(stage),
                     Box::pin(upkeep.keep_credits()),
                     Box::pin(upkeep.watch_key()),
+                    Box::pin(upkeep.watch_letters()),
                     Box::pin(upkeep.watch_blocks()),
                 );
             };
@@ -218,7 +272,7 @@ impl Bridge {
         let Some(On { submitter, .. }) = &self.on else {
             return Stats::of(config, Stats { last_error: config.off_because.clone(), ..Stats::default() });
         };
-        let found = submitter.outbox.on_disk(|store| Ok((store.progress()?, store.letter_count()?))).await;
+        let found = Box::pin(totals(submitter)).await;
         let (rows, taken) = submitter.outbox.counts();
         let counted = Stats {
             endpoints: submitter.client.endpoints(),
@@ -266,7 +320,10 @@ impl Bridge {
     pub async fn letters(&self, after: Option<RowId>, count: usize) -> Result<Vec<Letter>, StoreError> {
         let Some(On { submitter, .. }) = &self.on else { return Ok(Vec::new()) };
         let count = count.min(LETTERS_MAX);
-        let letters = submitter.outbox.on_disk(move |store| store.letters(after, count)).await?;
+        let letters = match &submitter.shared {
+            Some(shared) => shared.letters(after, count).await?,
+            None => submitter.outbox.on_disk(move |store| store.letters(after, count)).await?,
+        };
         let letter = |(id, row): (RowId, row::Row)| Letter {
             id,
             account: row.account().to_string(),
@@ -281,12 +338,15 @@ impl Bridge {
     /// The bridge's file can't be written.
     pub async fn retry(&self, id: RowId) -> Result<bool, StoreError> {
         match &self.on {
+            Some(On { submitter: Submitter { shared: Some(shared), .. }, .. }) => {
+                Ok(shared.tables.retry(id.key()).await?)
+            }
             Some(On { submitter, .. }) => submitter.outbox.revive(id).await,
             None => Ok(false),
         }
     }
 
-    /// The operations of a transaction that this node has not seen executed, each with its error if it is a dead letter.
+    /// The operations of a transaction that are not known to be executed, each with its error if it is a dead letter.
     pub(crate) async fn unfinished_operations(
         &self,
         height: Height,
@@ -298,6 +358,15 @@ impl Bridge {
         let Some(On { submitter, .. }) = &self.on else {
             return Ok(ids.into_iter().map(|id| (id, None)).collect());
         };
+        if let Some(shared) = &submitter.shared {
+            let outcomes = BTreeMap::from_iter(Box::pin(shared.outcomes(height)).await?);
+            let unfinished = ids.into_iter().filter_map(|id| match outcomes.get(&id) {
+                Some(Outcome::Executed(_)) => None,
+                Some(Outcome::Dead(row)) => Some((id, Some(row.problem.clone()))),
+                None => Some((id, None)),
+            });
+            return Ok(unfinished.collect());
+        }
         let read = move |store: &store::Store| {
             let finished = store.finished(height)?;
             ids.retain(|id| finished.iter().all(|(done, _)| done != id));
@@ -314,14 +383,35 @@ impl Bridge {
     pub async fn transactions_of(&self, height: Height, index: u32) -> Result<Vec<String>, StoreError> {
         let Some(On { submitter, .. }) = &self.on else { return Ok(Vec::new()) };
         let finished = submitter.outbox.on_disk(move |store| store.finished(height)).await?;
+        let mut finished: BTreeMap<RowId, String> =
+            finished.iter().map(|(id, done)| (*id, done.id())).collect();
+        // During a database outage, receipts are still served, with the IDs that this node has.
+        if let Some(shared) = &submitter.shared
+            && let Ok(outcomes) = Box::pin(shared.outcomes(height)).await
+        {
+            finished.extend(outcomes.into_iter().filter_map(|(id, outcome)| match outcome {
+                Outcome::Executed(transaction) => Some((id, transaction)),
+                Outcome::Dead(_) => None,
+            }));
+        }
         let operations = finished
             .iter()
             .filter(|(id, _)| matches!(id.item, Item::Operation { transaction, .. } if transaction == index));
         // An entry covers the transactions before the next entry's first one.
         let metadata =
             finished.iter().rfind(|(id, _)| matches!(id.item, Item::Metadata(first) if first <= index));
-        Ok(operations.chain(metadata).map(|(_, finished)| finished.id()).collect())
+        Ok(operations.chain(metadata).map(|(_, transaction)| transaction.clone()).collect())
     }
+}
+
+/// The progress and the number of dead letters, including those of other nodes.
+async fn totals(submitter: &Submitter) -> Result<(store::Progress, u64), StoreError> {
+    let (mut progress, letters) =
+        submitter.outbox.on_disk(|store| Ok((store.progress()?, store.letter_count()?))).await?;
+    let Some(shared) = &submitter.shared else { return Ok((progress, letters)) };
+    progress.spending = shared.total(progress.spending.at(submitter.now_ms())).await?;
+    progress.anchor = shared.last_anchor().await?.or(progress.anchor);
+    Ok((progress, shared.tables.letter_count().await?))
 }
 
 /// Reads every page and record of the bridge's file in `dir`.

@@ -198,6 +198,13 @@ impl Outbox {
         Ok(true)
     }
 
+    /// Queues a dead letter that any node has created.
+    pub(super) async fn adopt(&self, id: RowId, letter: Row) -> Result<(), StoreError> {
+        let row = self.on_disk(move |store| store.adopt(id, letter)).await?;
+        self.change(|queue| queue.put(id, &row));
+        Ok(())
+    }
+
     /// Removes the records of an abandoned branch and moves the block cursor.
     pub(super) async fn resume(&self, resumption: Resumption) -> Result<(), StoreError> {
         self.on_disk(move |store| store.resume(resumption)).await?;

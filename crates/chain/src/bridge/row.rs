@@ -77,6 +77,14 @@ pub(super) struct Row {
     pub(super) is_conflict: bool,
 }
 
+/// How a row ended.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// The network executed the transaction with this ID.
+    Executed(String),
+    Dead(Box<Row>),
+}
+
 impl Row {
     pub(super) fn new(draft: Draft) -> Self {
         Self {
@@ -90,6 +98,11 @@ impl Row {
             copies: None,
             is_conflict: false,
         }
+    }
+
+    /// This dead letter as a row that is due now.
+    pub(super) fn retried(self) -> Self {
+        Self { refusals: 0, outages: 0, due_ms: 0, ..self }
     }
 
     /// The account that changes.

@@ -39,6 +39,14 @@ pub trait BlockSource: Send + Sync + 'static {
     /// The line or the state can't be read now; the same block is asked for again.
     async fn block(&self, height: Height) -> Result<Option<CommittedBlock>, String>;
 
+    /// The hash of an executed block's header; `None` if this node does not have it.
+    ///
+    /// # Errors
+    /// As for [`Self::block`].
+    async fn header_hash(&self, height: Height) -> Result<Option<Hash>, String> {
+        Ok(self.block(height).await?.map(|committed| committed.block.header.header.hash()))
+    }
+
     /// A contract's permissions for the key with this hash, as signed by the key's holder; empty without a
     /// signature.
     ///
@@ -69,6 +77,15 @@ impl BlockSource for Ledger {
         let block =
             stored.map(|stored| stored.decode()).transpose().map_err(|problem| problem.to_string())?;
         Ok(block.map(|block| CommittedBlock { block, receipts }))
+    }
+
+    async fn header_hash(&self, height: Height) -> Result<Option<Hash>, String> {
+        let state = self.state().clone();
+        let read = compute(move || {
+            let hash = state.header_at(height).map(|signed| signed.header.hash());
+            state.fault().map_or(Ok(hash), |fault| Err(fault.to_string()))
+        });
+        read.await.map_err(|problem| problem.to_string())?
     }
 
     async fn scope(&self, contract: &Address, key_hash: &Hash) -> Result<Scope, String> {

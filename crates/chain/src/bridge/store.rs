@@ -5,6 +5,7 @@
 //! stops all writes until a restart. This file makes no decisions about rows.
 
 mod reconciliation;
+mod sharing;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,6 +28,7 @@ use crate::model::Height;
 use crate::rebuild::BRIDGE;
 
 pub(super) use self::reconciliation::{Checkpoint, Effect, Resumption, SignatureCursor};
+pub(super) use self::sharing::OutcomeTable;
 
 /// The version of the records. A file of another one is refused with its number.
 const FORMAT: u64 = 1;
@@ -56,6 +58,9 @@ pub enum StoreError {
     /// A page or a record is not what was written.
     #[error("the bridge's file is damaged: {0}")]
     Damaged(String),
+    /// The records that the nodes share through PostgreSQL are unavailable.
+    #[error("the bridge's shared records: {0}")]
+    Shared(String),
     /// Another build wrote the file.
     #[error("the bridge's file {path} has format {found}, and this build knows {FORMAT}: upgrade bowline")]
     Format {
@@ -82,6 +87,9 @@ pub(super) struct Progress {
     pub(super) spending: Spending,
     #[serde(default)]
     pub(super) signatures: SignatureCursor,
+    /// Whether the database has this file's records. An earlier release drops the member, so its records are imported too.
+    #[serde(default)]
+    pub(super) is_imported: bool,
 }
 
 /// A block's header on the network.
@@ -299,8 +307,7 @@ impl Store {
             let removed =
                 transaction.open_table(LETTERS)?.remove(id.key())?.map(|bytes| bytes.value().to_vec());
             let Some(bytes) = removed else { return Ok(None) };
-            let letter = decode(id, &bytes)?;
-            let row = Row { refusals: 0, outages: 0, due_ms: 0, ..letter };
+            let row = decode(id, &bytes)?.retried();
             transaction.open_table(ROWS)?.insert(id.key(), encode(&row)?.as_slice())?;
             Ok(Some(row))
         })

@@ -17,11 +17,13 @@ use bowline_runtime::Clock;
 use bowline_ves::Hash;
 use tokio::sync::{Mutex, Notify, watch};
 
+use super::budget::Spending;
 use super::config::{CreditsConfig, SubmitterConfig};
 use super::history::Known;
 use super::outbox::Outbox;
 use super::queue::Next;
-use super::row::{Item, Row, RowId};
+use super::row::{Item, Outcome, Row, RowId};
+use super::shared::SharedRecords;
 use super::stats::Counts;
 use super::store::{Finished, StoreError};
 use super::takeover::ReconcileError;
@@ -35,6 +37,8 @@ const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 /// Sends the outbox's rows.
 pub(super) struct Submitter {
     pub(super) outbox: Outbox,
+    /// Present on PostgreSQL.
+    pub(super) shared: Option<SharedRecords>,
     pub(super) client: Client,
     pub(super) signer: Signer,
     pub(super) anchors: AccountUrl,
@@ -140,7 +144,7 @@ impl Submitter {
         }
     }
 
-    /// Makes one attempt. Fails only if the outbox's file does.
+    /// Makes one attempt. Fails only if the outbox's file or the database does.
     async fn attempt(&self, id: RowId, row: &mut Row) -> Result<Attempt, StoreError> {
         if let Some(signature) = &row.signature {
             let is_current = self.term.lock().await.contains(signature.timestamp);
@@ -205,7 +209,8 @@ impl Submitter {
                 })));
             }
         };
-        let mut spending = self.outbox.progress().await?.spending.at(self.now_ms());
+        let mut own = self.outbox.progress().await?.spending.at(self.now_ms());
+        let mut spending = self.total_spending(own).await?;
         if row.charged_day != Some(spending.day) {
             let fee = row.draft.envelope(&signature).transaction.iter().map(fee_units).sum();
             let Some(charged) = spending.charge(id.item, fee, self.credits.daily_budget) else {
@@ -214,12 +219,24 @@ impl Submitter {
                     .note("chain.bridge.credits.daily_budget is exhausted: writes wait until 00:00 UTC");
                 return Ok(Err(Attempt::Held));
             };
+            own = match &self.shared {
+                Some(shared) => shared.spend(own, charged.units - spending.units).await?,
+                None => charged,
+            };
             spending = charged;
         }
         (row.signature, row.charged_day) = (Some(signature.clone()), Some(spending.day));
-        self.outbox.save(id, row, Some(spending)).await?;
+        self.outbox.save(id, row, Some(own)).await?;
         self.counts.set_spending(spending, false);
         Ok(Ok(signature))
+    }
+
+    /// The spending that counts against the budget, given this node's own.
+    pub(super) async fn total_spending(&self, own: Spending) -> Result<Spending, StoreError> {
+        match &self.shared {
+            Some(shared) => shared.total(own).await,
+            None => Ok(own),
+        }
     }
 
     /// Whether another process has used the key, or its page has changed, since this term began.
@@ -349,6 +366,9 @@ impl Submitter {
                 .await;
         }
         let finished = Finished { hash, account: row.account().clone() };
+        if let Some(shared) = &self.shared {
+            shared.record(id, Outcome::Executed(finished.id())).await?;
+        }
         self.outbox.finish(id, finished, self.clock.now()).await?;
         self.counts.submitted.fetch_add(1, Ordering::Relaxed);
         metrics::count_submitted(id.item == Item::Anchor);
@@ -358,6 +378,9 @@ impl Submitter {
     async fn bury(&self, id: RowId, mut row: Row, problem: String) -> Result<(), StoreError> {
         self.counts.problem(&format!("{id} became a dead letter: {problem}"));
         row.problem = problem;
+        if let Some(shared) = &self.shared {
+            shared.record(id, Outcome::Dead(Box::new(row.clone()))).await?;
+        }
         self.outbox.bury(id, &row).await
     }
 

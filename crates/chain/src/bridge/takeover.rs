@@ -44,6 +44,9 @@ impl Submitter {
         let read = progress.read.unwrap_or_default().min(valid_through).max(done_through);
         let hash = self.block_hash(read).await?.unwrap_or(Hash::ZERO);
         self.outbox.resume(Resumption { valid_through, done_through, read: (read, hash) }).await?;
+        if let Some(shared) = &self.shared {
+            shared.adopt_retried().await?;
+        }
         self.known.clear().await;
         self.known_operations.clear().await;
         self.asks_through.store(progress.asks_through, Ordering::Release);

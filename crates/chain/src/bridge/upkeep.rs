@@ -98,6 +98,28 @@ impl Upkeep<'_> {
         }
     }
 
+    /// Starts a new term when an operator has retried a shared dead letter, on any node.
+    pub(super) async fn watch_letters(&self) {
+        let Submitter { shared: Some(shared), outbox, counts, term_ended, .. } = self.submitter else {
+            return;
+        };
+        loop {
+            tokio::time::sleep(super::SHARED_POLL_PERIOD).await;
+            if outbox.any(|item| matches!(item, Item::Takeover(_))) {
+                continue;
+            }
+            let poll = async {
+                shared.delete_abandoned().await?;
+                shared.has_new_retries().await
+            };
+            match poll.await {
+                Ok(true) => term_ended.notify_waiters(),
+                Ok(false) => {}
+                Err(problem) => counts.note(&problem.to_string()),
+            }
+        }
+    }
+
     /// Checks the balance periodically, and whenever a transaction lacked credits.
     pub(super) async fn keep_credits(&self) {
         loop {
@@ -117,7 +139,8 @@ impl Upkeep<'_> {
 
     async fn look_at_credits(&self) -> Result<(), UpkeepError> {
         let Submitter { outbox, client, counts, .. } = self.submitter;
-        counts.set_spending(outbox.progress().await?.spending.at(self.submitter.now_ms()), false);
+        let own = outbox.progress().await?.spending.at(self.submitter.now_ms());
+        counts.set_spending(self.submitter.total_spending(own).await?, false);
         let units = client.key_page(&self.accounts.page).await?.credit_balance;
         let credits = units / CREDIT_UNITS;
         counts.set_credits(credits);

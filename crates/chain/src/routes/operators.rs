@@ -242,7 +242,8 @@ pub(super) async fn retry(
     let chain = state.chain()?;
     let RetryRequest { id } = parse_json(&body)?;
     let id = row("id", &id)?;
-    if chain.config.bridge.enable_bridge && !chain.makes_blocks() {
+    let is_standby = chain.bridge.is_shared() && chain.handle.mode() == crate::Mode::Sequencer;
+    if chain.config.bridge.enable_bridge && !chain.makes_blocks() && !is_standby {
         let fix = "retry it on the active sequencer; if only this node lists the dead letter, make this node active first";
         let error = ApiError::new(Code::ServiceUnavailable, "the bridge runs only on the active sequencer");
         return Err(error.without_retry_after().with_details(json!({ "fix": fix })));

@@ -174,8 +174,8 @@ impl From<LineError> for Refusal {
 
 impl From<bridge::StoreError> for Refusal {
     fn from(error: bridge::StoreError) -> Self {
-        tracing::warn!(component = "bridge", %error, "The bridge's file gives no answer");
-        Self::new(ChainCode::Unavailable, "cannot read the bridge's file; see the node's log")
+        tracing::warn!(component = "bridge", %error, "The bridge's records are unavailable");
+        Self::new(ChainCode::Unavailable, "cannot read the bridge's records; see the node's log")
     }
 }
 

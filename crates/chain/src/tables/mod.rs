@@ -3,6 +3,7 @@
 //! Blocks are events and have no table. A program that embeds [`crate::ChainNode`] without [`MIGRATIONS`] has no [`Tables`]; it
 //! cannot share its pool, forward abandoned blocks or use `chain.min_followers`.
 
+pub(crate) mod bridge;
 pub(crate) mod pending;
 mod postgres;
 mod sqlite;
@@ -14,8 +15,10 @@ use crate::pool::Dropped;
 use crate::{ChainId, Height, LinePlace, TxId};
 
 /// The chain's part of the database schema.
-pub const MIGRATIONS: SubsystemMigrations =
-    SubsystemMigrations { subsystem: "chain", migrations: migrations![76 "0076_chain_failover_min_75"] };
+pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
+    subsystem: "chain",
+    migrations: migrations![76 "0076_chain_failover_min_75", 87 "0087_chain_bridge_min_75"],
+};
 
 /// The number of dropped transactions whose reason is kept.
 pub(crate) const DROPPED_MAX: u32 = 100_000;
@@ -46,6 +49,14 @@ impl Tables {
         match &*self.engine {
             Engine::Sqlite(_) => None,
             Engine::Postgres(store) => Some(pending::PendingTable::new(store.clone(), self.chain.clone())),
+        }
+    }
+
+    /// `None` on SQLite, where the bridge's file is the only copy.
+    pub(crate) fn bridge(&self) -> Option<bridge::BridgeTables> {
+        match &*self.engine {
+            Engine::Sqlite(_) => None,
+            Engine::Postgres(store) => Some(bridge::BridgeTables::new(store.clone(), self.chain.clone())),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use bowline_accumulate::simulator::{Identity, Options, Simulator};
+use bowline_accumulate::simulator::{Fault, FaultKind, Identity, Options, Simulator};
 use bowline_accumulate::{Body, key_hash};
 use bowline_chain::{Account, Action, SignedTransaction, Transaction};
 use bowline_ves::SecretKey;
@@ -163,6 +163,62 @@ pub(crate) async fn sequencers_on_one_database_take_turns_and_pay_once(site: Arc
     }
     execute(&leader, 6, pay(1)).await;
     assert_eq!(network.until_paid(1).await, [2, 3, 4, 5, 1]);
+}
+
+pub(crate) async fn a_takeover_keeps_the_budget_dead_letters_and_transaction_ids(site: Arc<TestSite>) {
+    let network = Network::start().await;
+    let mut chain = network.settings();
+    chain["private_key"] = hex::encode([1; 32]).into();
+    chain["bridge"]["anchor_every_blocks"] = 1_000_000.into();
+    chain["bridge"]["write_metadata"] = false.into();
+    // Operations may use 16 credits, which is five payments.
+    chain["bridge"]["credits"] = json!({ "daily_budget": 20 });
+    let stats = async |node: &Node| node.api().get("/bridge/stats").await.json();
+    let letters =
+        async |node: &Node| node.api().get("/api/v1/chain/bridge/letters").await.json()["data"].clone();
+    let mut first = begun(&site.node("first").config(&settings(&chain))).await;
+    deploy(&first).await;
+    let mut second = begun(&site.node("second").config(&settings(&chain))).await;
+    let height = execute(&first, 2, pay(2)).await;
+    let block = call(&first.api(), "getBlock", json!({ "height": height })).await.unwrap();
+    let paid = block["transactions"][0]["hash"].as_str().unwrap().parse().unwrap();
+    let ids = async |node: &Node| receipt(&node.api(), paid).await["l0TxIds"].clone();
+    until(async || ids(&first).await[0].is_string()).await;
+    assert_eq!(ids(&second).await, ids(&first).await);
+
+    network.0.fail(Fault::of(FaultKind::Reject, "submit", 1));
+    execute(&first, 3, pay(3)).await;
+    until(async || stats(&first).await["failed"] == 1).await;
+    assert_eq!(letters(&second).await, letters(&first).await);
+
+    // As after an upgrade, only the first node's file has the records.
+    second.kill();
+    first.terminate();
+    first.ended().await;
+    site.execute_past("first", "DELETE FROM chain_bridge_writes; DELETE FROM chain_bridge_spending").await;
+    site.leases_run_out().await;
+    let mut first = first.again().await;
+    until(async || status(&first.api()).await["is_leading"] == true).await;
+    let second = second.again().await;
+    until(async || stats(&second).await["failed"] == 1).await;
+    assert!(ids(&second).await[0].is_string() && stats(&second).await["spent_today"] == 6);
+
+    let retry = json!({ "id": letters(&second).await[0]["id"] }).to_string();
+    for expected in [true, false] {
+        let response = second.api().post("/api/v1/chain/bridge/retry", retry.clone()).await;
+        assert_eq!(response.json()["is_sent_again"], expected);
+    }
+    network.until_paid(3).await;
+
+    first.kill();
+    site.leases_run_out().await;
+    for nonce in 4..10 {
+        execute(&second, nonce, pay(nonce)).await;
+    }
+    until(async || stats(&second).await["budget_exhausted"] == true).await;
+    assert_eq!(network.until_paid(6).await, [2, 3, 4, 5, 6]);
+    let first = first.again().await;
+    assert_eq!((stats(&first).await["spent_today"].clone(), letters(&first).await), (json!(15), json!([])));
 }
 
 fn key() -> SecretKey {

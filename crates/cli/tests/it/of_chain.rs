@@ -61,6 +61,7 @@ mod external {
     tests! { Postgres:
         chain_payments {
             sequencers_on_one_database_take_turns_and_pay_once,
+            a_takeover_keeps_the_budget_dead_letters_and_transaction_ids,
         }
     }
 

@@ -1,0 +1,213 @@
+//! The records that all sequencers of one PostgreSQL database share: spending, dead letters and transaction IDs.
+//!
+//! The database is written before the node's file, and a fee before its signature is submitted. Each record names its block's hash,
+//! so that those of an abandoned branch are ignored. These records never prove that an operation is unsent: a retried dead letter
+//! enters the outbox only during a takeover, which has just indexed everything that the network accepted.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bowline_runtime::Clock;
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+
+use super::budget::Spending;
+use super::outbox::Outbox;
+use super::row::{Outcome, Row, RowId, RowKey};
+use super::source::BlockSource;
+use super::store::{AnchoredHeader, OutcomeTable, Store, StoreError};
+use crate::model::Height;
+use crate::tables::bridge::{BridgeTables, Origin, WriteRecord};
+
+/// Follows the bridge's own upkeep, which is not shared, and precedes every write of a block.
+const BEFORE_BLOCKS: RowKey = (1, 0, 0);
+const SPENDING_DAYS_KEPT: i64 = 30;
+
+/// One node's access to the shared records.
+pub(super) struct SharedRecords {
+    pub(super) tables: BridgeTables,
+    pub(super) outbox: Outbox,
+    pub(super) source: Arc<dyn BlockSource>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) file_id: i64,
+    /// Dead letters below this height have been compared with the current branch in this term.
+    pub(super) unchecked_height: AtomicU64,
+}
+
+impl From<bowline_store::StoreError> for StoreError {
+    fn from(error: bowline_store::StoreError) -> Self {
+        Self::Shared(error.to_string())
+    }
+}
+
+impl SharedRecords {
+    /// Copies the records that only this node's file has into the database.
+    pub(super) async fn import(&self) -> Result<(), StoreError> {
+        let progress = self.outbox.progress().await?;
+        // A database that was restored from an earlier release's backup has no records.
+        if progress.is_imported && self.tables.has_records().await? {
+            return Ok(());
+        }
+        self.spend(progress.spending, 0).await?;
+        // The file has only the time of its last anchor.
+        let time = progress.anchor.map_or_else(|| self.clock.now(), |anchor| anchor.time);
+        for table in [OutcomeTable::History, OutcomeTable::Letters] {
+            let mut after = BEFORE_BLOCKS;
+            loop {
+                let page = self.outbox.on_disk(move |store| store.outcomes(table, after)).await?;
+                let Some((last, ..)) = page.last() else { break };
+                after = last.key();
+                let mut records = Vec::new();
+                for (id, stored, outcome) in page {
+                    let current = self.header_hash(id.height).await?;
+                    if is_same_branch(stored, current) {
+                        records.push(encode(id, stored.or(current), outcome, time)?);
+                    }
+                }
+                self.tables.record(&records, Origin::Import).await?;
+            }
+        }
+        self.outbox.on_disk(Store::mark_imported).await
+    }
+
+    /// Adds a fee to this node's spending, and returns that.
+    pub(super) async fn spend(&self, own: Spending, fee_units: u64) -> Result<Spending, StoreError> {
+        Ok(Spending { units: self.tables.spend((own.day, self.file_id), own.units, fee_units).await?, ..own })
+    }
+
+    /// This node's spending together with that of all others on the same day.
+    pub(super) async fn total(&self, own: Spending) -> Result<Spending, StoreError> {
+        Ok(Spending { units: self.tables.spent((own.day, self.file_id), own.units).await?, ..own })
+    }
+
+    pub(super) async fn record(&self, id: RowId, outcome: Outcome) -> Result<(), StoreError> {
+        if !id.item.is_of_block() {
+            return Ok(());
+        }
+        // The chain may have left the row's branch while it was in flight.
+        let checkpoint = self.outbox.on_disk(move |store| store.checkpoint(id.height)).await?;
+        let hash = match checkpoint.filter(|(height, hash)| *height == id.height && *hash != Hash::ZERO) {
+            Some((_, hash)) => Some(hash),
+            None => self.header_hash(id.height).await?,
+        };
+        Ok(self.tables.record(&[encode(id, hash, outcome, self.clock.now())?], Origin::Attempt).await?)
+    }
+
+    /// Queues the retried dead letters. MUST be called only by a takeover, after it has indexed the network's effects.
+    pub(super) async fn adopt_retried(&self) -> Result<(), StoreError> {
+        self.unchecked_height.store(0, Ordering::Relaxed);
+        for (id, letter) in self.retried().await? {
+            self.outbox.adopt(id, letter).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a retried dead letter waits for a takeover.
+    pub(super) async fn has_new_retries(&self) -> Result<bool, StoreError> {
+        let retried = self.retried().await?;
+        let lacks_any = move |store: &Store| {
+            retried.iter().try_fold(false, |lacks, (id, _)| Ok(lacks || store.row(*id)?.is_none()))
+        };
+        self.outbox.on_disk(lacks_any).await
+    }
+
+    /// Deletes the dead letters of abandoned blocks, as far as the current branch reaches.
+    pub(super) async fn delete_abandoned(&self) -> Result<(), StoreError> {
+        let (first, last) = (self.unchecked_height.load(Ordering::Relaxed), self.source.executed_height());
+        for (height, stored) in self.tables.letter_blocks(first..=last).await? {
+            if let Some(current) = self.header_hash(height).await?.filter(|hash| Some(*hash) != stored) {
+                self.tables.delete_abandoned(height, current).await?;
+            }
+        }
+        self.unchecked_height.store(last + 1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) async fn prune(&self, history_max: u64) -> Result<(), StoreError> {
+        let today = Spending::default().at(self.clock.now().micros() / 1_000).day;
+        Ok(self.tables.prune(today - SPENDING_DAYS_KEPT, history_max).await?)
+    }
+
+    pub(super) async fn letters(
+        &self,
+        after: Option<RowId>,
+        count: usize,
+    ) -> Result<Vec<(RowId, Row)>, StoreError> {
+        let records = self.tables.letters(after.map_or(BEFORE_BLOCKS, RowId::key), count).await?;
+        records.iter().map(|record| Ok((id_of(record)?, letter_of(record)?))).collect()
+    }
+
+    pub(super) async fn outcomes(&self, height: Height) -> Result<Vec<(RowId, Outcome)>, StoreError> {
+        let current = self.header_hash(height).await?;
+        let mut outcomes = Vec::new();
+        for record in self.tables.of_block(height).await? {
+            let outcome = match &record.transaction_id {
+                _ if !is_same_branch(record.block_hash, current) => continue,
+                Some(id) => Outcome::Executed(id.clone()),
+                None => Outcome::Dead(Box::new(letter_of(&record)?)),
+            };
+            outcomes.push((id_of(&record)?, outcome));
+        }
+        Ok(outcomes)
+    }
+
+    pub(super) async fn last_anchor(&self) -> Result<Option<AnchoredHeader>, StoreError> {
+        let records = self.tables.last_anchor(self.source.executed_height()).await?;
+        Ok(self.on_this_branch(records).await?.pop().and_then(|record| {
+            Some(AnchoredHeader {
+                height: record.key.0,
+                transaction: record.transaction_id?,
+                time: record.recorded_at,
+            })
+        }))
+    }
+
+    async fn retried(&self) -> Result<Vec<(RowId, Row)>, StoreError> {
+        let records = self.on_this_branch(self.tables.retried(self.source.executed_height()).await?).await?;
+        records.iter().map(|record| Ok((id_of(record)?, letter_of(record)?))).collect()
+    }
+
+    async fn on_this_branch(&self, records: Vec<WriteRecord>) -> Result<Vec<WriteRecord>, StoreError> {
+        let mut current = Vec::new();
+        for record in records {
+            if is_same_branch(record.block_hash, self.header_hash(record.key.0).await?) {
+                current.push(record);
+            }
+        }
+        Ok(current)
+    }
+
+    async fn header_hash(&self, height: Height) -> Result<Option<Hash>, StoreError> {
+        self.source.header_hash(height).await.map_err(StoreError::Shared)
+    }
+}
+
+/// An unknown hash belongs to a block that is too old to be abandoned, or that this node has yet to execute.
+fn is_same_branch(stored: Option<Hash>, current: Option<Hash>) -> bool {
+    stored.zip(current).is_none_or(|(stored, current)| stored == current)
+}
+
+fn encode(
+    id: RowId,
+    block_hash: Option<Hash>,
+    outcome: Outcome,
+    recorded_at: Timestamp,
+) -> Result<WriteRecord, StoreError> {
+    let (transaction_id, letter) = match outcome {
+        Outcome::Executed(transaction) => (Some(transaction), None),
+        Outcome::Dead(row) => {
+            (None, Some(serde_json::to_string(&row).map_err(|error| StoreError::Shared(error.to_string()))?))
+        }
+    };
+    Ok(WriteRecord { key: id.key(), block_hash, transaction_id, letter, recorded_at })
+}
+
+fn id_of(record: &WriteRecord) -> Result<RowId, StoreError> {
+    RowId::of_key(record.key)
+        .ok_or_else(|| StoreError::Shared(format!("the key {:?} is invalid", record.key)))
+}
+
+fn letter_of(record: &WriteRecord) -> Result<Row, StoreError> {
+    serde_json::from_str(record.letter.as_deref().unwrap_or_default())
+        .map_err(|error| StoreError::Shared(format!("the dead letter {:?} is damaged: {error}", record.key)))
+}

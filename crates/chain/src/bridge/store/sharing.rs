@@ -1,0 +1,86 @@
+//! What the bridge's file needs in order to share its records through PostgreSQL.
+//!
+//! The file keeps all of its own records, so an earlier release can still use it. This module does not touch the database.
+
+use std::ops::Bound;
+
+use bowline_ves::Hash;
+use redb::ReadableTable as _;
+
+use super::{
+    CHECKPOINTS, HISTORY, LETTERS, META, Problem, ROWS, Store, StoreError, change_progress, encode, entry_of,
+    finished_of,
+};
+use crate::bridge::row::{Outcome, Row, RowId, RowKey};
+
+const META_FILE_ID: &str = "file_id";
+const PAGE_RECORDS: usize = 1_000;
+
+/// The two tables of outcomes.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::bridge) enum OutcomeTable {
+    History,
+    Letters,
+}
+
+impl Store {
+    /// The random ID under which this file's spending is counted. The first call stores it.
+    pub(in crate::bridge) fn file_id(&self) -> Result<i64, StoreError> {
+        self.write(|transaction| {
+            let mut meta = transaction.open_table(META)?;
+            if let Some(stored) = meta.get(META_FILE_ID)? {
+                let bytes = stored
+                    .value()
+                    .try_into()
+                    .map_err(|_| Problem::Damaged("its ID is invalid".to_owned()))?;
+                return Ok(i64::from_be_bytes(bytes));
+            }
+            let id = getrandom::u64().map_err(|error| Problem::Failed(error.to_string()))?.cast_signed();
+            meta.insert(META_FILE_ID, id.to_be_bytes().as_slice())?;
+            Ok(id)
+        })
+    }
+
+    /// A page of outcomes after a key, each with its block's hash if the file has it.
+    pub(in crate::bridge) fn outcomes(
+        &self,
+        table: OutcomeTable,
+        after: RowKey,
+    ) -> Result<Vec<(RowId, Option<Hash>, Outcome)>, StoreError> {
+        self.read(|transaction| {
+            let checkpoints = transaction.open_table(CHECKPOINTS)?;
+            let records = transaction.open_table(match table {
+                OutcomeTable::History => HISTORY,
+                OutcomeTable::Letters => LETTERS,
+            })?;
+            let mut page = Vec::new();
+            for entry in records.range((Bound::Excluded(after), Bound::Unbounded))?.take(PAGE_RECORDS) {
+                let (id, outcome) = match table {
+                    OutcomeTable::History => {
+                        finished_of(entry?).map(|(id, done)| (id, Outcome::Executed(done.id())))?
+                    }
+                    OutcomeTable::Letters => {
+                        entry_of(entry?).map(|(id, row)| (id, Outcome::Dead(Box::new(row))))?
+                    }
+                };
+                let hash = checkpoints.get(id.height)?.map(|hash| Hash::new(hash.value()));
+                page.push((id, hash.filter(|hash| *hash != Hash::ZERO), outcome));
+            }
+            Ok(page)
+        })
+    }
+
+    pub(in crate::bridge) fn mark_imported(&self) -> Result<(), StoreError> {
+        self.write(|transaction| change_progress(transaction, |progress| progress.is_imported = true))
+    }
+
+    /// Makes any node's dead letter a waiting row, unless it is one already. Returns the waiting row.
+    pub(in crate::bridge) fn adopt(&self, id: RowId, letter: Row) -> Result<Row, StoreError> {
+        let row = self.row(id)?.unwrap_or_else(|| letter.retried());
+        self.write(|transaction| {
+            transaction.open_table(LETTERS)?.remove(id.key())?;
+            transaction.open_table(ROWS)?.insert(id.key(), encode(&row)?.as_slice())?;
+            Ok(row)
+        })
+    }
+}
