@@ -9,6 +9,7 @@ use serde::Deserialize;
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct CasperFacts {
     last_event_secs: Option<i64>,
+    stalled: Option<String>,
     blocks: Blocks,
     nodes: Vec<Node>,
     payloads: Payloads,
@@ -51,12 +52,16 @@ fn casper(facts: &Fact<CasperFacts>) -> Finding {
         Ok(facts) => facts,
         Err(reason) => return Finding::skipped(reason),
     };
-    let finding = match (facts.last_event_secs, facts.blocks.gaps.first()) {
-        (None | Some(SILENCE_SECS_MAX..), _) => Finding::fail(
+    let finding = match (facts.last_event_secs, &facts.stalled, facts.blocks.gaps.first()) {
+        (None | Some(SILENCE_SECS_MAX..), ..) => Finding::fail(
             "no event has arrived for two minutes",
             "check the node errors in `bowline casper status`, then check casper.nodes",
         ),
-        (_, Some(Gap { from, to })) => Finding::warn(
+        (_, Some(problem), _) => Finding::fail(
+            problem,
+            "check that the nodes in `bowline casper status` advance and send `BlockAdded` events; restart or replace one that does not",
+        ),
+        (.., Some(Gap { from, to })) => Finding::warn(
             format!("blocks {from} to {to} are missing, and no node had them when they were requested"),
             "add a node with the whole history to casper.nodes; its binary_port must be reachable",
         ),
@@ -120,7 +125,13 @@ mod tests {
     }
 
     fn facts(last_event_secs: Option<i64>, gaps: Vec<Gap>, nodes: Vec<Node>) -> CasperFacts {
-        CasperFacts { last_event_secs, blocks: Blocks { gaps }, nodes, payloads: Payloads::default() }
+        CasperFacts {
+            last_event_secs,
+            stalled: None,
+            blocks: Blocks { gaps },
+            nodes,
+            payloads: Payloads::default(),
+        }
     }
 
     fn status(last_event_secs: Option<i64>, gaps: &[(u64, u64)]) -> Status {

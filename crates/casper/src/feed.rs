@@ -90,6 +90,12 @@ impl From<reqwest::Error> for End {
 struct Status {
     build_version: String,
     chainspec_name: String,
+    last_added_block_info: Option<BlockInfo>,
+}
+
+#[derive(Deserialize)]
+struct BlockInfo {
+    height: u64,
 }
 
 impl Feed {
@@ -246,6 +252,12 @@ pub(crate) fn client() -> Result<Client, reqwest::Error> {
 pub(crate) async fn name_of(client: &Client, node: &NodeConfig) -> Result<String, String> {
     let status = status(client, node).await.map_err(|error| error.to_string())?;
     Ok(status.chainspec_name)
+}
+
+/// The height of a node's last block, if the node responds and is on that network.
+pub(crate) async fn height_of(client: &Client, node: &NodeConfig, network: &str) -> Option<u64> {
+    let status = status(client, node).await.ok().filter(|status| status.chainspec_name == network)?;
+    Some(status.last_added_block_info?.height)
 }
 
 async fn status(client: &Client, NodeConfig { host, rest_port, .. }: &NodeConfig) -> Result<Status, End> {

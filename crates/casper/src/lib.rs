@@ -31,6 +31,7 @@ mod network;
 mod original;
 mod part;
 mod port;
+mod progress;
 pub mod responses;
 mod retention;
 mod routes;

@@ -15,6 +15,7 @@ use serde_json::value::RawValue;
 use crate::account::account_hash;
 use crate::backfilled::{NotRecovered, Notes};
 use crate::metrics::original;
+use crate::progress::Progress;
 use crate::silence::Silence;
 use crate::tables::{self, Kind};
 
@@ -33,6 +34,7 @@ pub(crate) struct Network {
     pub(crate) stream: StreamId,
     pub(crate) name: Arc<str>,
     pub(crate) silence: Silence,
+    pub(crate) progress: Progress,
     pub(crate) notes: Notes,
 }
 

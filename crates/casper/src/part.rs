@@ -24,6 +24,7 @@ use crate::index::Index;
 use crate::listeners::Listeners;
 use crate::network::Network;
 use crate::port::Port;
+use crate::progress::Progress;
 use crate::routes::{CasperRoutes, routes};
 use crate::service::Service;
 use crate::silence::Silence;
@@ -120,6 +121,7 @@ impl Part for CasperPart {
             stream: source_stream(&source),
             name: name.into(),
             silence: Silence::default(),
+            progress: Progress::default(),
             notes: Notes::default(),
         };
         let state = CasperRoutes { network: Some((network.clone(), handle.clone())) };
@@ -153,6 +155,11 @@ impl Part for CasperPart {
             routes: Some(Router::from(routes()).with_state(state)),
             start: Box::new(move |PartTasks { followers, .. }| {
                 let shutdown = followers.shutdown();
+                let (client, config) = (service.client.clone(), Arc::clone(&service.config));
+                followers.spawn(
+                    "casper heights",
+                    ended(network.progress.poll_nodes(client, config, shutdown.clone())),
+                );
                 followers.spawn("casper nodes", ended(service.run(shutdown.clone())));
                 followers.spawn("casper index", ended(projector.run(shutdown.clone())));
                 if let Some(listeners) = listeners {

@@ -50,6 +50,8 @@ pub struct CasperStatus {
     pub events: u64,
     /// Seconds since the last event; null before the first one.
     pub last_event_secs: Option<i64>,
+    /// Why the stored blocks are out of date; null while they keep up with the network.
+    pub stalled: Option<String>,
     /// The heights of its blocks.
     pub blocks: Heights,
     /// The backfilled blocks.
@@ -149,6 +151,7 @@ impl CasperRoutes {
             store_id: stream.store_id,
             events: head.as_ref().map_or(0, |head| head.head),
             last_event_secs: head.map(|head| network.silence_secs(&head)),
+            stalled: network.stalled().await?,
             blocks: tables::heights(&network.engine(), stream.store_id).await?,
             backfilled: network.backfilled().await?,
             payloads: network.payloads().await?,

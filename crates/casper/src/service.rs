@@ -27,6 +27,7 @@ use crate::handle::{Handle, NodeState};
 use crate::metrics::{OLDEST_PAYLOAD, PAYLOAD_BYTES};
 use crate::network::Network;
 use crate::port::Port;
+use crate::progress::Progress;
 use crate::silence::Silence;
 use crate::writer::Writer;
 
@@ -102,6 +103,7 @@ impl Term for Service {
             stream: source_stream(&self.source),
             name: self.config.network.as_deref().unwrap_or_default().into(),
             silence: Silence::default(),
+            progress: Progress::default(),
             notes: Notes::default(),
         };
         let retain = network.retain(self.config.payloads_keep_days);

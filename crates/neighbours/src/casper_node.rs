@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -32,6 +32,8 @@ pub struct CasperNode {
     pub has: watch::Sender<usize>,
     /// The first event that is still in its buffer: new streams begin with it.
     pub oldest: Arc<AtomicUsize>,
+    /// The height that its status reports.
+    pub height: Arc<AtomicU64>,
 }
 
 impl CasperNode {
@@ -76,13 +78,19 @@ impl CasperNode {
         let events: Arc<Events> = Arc::new(events);
         let oldest = Arc::new(AtomicUsize::new(0));
         let buffered = Arc::clone(&oldest);
+        let height = Arc::new(AtomicU64::new(0));
+        let reported = Arc::clone(&height);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let first = buffered.load(Ordering::SeqCst);
-                tokio::spawn(serve(stream, network, Arc::clone(&events), seen.clone(), first));
+                let status = json!({
+                    "peers": [], "build_version": "2.0.3-", "chainspec_name": network,
+                    "last_added_block_info": { "height": reported.load(Ordering::SeqCst) },
+                });
+                tokio::spawn(serve(stream, status.to_string(), Arc::clone(&events), seen.clone(), first));
             }
         });
-        Self { port, binary: CasperPort::start().await, has, oldest }
+        Self { port, binary: CasperPort::start().await, has, oldest, height }
     }
 
     /// The node as an item of `casper.nodes`.
@@ -98,7 +106,7 @@ impl CasperNode {
 /// Answers one request, and ends the connection.
 async fn serve(
     stream: TcpStream,
-    network: &str,
+    status: String,
     events: Arc<Events>,
     mut has: watch::Receiver<usize>,
     first: usize,
@@ -111,10 +119,9 @@ async fn serve(
         }
     }
     if request.starts_with("GET /status ") {
-        let body = json!({"peers": [], "build_version": "2.0.3-", "chainspec_name": network}).to_string();
         let answer = format!(
-            "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
-            body.len()
+            "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{status}",
+            status.len()
         );
         return stream.write_all(answer.as_bytes()).await.ok();
     }

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bowline_runtime::MetricsHandle;
+use bowline_store::StoreError;
 use casper_binary_port::InformationRequest;
 use serde_json::json;
 
@@ -17,9 +18,6 @@ use super::open_to_all;
 use crate::metrics::OWN_PREFIXES;
 use crate::network::Network;
 use crate::port::Port;
-
-/// Seconds after the last event from which on the network counts as lost: blocks come every few seconds.
-const SILENCE_SECS_MAX: i64 = 120;
 
 /// Time that the store has for an answer about health.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(1);
@@ -70,30 +68,34 @@ fn own_metrics(text: &str) -> String {
     text.lines().filter(is_own).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// 200 as long as the process answers, since stored events are served without any node. The status says whether events arrive.
+/// 200 as long as the process answers, since stored events are served without any node. The status says whether blocks arrive.
 async fn health(State(admin): State<Admin>) -> Json<serde_json::Value> {
-    let head = admin.network.line.reader.head(admin.network.stream);
-    let head = tokio::time::timeout(HEAD_TIME_MAX, head).await.ok().and_then(Result::ok).flatten();
-    let silence = head.map(|head| admin.network.silence_secs(&head));
-    let status = if matches!(silence, Some(..=SILENCE_SECS_MAX)) { "healthy" } else { "stale" };
-    Json(json!({ "status": status, "last_event_secs": silence }))
+    let progress = tokio::time::timeout(HEAD_TIME_MAX, admin.progress()).await.ok().and_then(Result::ok);
+    let status = if matches!(progress, Some((_, None))) { "healthy" } else { "stale" };
+    Json(json!({ "status": status, "last_event_secs": progress.and_then(|(silence, _)| silence) }))
 }
 
-/// 200 while events arrive, whichever process takes them.
+/// 200 while new blocks arrive, whichever process takes them.
 async fn ready(State(admin): State<Admin>) -> Response {
-    let Network { line, stream, .. } = &admin.network;
-    let silence = match line.reader.head(*stream).await {
-        Ok(head) => head.map(|head| admin.network.silence_secs(&head)),
-        Err(error) => {
-            let body = json!({ "status": "not_ready", "problem": format!("the store: {error}") });
-            return (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response();
+    let body = match admin.progress().await {
+        Ok((silence, None)) => {
+            return Json(json!({ "status": "ready", "last_event_secs": silence })).into_response();
         }
+        Ok((silence, Some(problem))) => {
+            json!({ "status": "not_ready", "last_event_secs": silence, "problem": problem })
+        }
+        Err(error) => json!({ "status": "not_ready", "problem": format!("the store: {error}") }),
     };
-    let (status, word) = match silence {
-        Some(..=SILENCE_SECS_MAX) => (StatusCode::OK, "ready"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
-    };
-    (status, Json(json!({ "status": word, "last_event_secs": silence }))).into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
+}
+
+impl Admin {
+    /// Seconds since the last event, and why the sidecar is stalled if it is.
+    async fn progress(&self) -> Result<(Option<i64>, Option<String>), StoreError> {
+        let network = &self.network;
+        let head = network.line.reader.head(network.stream).await?;
+        Ok((head.map(|head| network.silence_secs(&head)), network.stalled().await?))
+    }
 }
 
 #[cfg(test)]

@@ -280,7 +280,7 @@ pub(crate) async fn a_casper_node_that_comes_late_is_heard_from_its_begin(site: 
     node.has.send_replace(EVENTS);
     until_written(&sidecar, EVENTS).await;
     assert_sent(&sidecar, &recorded()).await;
-    assert_eq!(admin.get("/ready").await.status, 200);
+    until(async || admin.get("/ready").await.status == 200).await;
 }
 
 /// Earlier events have left the node's buffer, so that its next stream begins with the end.

@@ -5,6 +5,7 @@
 //! need as many open files.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bowline_neighbours::{CasperNode, PortFault};
 use futures_util::future::join_all;
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use crate::casper::{EVENTS, listener, position, recorded, recorded_node};
 use crate::casper_faults::{assert_sent, settings, status, until_written};
 use crate::client::{Answer, Api};
+use crate::doctor::Doctor;
 use crate::filesystem::SmallDisk;
 use crate::node::{Node, Spec};
 use crate::site::{TestSite, from_xtask, soak_secs, soon, until};
@@ -109,11 +111,38 @@ pub(crate) async fn a_clock_that_jumps_costs_no_casper_event(site: Arc<TestSite>
     assert_sent(&sidecar, &recorded()).await;
     // Blocks that are half an hour old are served, and the health pages say so. The line's time never went back.
     let admin = listener(&sidecar, "casper admin").await;
-    assert_eq!(admin.get("/ready").await.status, 200);
+    until(async || admin.get("/ready").await.status == 200).await;
     let latest = CLOCK_HOURS.into_iter().max().unwrap();
     site.write("clock", format!("{:+}", latest * 3_600 + 1_946));
     until(async || admin.get("/ready").await.status == 503).await;
     assert_eq!(admin.get("/health").await.json()["status"], "stale");
+}
+
+pub(crate) async fn only_new_blocks_make_a_sidecar_ready(site: Arc<TestSite>) {
+    let node = recorded_node().await;
+    let sidecar =
+        site.node("data").config(&settings(&["admin_address: 127.0.0.1:0"], &[&node])).start().await;
+    let (admin, doctor) = (listener(&sidecar, "casper admin").await, Doctor::of(&site, &sidecar, None));
+    node.has.send_replace(position(72) + 1);
+    until(async || status(&sidecar).await["blocks"]["highest"] == 72).await;
+    assert_eq!(admin.get("/ready").await.status, 200);
+
+    // Three minutes later, other events still arrive.
+    site.execute_past("data", "UPDATE ves_events SET sequenced_at = sequenced_at - 180000000").await;
+    node.has.send_replace(position(73));
+    until_written(&sidecar, position(73)).await;
+    assert_eq!(admin.get("/ready").await.status, 503);
+    assert_eq!(admin.get("/health").await.json()["status"], "stale");
+    doctor.fails("casper", "BlockAdded").await;
+    node.has.send_replace(position(73) + 1);
+    until(async || admin.get("/ready").await.status == 200).await;
+
+    node.height.store(133, Ordering::SeqCst);
+    until(async || admin.get("/ready").await.status == 503).await;
+    assert_eq!(
+        doctor.fails("casper", "BlockAdded").await["cause"],
+        "the highest block is 73, but a node is at 133"
+    );
 }
 
 pub(crate) async fn casper_events_wait_for_a_full_disk(site: Arc<TestSite>) {

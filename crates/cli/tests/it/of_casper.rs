@@ -39,6 +39,7 @@ tests! { Sqlite:
     }
     casper_faults_process {
         casper_events_wait_for_a_full_disk,
+        only_new_blocks_make_a_sidecar_ready,
         rpc_outlives_a_nodes_limits_and_has_its_own,
         many_readers_get_each_casper_event_once,
     }

@@ -73,6 +73,10 @@ fn processes(facts: &ProcessFacts) -> Finding {
         Some(_) if asked == ["gateway", "agents"] && missing.len() + 1 == needed().len() => {
             Finding::nothing("this system only hosts agents; no process runs triggers")
         }
+        // So does `casper-sidecar` with these.
+        Some(_) if asked == ["gateway", "sidecar"] && missing.len() + 1 == needed().len() => {
+            Finding::nothing("this system only follows a Casper network; no process runs triggers")
+        }
         Some(first) => {
             let words: Vec<&str> = missing.iter().map(|role| role.word).collect();
             let name = first.application_name;
