@@ -58,13 +58,13 @@ pub const CHECKS: &[Check<IndexerFacts>] = &[
 ];
 
 /// The checks' thresholds, with the unit in the name.
-mod threshold {
+pub(crate) mod threshold {
     /// Blocks that a chain may be behind.
     pub(super) const LAG_BLOCKS: u64 = 100;
     /// That a chain's checkpoint may stand still.
     pub(super) const STILL_WARN_SECS: i64 = 120;
     /// That a chain's checkpoint may stand still.
-    pub(super) const STILL_FAIL_SECS: i64 = 3_600;
+    pub(crate) const STILL_FAIL_SECS: i64 = 3_600;
 }
 
 const RESTART: &str = "bowline doctor --check indexer_endpoints; if they are healthy: docker compose restart ponder-indexers (systemctl \

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::checkpoint::{BlockMark, ChainCheckpoint};
+use crate::checks::threshold::STILL_FAIL_SECS;
 use crate::metrics::ChainMetrics;
 
 /// Between two lines of the log about progress.
@@ -130,7 +131,16 @@ pub(crate) struct Watched {
 
 impl Watched {
     fn status(&self) -> ChainStatus {
-        ChainStatus { endpoints: self.rpc.endpoints(), ..self.progress.lock().status.clone() }
+        let mut status =
+            ChainStatus { endpoints: self.rpc.endpoints(), ..self.progress.lock().status.clone() };
+        // An endpoint that has stopped syncing still responds, and reports no lag.
+        if let (ChainState::Live, Some(0), Some(answered), Some(moved)) =
+            (status.state, status.lag_blocks, status.answered_at, status.updated_at)
+            && (answered.micros() - moved.micros()) / 1_000_000 >= STILL_FAIL_SECS
+        {
+            status.stopped = Some("its endpoint has had no new block to index for an hour".to_owned());
+        }
+        status
     }
 }
 

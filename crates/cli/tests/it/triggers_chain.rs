@@ -40,6 +40,26 @@ async fn one_chain(api: &Api) -> Value {
     api.get("/api/v1/indexer/status").await.json()["data"]["chains"][0].clone()
 }
 
+pub(crate) async fn an_endpoint_without_new_blocks_is_not_progress(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let registry = Registry::deploy(&chain).await;
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut node =
+        site.node("data").config(&settings(&registry)).env("INDEXER_STATUS_ADDRESS", &address).start().await;
+    let indexer = Api::new(&format!("http://{address}"));
+    until(async || indexer.get("/ready").await.status == 200).await;
+    node.terminate();
+    node.ended().await;
+    let age = if site.database_url().is_some() { "interval '2 hours'" } else { "7200000000" };
+    site.execute_past("data", &format!("UPDATE sources SET updated_at = updated_at - {age}")).await;
+    let node = node.again().await;
+    until(async || one_chain(&node.api()).await["state"] == "live").await;
+    let response = indexer.get("/ready").await;
+    assert!(response.status == 503 && response.text.contains("no new block"), "{}", response.text);
+    registry.give(1, 3_500, "quality").await;
+    until(async || indexer.get("/ready").await.status == 200).await;
+}
+
 pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;

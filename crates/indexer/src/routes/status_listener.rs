@@ -77,7 +77,8 @@ async fn status(State(indexer): State<Handle>) -> Json<Value> {
     (status = 503, description = "`{\"status\":\"not_ready\",\"behind\":[names],\"stopped\":{NAME:cause}}`", body = Object)))]
 async fn ready(State(indexer): State<Handle>) -> Response {
     let chains = indexer.status();
-    let behind: Vec<&ChainStatus> = chains.iter().filter(|chain| !is_ready(chain.state)).collect();
+    let behind: Vec<&ChainStatus> =
+        chains.iter().filter(|chain| !is_ready(chain.state) || chain.stopped.is_some()).collect();
     let names: Vec<&String> = behind.iter().map(|chain| &chain.name).collect();
     let (status, word) = match names.is_empty() {
         true => (StatusCode::OK, "ready"),
