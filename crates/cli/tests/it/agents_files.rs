@@ -107,8 +107,31 @@ pub(crate) async fn the_agent_servers_commands_stop_start_and_copy_a_node(site: 
     machine.prints(&format!("agent deploy {} --name counter", module.display())).await;
     assert!(machine.prints("agent invoke counter").await.contains(r#""total":1"#));
 
+    // A recording does not include earlier calls.
+    for (window, calls) in [("--duration 1s", 0), ("--last 1h", 1)] {
+        assert_eq!(
+            machine.runs(&format!("profile --agent counter {window} --output json")).await.json(0)["calls"],
+            calls
+        );
+    }
+    let created = machine.runs("backup create --destination backups --output json").await.json(0);
+    let restore = format!("backup restore --id {} --target", created["id"].as_str().unwrap());
+    assert!(machine.runs(&format!("{restore} copy")).await.must(0).stderr.contains("creates a copy"));
+
     machine.prints("cluster stop --all").await;
     assert!(node.ended().await.success());
+    for folder in ["unused", "copy"] {
+        assert!(
+            machine
+                .runs(&format!("{restore} {folder}"))
+                .await
+                .must(2)
+                .stderr
+                .contains("nothing was restored")
+        );
+    }
+    assert!(!site.path("unused").exists());
+    machine.prints(&format!("{restore} data/")).await;
     let started = machine.prints("cluster start --verify").await;
     assert!(started.contains("the node is running") && started.contains("is consistent"), "{started}");
     // Its memory and its keys survived.

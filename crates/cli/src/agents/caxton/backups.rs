@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use bowline_client::Call;
 use bowline_node::{
     BackupConfig, CaxtonOverrides, Config, Destination, DestinationOptions, Manifest, list_backups,
 };
@@ -12,6 +13,7 @@ use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
 use super::Common;
+use super::process::has_run_in;
 use super::server::settings_file;
 use crate::agents::node::agreed_at_terminal;
 use crate::terminal::context::block_on;
@@ -253,7 +255,8 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
         }
         Command::Restore(RestoreOptions { chosen, target, node, yes }) => {
             let (id, place) = chosen.found(&data)?;
-            let target = target.unwrap_or(data);
+            let target = target.unwrap_or_else(|| data.clone());
+            check_target(common, &data, &target)?;
             let question =
                 format!("restore backup {id}, replacing the store and agents in {}?", target.display());
             block_on(async { agreed_at_terminal(&question, yes).await.map(|()| Exit::Done) })?;
@@ -263,6 +266,24 @@ pub(super) fn run(common: &Common, command: Command) -> Outcome {
             common.as_bowline(&target, &words)
         }
     }
+}
+
+/// Rejects a folder that no node uses while this machine's node is stopped: its next start would ignore the restore.
+fn check_target(common: &Common, data: &Path, target: &Path) -> Result<(), Failure> {
+    if !has_run_in(data) || has_run_in(target) {
+        return Ok(());
+    }
+    let (data, target) = (data.display(), target.display());
+    let client = common.context(&common.form()?).client()?;
+    if block_on(async { Ok(client.answer(&Call::get(&["health"])).await.is_ok()) })? {
+        output::talk(&format!(
+            "warning: this creates a copy in {target}; the running node keeps its data in {data}"
+        ));
+        return Ok(());
+    }
+    Err(Failure::usage(format!("nothing was restored: the node's data folder is {data}, not {target}")).next(format!(
+        "omit --target to restore this node; for a new node, pass --data-dir {target} and --destination instead"
+    )))
 }
 
 fn create(common: &Common, data: &Path, options: &CreateOptions) -> Outcome {

@@ -64,6 +64,12 @@ pub(super) fn overrides(data: &Path) -> Option<BTreeSet<String>> {
     serde_json::from_slice::<Start>(&fs::read(data.join(START_FILE)).ok()?).ok().map(|start| start.overrides)
 }
 
+/// Whether `caxton server start` or a cluster member has used this data folder.
+pub(super) fn has_run_in(data: &Path) -> bool {
+    data.join(START_FILE).is_file()
+        || bowline_coordinator::saved_member(data).is_ok_and(|member| member.is_some())
+}
+
 /// Writes the arguments of the node's start into the data folder, for [`start`].
 pub(super) fn note_start(
     data: &Path,

@@ -68,9 +68,12 @@ pub(super) struct ProfileOptions {
     /// The agent's name or id
     #[arg(long, value_name = "AGENT")]
     agent: String,
-    /// How far to look back
+    /// Record for this long, then report
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "last")]
+    duration: Option<Duration>,
+    /// Report on this past interval immediately
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
-    duration: Duration,
+    last: Duration,
 }
 
 /// `caxton analyze`.
@@ -162,7 +165,15 @@ fn cascade_lines(cascade: &CascadeAnswer) -> Vec<String> {
 
 pub(super) async fn profile(site: &Site<'_>, options: ProfileOptions) -> Outcome {
     let one = One { agent: options.agent };
-    show::profile(&site.api, show::ProfileOptions { one, duration: options.duration }).await
+    // The node's window is a number of whole seconds.
+    let recording = options.duration.map(|duration| Duration::from_secs(duration.as_secs().max(1)));
+    if let Some(duration) = recording {
+        // An unknown agent is reported before the wait.
+        site.api.text(get(&["agents", &one.agent])).await?;
+        output::talk(&format!("recording for {} s", duration.as_secs()));
+        tokio::time::sleep(duration).await;
+    }
+    show::profile(&site.api, show::ProfileOptions { one, duration: recording.unwrap_or(options.last) }).await
 }
 
 pub(super) async fn analyze(site: &Site<'_>, command: AnalyzeCommand) -> Outcome {
