@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::host::HostError;
 use crate::model::{FailureReason, SendError};
+use crate::sandbox::ModuleRefused;
 use crate::store::StoreFault;
 
 impl From<HostError> for ApiError {
@@ -19,6 +20,9 @@ impl From<HostError> for ApiError {
             HostError::NoSuchAgent => Code::AgentNotFound,
             HostError::Exists | HostError::Store(StoreFault::NameTaken) => Code::AlreadyExists,
             HostError::State { .. } => Code::AgentStateConflict,
+            HostError::Module(ModuleRefused::Fault(_)) => {
+                return Self::new(Code::ServiceUnavailable, message).without_retry_after();
+            }
             HostError::Module(_) => Code::InvalidModule,
             HostError::Manifest(problems) => {
                 let problems =

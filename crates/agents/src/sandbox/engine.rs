@@ -92,7 +92,10 @@ pub(crate) enum ModuleRefused {
         signature: &'static str,
     },
     /// This node can't compile it.
-    #[error("{0}")]
+    #[error(
+        "this node cannot compile the module: {0}; check that it has free memory and may generate machine code \
+         (under systemd, MemoryDenyWriteExecute=no)"
+    )]
     Fault(String),
 }
 
@@ -157,7 +160,7 @@ impl Sandbox {
                 let hint = "floats, WASI and components need a build with the Cargo feature `components`";
                 return Err(ModuleRefused::Invalid(format!("{error} ({hint})")));
             }
-            Err(error @ ModuleError::Engine(_)) => return Err(ModuleRefused::Fault(error.to_string())),
+            Err(ModuleError::Engine(problem)) => return Err(ModuleRefused::Fault(problem)),
         };
         Ok(AgentModule { code, ticker: Arc::clone(&self.ticker) })
     }

@@ -174,7 +174,15 @@ impl GeneralEngine {
             true => Component::from_binary(&self.engine, code).map(CompiledCode::Component),
             false => Module::from_binary(&self.engine, code).map(CompiledCode::Module),
         });
-        compiled.map_err(invalid)
+        compiled.map_err(|error| {
+            // Wasmtime has no error type for a failed system call, such as the one that makes code executable.
+            let is_fault = error
+                .root_cause()
+                .to_string()
+                .rsplit_once("(os error ")
+                .is_some_and(|(_, code)| code.trim_end_matches(')').parse::<i32>().is_ok());
+            if is_fault { ModuleRefused::Fault(format!("{error:#}")) } else { invalid(error) }
+        })
     }
 
     fn link(&self, compiled: &CompiledCode, code_hash: Hash) -> Result<Arc<GeneralModule>, ModuleRefused> {
