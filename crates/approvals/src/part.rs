@@ -25,7 +25,9 @@ use crate::casper::{Casper, Registrar, Switches};
 use crate::chapters::ApprovalChapters;
 use crate::checks::requests::{self, OUTCOME_CHECKS, STUCK_CHECKS};
 use crate::checks::{CHAIN_CHECKS, CHAIN_KEY, CHECKS, ChainFacts, GRACE_SECS, STAFF_CHECKS, lacking_steps};
-use crate::desk::{Deadlines, Desk, Messages, Projecting, Registrations, StartApproval};
+use crate::desk::{
+    CARRIED_TABLES, Deadlines, Desk, Messages, PeopleCarrier, Projecting, Registrations, StartApproval,
+};
 use crate::entity::{STORE_ID, stream_of};
 use crate::erasure::DocumentEraser;
 use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
@@ -110,9 +112,13 @@ impl ApprovalsPart {
         Ok(columns)
     }
 
+    fn configured_secret(&self) -> Option<&Secret> {
+        self.config.secrets_key.as_ref().or(self.surroundings.secrets_key.as_ref())
+    }
+
     /// The secret that keys are made of.
     fn secret(&self, dependencies: &Dependencies<'_>) -> Result<Secret, PartError> {
-        if let Some(secret) = self.config.secrets_key.as_ref().or(self.surroundings.secrets_key.as_ref()) {
+        if let Some(secret) = self.configured_secret() {
             return Ok(secret.clone());
         }
         if dependencies.store_is_shared {
@@ -239,7 +245,18 @@ impl Part for ApprovalsPart {
             engine: dependencies.line.store.engine(),
             archive: self.archive().map_err(|error| error.to_string()),
         }));
-        if !(dependencies.runs_here && (self.config.enabled || self.config.address.is_some())) {
+        let carry_over =
+            |desk| Some(Arc::new(PeopleCarrier { engine: dependencies.line.store.engine(), desk }) as _);
+        let is_enabled = self.config.enabled || self.config.address.is_some();
+        if !(dependencies.runs_here && is_enabled) {
+            // Starting a request needs only the database and the shared secret, so workers and agent hosts can do it.
+            let secret = self.configured_secret().filter(|_| is_enabled);
+            let desk = secret.map(|secret| {
+                Desk::with_archive(dependencies.line.clone(), secret, self.config.clone(), None)
+            });
+            if let Some(desk) = desk.clone() {
+                register_action(desk, automation);
+            }
             let sealed_columns = self.sealed_columns(dependencies, self.surroundings.secrets_key.as_ref())?;
             return Ok(Built { sealed_columns, ..Built::default() });
         }
@@ -250,8 +267,7 @@ impl Part for ApprovalsPart {
         if let Some(deliveries) = &self.deliveries {
             desk.send_by(deliveries.take()?.deliveries.actions());
         }
-        let handler = StartApproval { desk: desk.clone(), journal: automation.journal().clone() };
-        automation.register(ActionKind::StartApproval, Arc::new(handler));
+        register_action(desk.clone(), automation);
         let Surroundings { access, limits, neighbours, .. } = &self.surroundings;
         let access = AccessConfig { vital_paths: VITAL_PATHS.map(str::to_owned).into(), ..access.clone() };
         // This listener is beside the API's, and the node's memory is for both.
@@ -328,6 +344,11 @@ impl Part for ApprovalsPart {
             ..Built::default()
         })
     }
+}
+
+fn register_action(desk: Desk, automation: &Automation) {
+    let handler = StartApproval { desk, journal: automation.journal().clone() };
+    automation.register(ActionKind::StartApproval, Arc::new(handler));
 }
 
 /// A task that ends with the shutdown alone, and has no error.

@@ -130,7 +130,7 @@ impl ActionKind {
     pub fn unsupported(self) -> String {
         let needs = match self {
             Self::AppendEvent => "the stories subsystem",
-            Self::StartApproval => "`approvals.enabled` and the gateway role",
+            Self::StartApproval => "`approvals.enabled` and `BOWLINE_SECRETS_KEY`",
             Self::SendToAgent => "`agents.enabled` and the agents role",
             Self::CallContract => "`chain.id` and the chain role",
         };

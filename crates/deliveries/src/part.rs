@@ -255,12 +255,18 @@ impl Part for DeliveryPart {
         self.offer.give(DeliveryHandles { deliveries: deliveries.clone(), redis: redis.clone() });
         let traces = Traces { engine: line.store.engine(), clock: Arc::clone(&line.clock) };
         let neighbours = redis.into_iter().map(|redis| Arc::new(Redis(redis)) as Arc<dyn Neighbour>);
+        let hosted = dependencies.store_is_shared.then(|| deliveries.clone());
         Ok(Built {
             chapters: vec![Arc::new(DeliveryChapters::new(&line.store))],
             neighbours: neighbours.collect(),
             traces: Some(Arc::new(traces)),
             grace: Duration::from_secs(self.settings.delivery.drain_secs + GRACE_SECS),
             start: Box::new(move |PartTasks { followers, .. }| deliveries.spawn_workers(followers)),
+            start_without_role: Box::new(move |PartTasks { followers, .. }| {
+                if let Some(deliveries) = hosted {
+                    deliveries.spawn_hosted_workers(followers);
+                }
+            }),
             ..Built::default()
         })
     }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use bowline_causation::Automation;
+use bowline_causation::{ActionKind, Automation};
 use bowline_runtime::{Clock, RotatingKey, SecretsKeys, Tasks};
 use bowline_store::{Engine, LineStore};
 
@@ -51,6 +51,8 @@ pub(crate) struct DeliveryContext {
     pub(crate) actions: Arc<Actions>,
     /// Set when the deliveries are part of a node.
     pub(crate) automation: OnceLock<Automation>,
+    /// Set in a process without the worker role: the only action types that it claims.
+    pub(crate) hosted_types: OnceLock<Vec<&'static str>>,
 }
 
 /// Deliveries; cheap to clone.
@@ -112,6 +114,7 @@ impl Deliveries {
             instance,
             actions,
             automation: OnceLock::new(),
+            hosted_types: OnceLock::new(),
         })))
     }
 
@@ -133,5 +136,16 @@ impl Deliveries {
     /// Starts the workers. Any number of processes may run them on one store.
     pub fn spawn_workers(&self, tasks: &Tasks) {
         workers::spawn(&self.0, tasks);
+    }
+
+    /// Starts workers only for the actions that need this process's agents or chain, which no separate worker can perform.
+    pub(crate) fn spawn_hosted_workers(&self, tasks: &Tasks) {
+        let Some(automation) = self.0.automation.get() else { return };
+        let kinds = [ActionKind::SendToAgent, ActionKind::CallContract].into_iter();
+        let types: Vec<_> = kinds.filter(|kind| automation.supports(*kind)).map(ActionKind::as_str).collect();
+        if !types.is_empty() {
+            self.0.hosted_types.get_or_init(|| types);
+            self.spawn_workers(tasks);
+        }
     }
 }

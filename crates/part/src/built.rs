@@ -112,6 +112,8 @@ pub struct Built {
     pub grace: Duration,
     /// Starts its tasks; the node calls it in a process of the part's role.
     pub start: Start,
+    /// Called instead of `start` in a process without the part's role.
+    pub start_without_role: Start,
 }
 
 impl Default for Built {
@@ -128,6 +130,7 @@ impl Default for Built {
             sealed_columns: Vec::new(),
             grace: Duration::ZERO,
             start: Box::new(|_| {}),
+            start_without_role: Box::new(|_| {}),
         }
     }
 }

@@ -235,6 +235,7 @@ on_both! {
     }
     stalled_work {
         due_jobs_are_reported_despite_recent_successes,
+        a_job_that_no_process_can_run_is_reported,
         a_stalled_follower_is_reported_until_it_advances,
         followers_wait_at_a_damaged_event,
         damaged_trigger_state_is_not_an_empty_state,

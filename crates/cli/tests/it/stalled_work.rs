@@ -79,6 +79,22 @@ pub(crate) async fn due_jobs_are_reported_despite_recent_successes(site: Arc<Tes
     doctor.fails("queue_depth", "action-workers").await;
 }
 
+pub(crate) async fn a_job_that_no_process_can_run_is_reported(site: Arc<TestSite>) {
+    let node = spec(&site, "all").start().await;
+    let author = Author::known_to(&node.api()).await;
+    let action =
+        json!({ "action_type": "start_approval", "config": { "workflow": "Purchase", "title": "Order" } });
+    let trigger = json!({ "name": "orders", "registry": "line", "conditions": [], "actions": [action] });
+    let tenant = node.api().and("x-organization-id", &author.stream.tenant_id.to_string());
+    assert_eq!(tenant.post("/api/v1/triggers", trigger.to_string()).await.status, 201);
+    author.grow(&node.api(), 1).await;
+    until(async || tenant.get("/api/v1/deliveries").await.text.contains("ACTION_UNAVAILABLE")).await;
+    backdate(&site, "action_jobs", "created_at").await;
+    let finding =
+        Doctor::of(&site, &node, site.database_url()).fails("deliveries", "start that process").await;
+    assert!(finding["cause"].as_str().unwrap().contains("approvals.enabled"), "{finding}");
+}
+
 pub(crate) async fn a_stalled_follower_is_reported_until_it_advances(site: Arc<TestSite>) {
     let receiver = Receiver::start().await;
     let (node, _) = leave_an_event_unmatched(&site, &receiver, json!([])).await;

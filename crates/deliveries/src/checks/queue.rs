@@ -62,6 +62,12 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
         )
         .held_against("sampled jobs left to other workers", actions.secrets_unreadable, 1);
     }
+    if let Some(reason) = &actions.unavailable {
+        return Finding::fail(
+            format!("jobs are waiting because no process runs their action: {reason}"),
+            "start that process (for start_approval, a worker), and the jobs resume; see bowline deliveries list --state waiting",
+        );
+    }
     let attempts: u64 = actions.attempts.iter().map(|one| one.attempts).sum();
     let failed: u64 = actions.attempts.iter().map(|one| one.failed).sum();
     if let Some(stalled) = stalled(actions, facts.now) {

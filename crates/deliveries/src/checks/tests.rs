@@ -56,6 +56,7 @@ fn healthy() -> DeliveryFacts {
             dead: 0,
             oldest_due_at: Some(ago(20)),
             secrets_unreadable: 0,
+            unavailable: None,
             attempts: vec![destination(90, 10), destination(10, 0)],
         }),
         open_breakers: Ok(Vec::new()),

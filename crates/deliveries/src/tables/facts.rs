@@ -17,6 +17,8 @@ pub(crate) const COUNTED_MAX: u32 = 100_000;
 pub(crate) const JOBS_LOOKED_AT_MAX: u32 = 500;
 /// Minutes that count as recent for deliveries.
 pub(crate) const DELIVERED_MINUTES: i64 = 15;
+/// Seconds that the process with a native action's subsystem gets to claim a new job.
+pub(crate) const CLAIM_SECS_MAX: i64 = 10;
 /// The kind of a breaker before a receiver.
 pub(crate) const DESTINATION: &str = "destination";
 /// Rows of every list.
@@ -68,6 +70,8 @@ pub struct ActionFacts {
     pub oldest_due_at: Option<Timestamp>,
     /// Jobs that are due and whose last worker could not open their action's secrets, of the first 500.
     pub secrets_unreadable: u64,
+    /// Why a native action waits that a worker could not run and no other process is running.
+    pub unavailable: Option<String>,
     /// Attempts of the last fifteen minutes that were looked at, by destination; those that failed most first.
     pub attempts: Vec<DestinationFacts>,
 }

@@ -167,6 +167,15 @@ pub enum Claim {
         /// The actions.
         actions: Vec<Uuid>,
     },
+    /// The same for jobs of some action types only.
+    OfTypes {
+        /// How many at most.
+        limit: usize,
+        /// The action types.
+        types: Vec<&'static str>,
+        /// The actions that the worker cannot perform.
+        excluded: Vec<Uuid>,
+    },
     /// The jobs of other tenants whose turn is near: the workers have these tenants' jobs in hand and can't begin them.
     Overtaking {
         /// How many at most.

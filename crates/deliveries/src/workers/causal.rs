@@ -25,12 +25,13 @@ pub(super) struct CausalAttempt<'a> {
 pub(super) fn unavailable(context: &DeliveryContext, action: &Action) -> Option<Failure> {
     let kind = action.kind.native()?.kind;
     let is_supported = context.automation.get().is_some_and(|automation| automation.supports(kind));
-    (!is_supported).then(|| {
-        Failure::of_action(
-            FailureCode::ActionUnavailable,
-            format!("{}, and also the worker role", kind.unsupported()),
-        )
-    })
+    (!is_supported).then(|| Failure::of_action(FailureCode::ActionUnavailable, kind.unsupported()))
+}
+
+/// Whether this process must leave an action's jobs to other workers for now, as in a cluster's minority.
+pub(super) fn is_paused(context: &DeliveryContext, action: &Action) -> bool {
+    let native = action.kind.native().zip(context.automation.get());
+    native.is_some_and(|(native, automation)| automation.is_paused(native.kind))
 }
 
 impl CausalAttempt<'_> {

@@ -92,7 +92,7 @@ impl Claimer {
 
     /// Claims up to `limit` jobs of other tenants than these, without waiting for any. They come from the store: Redis knows no tenants.
     pub(crate) async fn overtaking(&mut self, limit: usize, tenants: Vec<TenantId>) -> Vec<ClaimedJob> {
-        if !self.unable.all(Instant::now()).is_empty() {
+        if self.context.hosted_types.get().is_some() || !self.unable.all(Instant::now()).is_empty() {
             return Vec::new();
         }
         // The next ordinary claim finds the same jobs, and reports a failure.
@@ -102,6 +102,9 @@ impl Claimer {
     async fn claim(&mut self, limit: usize) -> Result<Vec<ClaimedJob>, StoreError> {
         let DeliveryContext { queue, instance, .. } = &*self.context;
         let actions = self.unable.all(Instant::now());
+        if let Some(types) = self.context.hosted_types.get().cloned() {
+            return self.claim_from_store(Claim::OfTypes { limit, types, excluded: actions }).await;
+        }
         if !actions.is_empty() {
             // Redis knows no actions: it would hand this worker the jobs that it has just left.
             return self.claim_from_store(Claim::NextBut { limit, actions }).await;
@@ -166,6 +169,10 @@ impl Claimer {
     /// Waits until there may be jobs to claim.
     async fn wait(&mut self) {
         let poll = self.context.config.poll();
+        if self.context.hosted_types.get().is_some() {
+            // This claim scans the queue, so it must not run for every new job of another type.
+            return self.pause(poll).await;
+        }
         if let Some(waiter) = &mut self.waiter {
             tokio::select! {
                 () = waiter.wait(poll) => {}

@@ -160,8 +160,9 @@ impl Assembly {
         line.spawn(&tasks);
         tasks.spawn("figures", figures.run(tasks.shutdown().clone()));
         let of_parts = PartTasks { followers: followers.clone(), servants: tasks.clone() };
-        for (_, part) in parts.into_iter().filter(|(role, _)| roles.has(*role)) {
-            (part.start)(&of_parts);
+        for (role, part) in parts {
+            let start = if roles.has(role) { part.start } else { part.start_without_role };
+            start(&of_parts);
         }
         let closing = Shutdown::new();
         let serving = serve(closing.clone());

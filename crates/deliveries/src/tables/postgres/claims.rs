@@ -71,7 +71,7 @@ pub(crate) async fn claim(
     let readied = match claim {
         // These are taken if they are due, and the hand-over looks after all others.
         Claim::These(_) => 0,
-        Claim::Next { .. } | Claim::NextBut { .. } | Claim::Overtaking { .. } => {
+        Claim::Next { .. } | Claim::NextBut { .. } | Claim::OfTypes { .. } | Claim::Overtaking { .. } => {
             ready_what_is_due(&mut connection, now.to_chrono()).await?
         }
     };
@@ -103,6 +103,10 @@ async fn take(
         Claim::NextBut { .. } => {
             ("state", "ready AND action_id <> ALL($5) ORDER BY tag, priority DESC, job_id LIMIT $1")
         }
+        Claim::OfTypes { .. } => (
+            "state",
+            "ready AND action_type = ANY($5) AND action_id <> ALL($6) ORDER BY tag, priority DESC, job_id LIMIT $1",
+        ),
         Claim::Overtaking { .. } => {
             let level = "coalesce((SELECT last_tag FROM job_tags WHERE tenant_id = $4), 0)";
             overtaking = format!(
@@ -120,14 +124,16 @@ async fn take(
     );
     let query = sqlx::query(AssertSqlSafe(sql));
     let query = match claim {
-        Claim::Next { limit } | Claim::NextBut { limit, .. } | Claim::Overtaking { limit, .. } => {
-            query.bind(signed(*limit as u64))
-        }
+        Claim::Next { limit }
+        | Claim::NextBut { limit, .. }
+        | Claim::OfTypes { limit, .. }
+        | Claim::Overtaking { limit, .. } => query.bind(signed(*limit as u64)),
         Claim::These(ids) => query.bind(ids),
     };
     let query = query.bind(worker).bind(micros(lease)).bind(Uuid::nil());
     let query = match claim {
         Claim::NextBut { actions, .. } => query.bind(actions),
+        Claim::OfTypes { types, excluded, .. } => query.bind(types).bind(excluded),
         Claim::Overtaking { tenants, .. } => {
             query.bind(tenants.iter().map(|id| id.uuid()).collect::<Vec<_>>())
         }

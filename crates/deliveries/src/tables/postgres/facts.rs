@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use crate::outcome::FailureCode;
 use crate::tables::facts::{
-    ActionFacts, COUNTED_MAX, DELIVERED_MINUTES, DESTINATION, DestinationFacts, JOBS_LOOKED_AT_MAX,
-    OpenBreaker, ROWS_MAX,
+    ActionFacts, CLAIM_SECS_MAX, COUNTED_MAX, DELIVERED_MINUTES, DESTINATION, DestinationFacts,
+    JOBS_LOOKED_AT_MAX, OpenBreaker, ROWS_MAX,
 };
 
 pub(crate) async fn actions(connection: &mut PgConnection) -> sqlx::Result<ActionFacts> {
@@ -25,11 +25,17 @@ pub(crate) async fn actions(connection: &mut PgConnection) -> sqlx::Result<Actio
                       (SELECT min(lease_until) FROM action_jobs WHERE state = 'running' AND lease_until <= now())) AS oldest,
                 (SELECT count(*) FROM (SELECT last_error FROM action_jobs WHERE state = 'waiting' AND ready
                                        ORDER BY tag, priority DESC, job_id LIMIT $2) j
-                 WHERE starts_with(last_error, $3)) AS secrets_unreadable",
+                 WHERE starts_with(last_error, $3)) AS secrets_unreadable,
+                (SELECT min(last_error) FROM (SELECT last_error, created_at, action_type FROM action_jobs
+                                              WHERE state = 'waiting' AND ready ORDER BY tag, priority DESC, job_id LIMIT $2) j
+                 WHERE starts_with(last_error, $4) AND created_at < now() - $5 * interval '1 second'
+                   AND action_type NOT IN (SELECT action_type FROM action_jobs WHERE state = 'running')) AS unavailable",
     )
     .bind(i64::from(COUNTED_MAX))
     .bind(i64::from(JOBS_LOOKED_AT_MAX))
     .bind(FailureCode::SecretsUnreadable.beginning())
+    .bind(FailureCode::ActionUnavailable.beginning())
+    .bind(CLAIM_SECS_MAX)
     .fetch_one(&mut *connection)
     .await?;
     Ok(ActionFacts {
@@ -38,6 +44,7 @@ pub(crate) async fn actions(connection: &mut PgConnection) -> sqlx::Result<Actio
         dead: unsigned(&row, "dead")?,
         oldest_due_at: at(&row, "oldest")?,
         secrets_unreadable: unsigned(&row, "secrets_unreadable")?,
+        unavailable: row.try_get("unavailable")?,
         attempts: attempts(connection).await?,
     })
 }

@@ -95,6 +95,19 @@ fn pick(transaction: &Transaction<'_>, claim: &Claim) -> Result<Vec<Uuid>, Failu
             let picked = statement.query_map(params_from_iter(values), |row| uuid(row, 0))?;
             Ok(picked.collect::<rusqlite::Result<_>>()?)
         }
+        Claim::OfTypes { limit, types, excluded } => {
+            let [of, but] = [types.len(), excluded.len()].map(|count| vec!["?"; count].join(", "));
+            let mut statement = transaction.prepare(&format!(
+                "SELECT job_id FROM action_jobs WHERE state = 'waiting' AND ready AND action_type IN ({of})
+                     AND action_id NOT IN ({but})
+                 ORDER BY tag, priority DESC, job_id LIMIT {limit}"
+            ))?;
+            let types = types.iter().map(|name| Value::Text((*name).to_owned()));
+            let values = types.chain(excluded.iter().map(|id| Value::Blob(id.as_bytes().to_vec())));
+            Ok(statement
+                .query_map(params_from_iter(values), |row| uuid(row, 0))?
+                .collect::<rusqlite::Result<_>>()?)
+        }
         Claim::Overtaking { limit, tenants } => {
             let but = vec!["?"; tenants.len()].join(", ");
             let level = "coalesce((SELECT last_tag FROM job_tags WHERE tenant_id = zeroblob(16)), 0)";

@@ -26,16 +26,22 @@ pub(crate) fn actions(connection: &Connection) -> rusqlite::Result<ActionFacts> 
                 (SELECT count(*) FROM (SELECT last_error FROM action_jobs WHERE state = 'waiting' AND ready
                                        ORDER BY tag, priority DESC, job_id LIMIT ?3)
                  WHERE substr(last_error, 1, length(?4)) = ?4),
-                (SELECT min(lease_until) FROM action_jobs WHERE state = 'running' AND lease_until <= ?2)",
+                (SELECT min(lease_until) FROM action_jobs WHERE state = 'running' AND lease_until <= ?2),
+                (SELECT min(last_error) FROM (SELECT last_error FROM action_jobs
+                                              WHERE state = 'waiting' AND ready ORDER BY tag, priority DESC, job_id LIMIT ?3)
+                 WHERE substr(last_error, 1, length(?5)) = ?5)",
     )?;
     let beginning = FailureCode::SecretsUnreadable.beginning();
-    statement.query_row(params![COUNTED_MAX, now, JOBS_LOOKED_AT_MAX, beginning], |row| {
+    // No other process can claim a job on SQLite, so its age does not matter.
+    let unavailable = FailureCode::ActionUnavailable.beginning();
+    statement.query_row(params![COUNTED_MAX, now, JOBS_LOOKED_AT_MAX, beginning, unavailable], |row| {
         Ok(ActionFacts {
             waiting: unsigned(row, 0)?,
             running: unsigned(row, 1)?,
             dead: unsigned(row, 2)?,
             oldest_due_at: at(row, 3)?.into_iter().chain(at(row, 5)?).min(),
             secrets_unreadable: unsigned(row, 4)?,
+            unavailable: row.get(6)?,
             attempts,
         })
     })
