@@ -375,6 +375,8 @@ pub struct ListenState {
     pub address: String,
     /// Whether only this machine can reach it.
     pub loopback: bool,
+    /// Whether it serves TLS, or its settings name the proxies in front of it.
+    pub tls_or_proxy: bool,
     /// `required` or `disabled`.
     pub auth: String,
 }

@@ -274,6 +274,9 @@ pub struct ListenFacts {
     pub address: String,
     /// Whether only this machine can reach it.
     pub loopback: bool,
+    /// Whether it serves TLS, or its settings name the proxies in front of it.
+    #[serde(default)]
+    pub tls_or_proxy: bool,
     /// Whether requests need a credential.
     pub auth: Authentication,
 }

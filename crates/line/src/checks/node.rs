@@ -435,10 +435,12 @@ pub(super) fn exposure(facts: &LineFacts) -> Finding {
             "anyone who can reach the node has full access",
             "set AUTH_MODE=required and restart the node",
         )
+    } else if !listen.loopback && listen.tls_or_proxy {
+        Finding::ok("the node requires a credential, and serves TLS or leaves it to a trusted proxy")
     } else if !listen.loopback {
         Finding::warn(
-            "the node is reachable from other machines; unless api.tls is set, keys and events cross the network without TLS",
-            "set api.tls, or set HOST=127.0.0.1 and put the node behind a TLS proxy",
+            "the node is reachable from other machines, and keys and events cross the network without TLS",
+            "set api.tls; or put the node behind a TLS proxy, and set HOST=127.0.0.1 or TRUST_PROXY_HEADERS and TRUST_PROXY_ALLOWLIST",
         )
     } else if listen.auth == Authentication::Disabled {
         Finding::warn(
