@@ -4,12 +4,23 @@ use metrics::{Unit, describe_gauge, gauge};
 
 pub(crate) const DISK_FREE: &str = "bowline_disk_free_bytes";
 pub(crate) const DISK_BALLAST: &str = "bowline_disk_ballast_bytes";
+pub(crate) const BACKUP_OVERDUE: &str = "bowline_backup_overdue";
 pub(crate) const READ_ONLY: &str = "bowline_read_only";
 pub(crate) const OLDEST_STATEMENT: &str = "bowline_store_oldest_statement_seconds";
 pub(crate) const FIGURES_READ: &str = "bowline_store_figures_timestamp_seconds";
 
 /// Names, describes and zeroes every metric of this crate.
 pub(crate) fn declare() {
+    describe_gauge!(
+        BACKUP_OVERDUE,
+        Unit::Count,
+        "1 on the node that owes a scheduled backup, until it is complete"
+    );
+    describe_gauge!(
+        REWIND_HALTED,
+        Unit::Count,
+        "1 while the node is halted because its database has lost acknowledged data"
+    );
     describe_gauge!(DISK_FREE, Unit::Bytes, "Free room on the data folder's disk");
     describe_gauge!(DISK_BALLAST, Unit::Bytes, "Size of the file that is given up when the disk is full");
     describe_gauge!(READ_ONLY, Unit::Count, "1 while the node takes no events because its disk has no room");
@@ -23,7 +34,9 @@ pub(crate) fn declare() {
         Unit::Seconds,
         "Age of the oldest statement under way on PostgreSQL, whichever process sent it; 0 on SQLite"
     );
-    for name in [DISK_FREE, DISK_BALLAST, READ_ONLY, OLDEST_STATEMENT, FIGURES_READ] {
+    for name in
+        [BACKUP_OVERDUE, DISK_FREE, DISK_BALLAST, READ_ONLY, REWIND_HALTED, OLDEST_STATEMENT, FIGURES_READ]
+    {
         gauge!(name).set(0.0);
     }
 }

@@ -218,6 +218,7 @@ const LAYERS: &[Row] = &[
             CAUSATION,
             STORIES,
             SCHEMAS,
+            PROJECTION,
             PART,
             DELIVERIES,
             AGENTS,

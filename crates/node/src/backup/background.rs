@@ -31,6 +31,7 @@ pub(crate) struct BackgroundBackups {
     options: DestinationOptions,
     recipients: Vec<String>,
     identity_file: Option<PathBuf>,
+    keys_of: Option<PathBuf>,
     source: BackupSource,
     files: PartFiles,
     clock: Arc<dyn Clock>,
@@ -49,6 +50,7 @@ impl BackgroundBackups {
             options: config.destination()?,
             recipients: config.recipients.clone(),
             identity_file: config.identity_file.clone(),
+            keys_of: None,
             source,
             files,
             clock,
@@ -56,7 +58,12 @@ impl BackgroundBackups {
         })
     }
 
-    fn destination(&self) -> Result<Destination, BackupError> {
+    /// Also backs up the key files of this data folder, provided that backups are encrypted.
+    pub(super) fn with_keys_of(self, data: PathBuf) -> Self {
+        Self { keys_of: (!self.recipients.is_empty()).then_some(data), ..self }
+    }
+
+    pub(super) fn destination(&self) -> Result<Destination, BackupError> {
         // The client of buckets takes the process's provider; a second installation is refused.
         drop(rustls::crypto::ring::default_provider().install_default());
         Destination::open(&self.options)
@@ -100,7 +107,7 @@ impl BackgroundBackups {
             let Some(id) = verified else {
                 let options = CreateOptions {
                     source: self.source.clone(),
-                    keys_of: None,
+                    keys_of: self.keys_of.clone(),
                     recipients: self.recipients.clone(),
                     files: Some(self.files.clone()),
                     now: self.clock.now(),

@@ -18,6 +18,7 @@ mod manifest;
 mod member;
 mod restore;
 mod rows;
+mod schedule;
 mod staged;
 mod tolerance;
 mod transfer;
@@ -37,6 +38,7 @@ pub use self::manifest::{BackupFile, BackupId, FileRole, Manifest, PartMark, Str
 pub use self::restore::{
     RestoreOptions, RestoreStep, RestoreTo, RestoreWatch, Restored, restore_backup, restore_member_backup,
 };
+pub(crate) use self::schedule::BackupSchedule;
 pub use self::staged::PlacedPart;
 pub(crate) use self::staged::settle;
 pub use self::verify::{Scratch, VerifiedBackup, verify_backup};

@@ -1,6 +1,6 @@
 //! Where backups lie, and how old the newest may be: for `bowline backup` and `bowline doctor`.
 //!
-//! A node makes no backups by itself; a timer of the system runs `bowline backup create`.
+//! Unless `interval_hours` is set, a timer of the system must run `bowline backup create`.
 
 use std::path::PathBuf;
 
@@ -18,6 +18,10 @@ pub struct BackupConfig {
     pub endpoint: Option<String>,
     /// The bucket's region.
     pub region: Option<String>,
+    /// Hours between scheduled backups, which one node of the database creates; 0 disables the schedule. Requires all roles.
+    pub interval_hours: u32,
+    /// How many backups remain at the destination after a scheduled backup; 0 keeps all.
+    pub keep: usize,
     /// Maximum age of the newest backup, in hours.
     pub age_hours_max: u64,
     /// Seconds without progress after which a transfer to or from a bucket is retried; 1 to 3600.
@@ -36,6 +40,8 @@ impl Default for BackupConfig {
             destination: None,
             endpoint: None,
             region: None,
+            interval_hours: 0,
+            keep: 0,
             age_hours_max: 26,
             idle_timeout_secs: IDLE_TIMEOUT_SECS,
             recipients: Vec::new(),

@@ -284,6 +284,11 @@ impl Config {
         if let Err(problem) = crate::encryption::Recipients::parse(&self.backup.recipients) {
             problems.push(format!("backup.recipients: {problem}"));
         }
+        if self.backup.interval_hours > 0 && !(self.backup.destination.is_some() && self.roles.is_all()) {
+            problems.push(
+                "backup.interval_hours requires backup.destination and a process with all roles".to_owned(),
+            );
+        }
         problems.extend(crate::open_archive(&self.archive).err());
         let limits = &self.line.limits;
         if limits.batch_events_max > limits.pending_events_max {

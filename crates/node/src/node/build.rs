@@ -107,12 +107,13 @@ impl Node {
         let (line, columns) = (assembly.line().clone(), assembly.sealed_columns());
         let rotator = Box::pin(Rotator::start(keyring, line, columns, &config)).await?;
         surface.parts.key_rotator = Some(Arc::clone(&rotator) as _);
+        let schedule = crate::backup::BackupSchedule::new(&config, backups.clone(), assembly.line());
         surface.parts.backups = backups.map(|backups| Arc::new(backups) as _);
         surface.parts.settings = config.shown();
         let gateway = bowline_gateway::Service::build(config.api, surface).await?;
         let free_min = config.disk.free_mib_min.saturating_mul(1 << 20);
         let handover = HandOver::new(parts, config.data, free_min);
-        let watches = Watches { disk, traces, process, handover, rotator };
+        let watches = Watches { disk, traces, process, handover, schedule, rotator };
         Ok(Self {
             data,
             assembly,

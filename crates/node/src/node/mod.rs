@@ -46,6 +46,7 @@ struct Watches {
     traces: Option<TraceExporter>,
     process: ProcessMetrics,
     handover: HandOver,
+    schedule: Option<crate::backup::BackupSchedule>,
     rotator: Arc<Rotator>,
 }
 
@@ -90,10 +91,13 @@ impl Node {
 
 impl Watches {
     fn spawn(self, tasks: &Tasks) {
-        let Self { disk, traces, process, handover, rotator } = self;
+        let Self { disk, traces, process, handover, schedule, rotator } = self;
         tasks.spawn("key rotations", rotator.follow(tasks.shutdown().clone()));
         tasks.spawn("disk", disk.run(tasks.shutdown().clone()));
         tasks.spawn("files of parts", handover.run(tasks.shutdown().clone()));
+        if let Some(schedule) = schedule {
+            tasks.spawn("scheduled backups", schedule.run(tasks.shutdown().clone()));
+        }
         if let Some(traces) = traces {
             tasks.spawn("traces", traces.run(tasks.shutdown().clone()));
         }

@@ -1,0 +1,116 @@
+//! Scheduled backups: the node that holds a lease creates one whenever the newest is too old, and then prunes the destination.
+//!
+//! The destination is the only state, so restarts and takeovers neither skip a backup nor add one. Nothing is pruned unless a new
+//! backup is complete.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_gateway::BackupKeeper as _;
+use bowline_projection::{Leader, Term};
+use bowline_runtime::{Backoff, Shutdown, TaskError};
+use bowline_store::{Lease, StoreError};
+use metrics::gauge;
+use uuid::Uuid;
+
+use super::{BackgroundBackups, BackupError, Destination, newest, prune};
+use crate::config::Config;
+use crate::metrics::BACKUP_OVERDUE;
+
+const LEASE_TTL: Duration = Duration::from_secs(30);
+const CHECK_PERIOD: Duration = Duration::from_secs(60);
+const WORK_POLL_PERIOD: Duration = Duration::from_millis(250);
+/// Each attempt pauses the agents, so a lasting fault is retried rarely.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(1_800));
+const HOUR_MICROS: u64 = 3_600_000_000;
+
+/// The schedule of one node.
+#[derive(Debug)]
+pub(crate) struct BackupSchedule {
+    backups: BackgroundBackups,
+    line: bowline_line::Handle,
+    interval_hours: u32,
+    keep: usize,
+}
+
+impl BackupSchedule {
+    /// `None` if the settings have no schedule.
+    pub(crate) fn new(
+        config: &Config,
+        backups: Option<BackgroundBackups>,
+        line: &bowline_line::Handle,
+    ) -> Option<Self> {
+        let backups = backups.filter(|_| config.backup.interval_hours > 0)?.with_keys_of(config.data.clone());
+        Some(Self {
+            backups,
+            line: line.clone(),
+            interval_hours: config.backup.interval_hours,
+            keep: config.backup.keep,
+        })
+    }
+
+    pub(crate) async fn run(mut self, shutdown: Shutdown) -> Result<(), TaskError> {
+        let (store, clock) = (Arc::clone(&self.line.store), Arc::clone(&self.line.clock));
+        Leader::new(store, clock, "backup/schedule", Uuid::new_v4(), LEASE_TTL)
+            .run(&mut self, &shutdown)
+            .await;
+        Ok(())
+    }
+
+    /// Creates a backup if one is due. Returns whether the destination is up to date afterwards.
+    async fn activate(&self) -> Result<bool, BackupError> {
+        let destination = self.backups.destination()?;
+        if self.is_current(&destination).await? {
+            return Ok(true);
+        }
+        gauge!(BACKUP_OVERDUE).set(1.0);
+        if self.backups.begin(None).is_err() {
+            return Ok(false);
+        }
+        // The backup's thread logs its own failure.
+        while self.backups.work().is_some_and(|work| work.ended_at.is_none()) {
+            tokio::time::sleep(WORK_POLL_PERIOD).await;
+        }
+        let is_done = self.backups.work().is_some_and(|work| work.state == "done");
+        if is_done && self.keep > 0 {
+            prune(&destination, self.keep, self.line.clock.now()).await?;
+        }
+        Ok(is_done)
+    }
+
+    async fn is_current(&self, destination: &Destination) -> Result<bool, BackupError> {
+        let Some(manifest) = newest(destination).await? else { return Ok(false) };
+        let age_micros =
+            u64::try_from(self.line.clock.now().micros() - manifest.created_at.micros()).unwrap_or_default();
+        Ok(age_micros / HOUR_MICROS < u64::from(self.interval_hours))
+    }
+}
+
+#[async_trait]
+impl Term for BackupSchedule {
+    async fn lead(&mut self, _lease: &Lease) {
+        let mut backoff = BACKOFF;
+        loop {
+            let is_current = self.activate().await.unwrap_or_else(|error| {
+                tracing::error!(component = "backup", %error, "The destination of scheduled backups cannot be used");
+                false
+            });
+            gauge!(BACKUP_OVERDUE).set(f64::from(u8::from(!is_current)));
+            if is_current {
+                backoff.reset();
+            }
+            tokio::time::sleep(if is_current { CHECK_PERIOD } else { backoff.next_delay() }).await;
+        }
+    }
+
+    async fn stand_by(&mut self) {
+        gauge!(BACKUP_OVERDUE).set(0.0);
+    }
+
+    fn failed(&mut self, error: &StoreError) {
+        if !error.is_known_absence() {
+            tracing::warn!(component = "backup", %error, "The lease of scheduled backups cannot be acquired");
+        }
+    }
+}
