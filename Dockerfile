@@ -22,7 +22,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --system --gid 10001 bowline \
     && useradd --system --uid 10001 --gid bowline --no-create-home --home-dir /var/lib/bowline bowline \
-    && install --directory --owner bowline --group bowline --mode 0700 /var/lib/bowline /data/sidecar
+    && install --directory --owner bowline --group bowline --mode 0700 /var/lib/bowline /var/backups/bowline /data/sidecar
 COPY --from=build /built/bowline /usr/local/bin/bowline
 RUN for name in stateset-sequencer-admin accumen accucli accustress caxton; do ln -s bowline "/usr/local/bin/$name"; done \
     && ln -s /usr/local/bin/bowline /usr/bin/casper-sidecar

@@ -2,17 +2,19 @@
 //!
 //! It is an OCI layout with Docker's `manifest.json` beside it, over two layers: the binary's dependencies on the
 //! machine that made it (glibc's shared objects, CA certificates, the account), and the binary with its settings.
-//! There is no shell, no curl and no package manager in it: the compose file, whose health checks use curl, builds
-//! its own image from the Dockerfile.
+//! The first layer also has the few programs that the shipped manifests run. There is no package manager.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
 use super::archive::{TIME, Tree};
 use super::{Source, tools};
+use crate::packages::on_path;
 
 /// User and group of the node, as in the Dockerfile.
 const USER: u32 = 10_001;
@@ -20,8 +22,8 @@ const CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
 /// Where distributions keep the bundle of CA certificates.
 const BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-/// The licences of the files that come from this machine, at Debian's paths.
-const COPYRIGHTS: [&str; 3] = ["libc6", "libgcc-s1", "ca-certificates"];
+/// The programs that commands and probes in the shipped manifests use. The deployment tests read this list.
+const PROGRAMS: [&str; 3] = ["sh", "curl", "grep"];
 
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
@@ -38,13 +40,22 @@ impl Base {
     /// Copies them from the machine that makes the release.
     pub(super) fn of_this_machine(binary: &Path) -> Result<Base> {
         let read = |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
-        let objects = tools::shared_objects(binary)?;
-        let objects: Result<_> = objects.into_iter().map(|path| Ok((path.clone(), read(&path)?))).collect();
+        let mut libraries = tools::shared_objects(binary)?;
+        // The path on this machine, by the path in the image.
+        let mut files = BTreeMap::new();
+        for name in PROGRAMS {
+            let program = on_path(name).with_context(|| format!("the image needs `{name}`; install it"))?;
+            libraries.extend(tools::shared_objects(&program)?);
+            files.insert(Path::new("/bin").join(name), program);
+        }
+        files.extend(libraries.into_iter().map(|path| (path.clone(), path)));
+        let objects: Result<_> =
+            files.iter().map(|(path, source)| Ok((path.clone(), read(source)?))).collect();
         let Some(bundle) = BUNDLES.iter().map(Path::new).find(|path| path.is_file()) else {
             bail!("this machine has no CA certificates, which the image needs; install ca-certificates");
         };
-        let copyright = |name: &str| Some((name.to_owned(), fs::read(doc(name)).ok()?));
-        let copyrights = COPYRIGHTS.into_iter().filter_map(copyright).collect();
+        let copyright = |name: &String| Some((name.clone(), fs::read(doc(name)).ok()?));
+        let copyrights = packages_of(files.values()).iter().filter_map(copyright).collect();
         Ok(Base { objects: objects?, certificates: read(bundle)?, copyrights })
     }
 
@@ -67,6 +78,23 @@ impl Base {
         tree.folder("tmp", 0o1777, 0);
         Ok(tree)
     }
+}
+
+/// The Debian packages whose licences the image must include: those of these files, and the CA certificates.
+fn packages_of<'p>(files: impl Iterator<Item = &'p PathBuf>) -> BTreeSet<String> {
+    let mut search = Command::new("dpkg-query");
+    search.arg("--search");
+    for path in files.filter_map(|path| path.canonicalize().ok()) {
+        // A package may list a file of /usr/lib under /lib.
+        search.arg(format!("*{}", path.to_string_lossy().trim_start_matches("/usr")));
+    }
+    // Other distributions have neither this program nor Debian's licence files.
+    let listing = search
+        .output()
+        .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
+        .unwrap_or_default();
+    let names = listing.lines().filter_map(|line| line.split(':').next());
+    names.chain(["ca-certificates"]).map(str::to_owned).collect()
 }
 
 fn doc(package: &str) -> String {
@@ -116,7 +144,7 @@ fn product(source: &Source<'_>) -> Result<Tree> {
     for licence in ["LICENSE-MIT", "LICENSE-APACHE"] {
         tree.file(&format!("usr/share/doc/bowline/{licence}"), 0o644, source.file(licence)?);
     }
-    for folder in ["var/lib/bowline", "data/sidecar"] {
+    for folder in ["var/lib/bowline", "var/backups/bowline", "data/sidecar"] {
         tree.folder(folder, 0o700, USER);
     }
     tree.link("var/lib/bowline/casper-sidecar.toml", "/etc/casper-sidecar/config.toml");
@@ -130,7 +158,7 @@ fn config(source: &Source<'_>, layers: &[Blob]) -> Result<Value> {
         "architecture": architecture()?, "os": "linux", "created": TIME,
         "config": {
             "User": format!("{USER}:{USER}"),
-            "Env": ["PATH=/usr/local/bin", "BOWLINE_DATA=/var/lib/bowline"],
+            "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", "BOWLINE_DATA=/var/lib/bowline"],
             "Entrypoint": ["bowline"],
             "Cmd": ["serve", "--config", "/etc/bowline/runbook.yaml"],
             "ExposedPorts": { "7946/tcp": {}, "8080/tcp": {}, "42069/tcp": {} },
@@ -189,8 +217,6 @@ fn architecture() -> Result<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
-
     use super::*;
     use crate::workspace::Workspace;
 
@@ -256,6 +282,18 @@ mod tests {
         assert_eq!(fs::read(root.join("lib64/ld-linux-x86-64.so.2")).unwrap(), b"loader");
         assert!(root.join("var/lib/bowline/casper-sidecar.toml").is_symlink());
         assert!(root.join("var/lib/bowline").is_dir() && root.join("etc/bowline/runbook.yaml").is_file());
+    }
+
+    #[test]
+    fn the_programs_of_the_manifests_run_in_the_image() {
+        let folder = tempfile::tempdir().unwrap();
+        let base = Base::of_this_machine(&std::env::current_exe().unwrap()).unwrap();
+        unpack(&base.layer().unwrap().tar("").unwrap(), folder.path());
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--root"]).arg(folder.path());
+        let output =
+            command.args(["/bin/sh", "-c", "/bin/curl --version | /bin/grep -q http"]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
 
     #[test]
