@@ -49,8 +49,8 @@ services:
       CASPER_SSE_ENABLED: ${CASPER_SSE_ENABLED:-true}
     ports:
       - "${BOWLINE_BIND:-127.0.0.1}:3001:3001"
-    tmpfs:
-      - /var/lib/bowline:uid=10001,gid=10001,mode=0700
+    volumes:
+      - backend-data:/var/lib/bowline
     depends_on:
       postgres: { condition: service_healthy }
       redis: { condition: service_healthy }
@@ -67,5 +67,6 @@ services:
       options: { max-size: 50m, max-file: "5" }
 
 volumes:
+  backend-data:
   sidecar-data:
     name: cewce_sidecar_data

@@ -1,10 +1,11 @@
 # Alerts for Prometheus. Severities are those of docs/runbooks/triggers.md: P0 page at once, P1 within 15 minutes, P2 within an
 # hour, P3 within four. Those of a chain of contracts are `critical` and `warning`. `fix` is what to type first. `promtool test rules alerts_test.yaml` plays each of them.
 groups:
+  # The scrape job `bowline` stands for processes that run every role.
   - name: processes
     rules:
       - alert: EventProcessorDown
-        expr: 'absent(up{job="event-processor"} == 1)'
+        expr: 'absent(up{job=~"event-processor|bowline"} == 1)'
         for: 1m
         labels: { severity: P0 }
         annotations:
@@ -12,7 +13,7 @@ groups:
           cause: 'No process matches events: nothing is lost, but nothing happens.'
           fix: 'docker compose up -d event-processor'
       - alert: ActionWorkersDown
-        expr: 'absent(up{job="action-workers"} == 1)'
+        expr: 'absent(up{job=~"action-workers|bowline"} == 1)'
         for: 1m
         labels: { severity: P0 }
         annotations:
@@ -20,7 +21,7 @@ groups:
           cause: 'Jobs gather in the queue and no worker delivers them.'
           fix: 'docker compose up -d action-workers'
       - alert: IndexerDown
-        expr: 'absent(up{job="ponder-indexers"} == 1)'
+        expr: 'absent(up{job=~"ponder-indexers|bowline"} == 1)'
         for: 2m
         labels: { severity: P1 }
         annotations:
@@ -28,7 +29,7 @@ groups:
           cause: 'New logs of the chains are not put on the line; they are when it comes back.'
           fix: 'docker compose up -d ponder-indexers'
       - alert: ApiGatewayDown
-        expr: 'absent(up{job="api-gateway"} == 1)'
+        expr: 'absent(up{job=~"api-gateway|bowline"} == 1)'
         for: 1m
         labels: { severity: P0 }
         annotations:
@@ -43,6 +44,21 @@ groups:
           summary: '{{ $labels.instance }} does not reach its database'
           cause: 'PostgreSQL is down, or refuses connections.'
           fix: 'docker compose up -d postgres; then bowline doctor --check ready --check db_connections'
+      - alert: SigningHaltedByRewind
+        expr: max by (instance) (bowline_rewind_halted) == 1
+        labels: { severity: P0 }
+        annotations:
+          summary: '{{ $labels.instance }} has stopped signing events'
+          cause: 'The database has lost acknowledged events, as after a failover to an asynchronous standby.'
+          fix: 'bowline doctor; then docs/rewinds.md'
+      - alert: BackupOverdue
+        expr: max(bowline_backup_overdue) == 1
+        for: 2h
+        labels: { severity: P1 }
+        annotations:
+          summary: 'A scheduled backup is two hours overdue'
+          cause: 'Backups fail, or their destination is unreachable. The log lines of the component `backup` have the error.'
+          fix: 'bowline backup list; then check the destination and its credentials'
       - alert: ReadOnly
         expr: max by (instance) (bowline_read_only) == 1
         for: 1m
@@ -136,6 +152,14 @@ groups:
           summary: 'No endpoint of chain {{ $labels.chain }} has answered for {{ $value | humanizeDuration }}'
           cause: 'Its endpoints are away or refuse requests. What happens on the chain is read once one answers.'
           fix: 'bowline doctor --check indexer_endpoints; then check <NET>_RPC_URL, or add an endpoint'
+      - alert: ChainNotAdvancing
+        expr: max by (chain) (changes(bowline_indexer_head_block[10m])) == 0 and max by (chain) (bowline_indexer_head_block) > 0
+        for: 10m
+        labels: { severity: P1 }
+        annotations:
+          summary: 'The head of chain {{ $labels.chain }} does not advance'
+          cause: 'Its endpoint has stopped syncing, or the chain has halted.'
+          fix: 'bowline doctor --check indexer_lag; then configure another endpoint'
       - alert: LogsUndecoded
         expr: sum by (chain) (increase(bowline_indexer_undecoded_total[1h])) > 0
         labels: { severity: P3 }
@@ -260,7 +284,8 @@ groups:
   - name: chain
     rules:
       - alert: AccumenBlockProductionStopped
-        expr: increase(accumen_blocks_produced_total[5m]) == 0
+        # A standby produces no blocks, but its height advances.
+        expr: increase(accumen_blocks_produced_total[5m]) == 0 unless changes(accumen_current_height[5m]) > 0
         for: 2m
         labels: { severity: critical }
         annotations:

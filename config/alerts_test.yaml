@@ -651,3 +651,22 @@ tests:
       - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Chain(Finality|Clock).*"})'
         eval_time: 10m
         exp_samples: []
+  - name: "a rewind, a missed backup and a frozen endpoint fire until they end, on members that run every role"
+    interval: 1m
+    input_series:
+      - { series: 'up{job="bowline", instance="x"}', values: '1x140' }
+      - { series: 'accumen_blocks_produced_total{instance="standby"}', values: '0x140' }
+      - { series: 'accumen_current_height{instance="standby"}', values: '0+2x140' }
+      - { series: 'bowline_rewind_halted{instance="x"}', values: '1x130 0x10' }
+      - { series: 'bowline_backup_overdue{instance="x"}', values: '1x130 0x10' }
+      - { series: 'bowline_indexer_head_block{instance="x", chain="1"}', values: '7x130 8+1x10' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 125m
+        exp_samples:
+          - { labels: '{alertname="SigningHaltedByRewind", severity="P0"}', value: 1 }
+          - { labels: '{alertname="BackupOverdue", severity="P1"}', value: 1 }
+          - { labels: '{alertname="ChainNotAdvancing", severity="P1"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 135m
+        exp_samples: []

@@ -1,5 +1,7 @@
-# Three cluster nodes on one machine. The first start is `NODE_1_START=--bootstrap docker compose up -d`.
+# Three cluster nodes on one machine. They form the cluster at their first start.
 name: caxton
+
+x-members: &members --join=node-1:7946,node-2:7946,node-3:7946
 
 x-node: &node
   image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.4.0}
@@ -23,17 +25,17 @@ services:
     volumes: ["certs:/var/lib/bowline"]
   node-1:
     <<: *node
-    command: [server, start, --node-id=node-1, "--advertise-addr=node-1:7946", "${NODE_1_START:---join=node-2:7946,node-3:7946}"]
+    command: [server, start, --node-id=node-1, "--advertise-addr=node-1:7946", *members]
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["node-1:/var/lib/bowline", "certs:/etc/caxton/certs:ro", "./config.yaml:/etc/caxton/config.yaml:ro"]
   node-2:
     <<: *node
-    command: [server, start, --node-id=node-2, "--advertise-addr=node-2:7946", "--join=node-1:7946,node-3:7946"]
+    command: [server, start, --node-id=node-2, "--advertise-addr=node-2:7946", *members]
     ports: ["127.0.0.1:8082:8080"]
     volumes: ["node-2:/var/lib/bowline", "certs:/etc/caxton/certs:ro", "./config.yaml:/etc/caxton/config.yaml:ro"]
   node-3:
     <<: *node
-    command: [server, start, --node-id=node-3, "--advertise-addr=node-3:7946", "--join=node-1:7946,node-2:7946"]
+    command: [server, start, --node-id=node-3, "--advertise-addr=node-3:7946", *members]
     ports: ["127.0.0.1:8083:8080"]
     volumes: ["node-3:/var/lib/bowline", "certs:/etc/caxton/certs:ro", "./config.yaml:/etc/caxton/config.yaml:ro"]
 

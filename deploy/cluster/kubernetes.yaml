@@ -40,6 +40,16 @@ spec:
   ports:
     - { name: api, port: 8080, targetPort: api }
 ---
+# The member that holds the event log. Change the pod after `cluster choose-log`.
+apiVersion: v1
+kind: Service
+metadata:
+  name: caxton-log
+spec:
+  selector: { app: caxton, statefulset.kubernetes.io/pod-name: caxton-0 }
+  ports:
+    - { name: api, port: 8080, targetPort: api }
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -78,17 +88,14 @@ spec:
         - name: caxton
           image: bowline:0.4.0
           command:
-            - sh
-            - -c
-            - |
-              start=--join=caxton-0.caxton-peers:7946,caxton-1.caxton-peers:7946,caxton-2.caxton-peers:7946
-              if [ "$CAXTON_NODE_ID" = "$FOUNDER" ]; then start=--bootstrap; fi
-              exec caxton server start "$start" --advertise-addr="$CAXTON_NODE_ID.caxton-peers:7946"
+            - caxton
+            - server
+            - start
+            - --join=caxton-0.caxton-peers:7946,caxton-1.caxton-peers:7946,caxton-2.caxton-peers:7946
+            - --advertise-addr=$(CAXTON_NODE_ID).caxton-peers:7946
           env:
             - name: CAXTON_NODE_ID
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: FOUNDER
-              valueFrom: { configMapKeyRef: { name: caxton-bootstrap, key: founder, optional: true } }
             - { name: CAXTON_DATA_DIR, value: /var/lib/bowline/data }
             - { name: BOWLINE_DATA, value: /var/lib/bowline/data }
           ports:

@@ -9,6 +9,9 @@ metadata:
     app: backend
 spec:
   replicas: 1
+  # The old process must release the volume before the new one starts.
+  strategy:
+    type: Recreate
   selector:
     matchLabels: *labels
   template:
@@ -21,10 +24,12 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
       containers:
         - name: backend
           image: bowline:0.4.0
-          args: ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", "gateway"]
+          # All roles, because no other manifest runs the workers that deliver notifications.
+          args: ["serve", "--config", "/etc/bowline/runbook.yaml"]
           envFrom:
             - secretRef: { name: bowline }
           # `kubectl set env deployment/backend CASPER_USE_SIDECAR=false` begins new processes with it.
@@ -49,9 +54,19 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/bowline }
       volumes:
-        # The database has everything; keys come from the secret.
+        # Rotated keys and the marks that detect a database rewind must outlive the pod.
         - name: data
-          emptyDir: {}
+          persistentVolumeClaim: { claimName: backend }
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: backend
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 5Gi
 ---
 apiVersion: v1
 kind: Service

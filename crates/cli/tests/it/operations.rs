@@ -320,7 +320,7 @@ pub(crate) async fn the_compose_file_starts_what_there_is(site: Arc<TestSite>) {
 /// Compose and Kubernetes take every word of these files.
 pub(crate) async fn files_for_containers_follow_their_schemas(_: Arc<TestSite>) {
     let python = from_xtask("BOWLINE_TEST_PYTHON");
-    let compose = "check_jsonschema --builtin-schema vendor.compose-spec docker-compose.yml docker-compose.sidecar.yml deploy/cluster/compose.yaml";
+    let compose = "check_jsonschema --builtin-schema vendor.compose-spec docker-compose.yml docker-compose.sidecar.yml deploy/cluster/compose.yaml deploy/production/compose.yaml";
     let manifests = "kubernetes_validate --strict infrastructure/k8s/sidecar.yaml infrastructure/k8s/backend.yaml deploy/cluster/kubernetes.yaml";
     for check in [compose, manifests] {
         let words: Vec<&str> = ["-m"].into_iter().chain(check.split(' ')).collect();
@@ -401,7 +401,7 @@ pub(crate) async fn the_backends_files_start_what_there_is(site: Arc<TestSite>) 
     let container = &deployment["spec"]["template"]["spec"]["containers"][0];
     assert_eq!(
         (&container["args"], &container["ports"][0]["containerPort"]),
-        (&service["command"], &3001.into())
+        (&serde_json::json!(COMMAND[..3]), &3001.into())
     );
 
     let variables = container["env"].as_array().unwrap().iter();
