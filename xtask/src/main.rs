@@ -11,6 +11,7 @@
 mod anvil;
 mod bench;
 mod ci;
+mod conda;
 mod console;
 mod contracts;
 #[cfg(test)]

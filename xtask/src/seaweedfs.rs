@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
-use crate::packages::on_path;
+use crate::conda::Package;
 use crate::postgres::{free_port, last_lines};
 
-const VERSION: &str = "4.18";
+pub(crate) const PACKAGE: Package = Package { name: "seaweedfs", version: "4.18", program: "weed" };
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 const START_POLL: Duration = Duration::from_millis(50);
 const LOG_LINES_SHOWN: usize = 15;
@@ -33,22 +33,6 @@ pub(crate) struct SeaweedFs {
     supervisor: Child,
     port: u16,
     _directory: TempDir,
-}
-
-/// The program `weed`; none if neither it nor micromamba is on the PATH.
-pub(crate) fn find_or_install(target: &Path) -> Result<Option<PathBuf>> {
-    let prefix = target.join(format!("seaweedfs-{VERSION}"));
-    let installed = prefix.join("bin/weed");
-    if let Some(found) = on_path("weed").or_else(|| installed.is_file().then(|| installed.clone())) {
-        return Ok(Some(found));
-    }
-    let Some(micromamba) = on_path("micromamba") else { return Ok(None) };
-    let mut command = Command::new(micromamba);
-    command
-        .args(["create", "-y", "-q", "-c", "conda-forge", &format!("seaweedfs={VERSION}"), "-p"])
-        .arg(prefix);
-    ensure!(command.status()?.success(), "cannot install SeaweedFS {VERSION}; put its `weed` on the PATH");
-    Ok(Some(installed))
 }
 
 impl SeaweedFs {

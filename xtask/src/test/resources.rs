@@ -12,7 +12,7 @@ use crate::moto::PrivateS3;
 use crate::postgres::PrivatePostgres;
 use crate::seaweedfs::{self, SeaweedFs};
 use crate::workspace::Workspace;
-use crate::{anvil, console, npm, packages, promtool, python};
+use crate::{anvil, conda, console, npm, packages, promtool, python};
 
 /// Installs or starts a resource and returns its path or URL.
 type Provider = fn(&mut Resources<'_>) -> Result<String>;
@@ -43,6 +43,8 @@ const PROVIDERS: &[(&str, Provider)] = &[
         text(packages::chromium()?)
     }),
     ("BOWLINE_TEST_ANVIL", |run| text(anvil::find_or_install(&run.target)?)),
+    ("BOWLINE_TEST_HELM", |run| text(conda::HELM.require(&run.target)?)),
+    ("BOWLINE_TEST_COMPOSE", |run| text(conda::COMPOSE.require(&run.target)?)),
     ("BOWLINE_TEST_NPM", |run| text(npm::for_tests(&run.target)?)),
     ("BOWLINE_TEST_PROMETHEUS", |run| text(promtool::find_or_install(&run.target)?.server)),
     ("BOWLINE_TEST_PROMTOOL", |run| text(promtool::find_or_install(&run.target)?.promtool)),
@@ -82,7 +84,7 @@ impl<'w> Resources<'w> {
     }
 
     fn s3_url(&mut self) -> Result<String> {
-        let Some(program) = seaweedfs::find_or_install(&self.target)? else {
+        let Some(program) = seaweedfs::PACKAGE.find_or_install(&self.target)? else {
             eprintln!("S3: using moto; to test against SeaweedFS, put `weed` or `micromamba` on the PATH");
             return Ok(self.s3.insert(PrivateS3::start(&self.target)?).url());
         };

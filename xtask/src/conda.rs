@@ -1,0 +1,55 @@
+//! Test programs from conda-forge, each in its own environment in the target folder.
+//!
+//! A program on the PATH takes precedence. No other channel is used.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::packages::on_path;
+
+pub(crate) const HELM: Package = Package { name: "kubernetes-helm", version: "4.2.0", program: "helm" };
+pub(crate) const COMPOSE: Package =
+    Package { name: "docker-compose", version: "5.5.1", program: "docker-compose" };
+
+/// A package and the program that is needed from it.
+pub(crate) struct Package {
+    pub(crate) name: &'static str,
+    pub(crate) version: &'static str,
+    pub(crate) program: &'static str,
+}
+
+impl Package {
+    /// The program; `None` if neither it nor micromamba is available.
+    pub(crate) fn find_or_install(&self, target: &Path) -> Result<Option<PathBuf>> {
+        let Self { name, version, program } = self;
+        let prefix = target.join(format!("{name}-{version}"));
+        let installed = prefix.join("bin").join(program);
+        if let Some(found) = on_path(program).or_else(|| installed.is_file().then(|| installed.clone())) {
+            return Ok(Some(found));
+        }
+        let Some(micromamba) = on_path("micromamba") else { return Ok(None) };
+        let mut command = Command::new(micromamba);
+        command
+            .args([
+                "create",
+                "-y",
+                "-q",
+                "--override-channels",
+                "-c",
+                "conda-forge",
+                &format!("{name}={version}"),
+                "-p",
+            ])
+            .arg(prefix);
+        ensure!(command.status()?.success(), "cannot install {name} {version}; put `{program}` on the PATH");
+        Ok(Some(installed))
+    }
+
+    /// The same for a program that has no substitute.
+    pub(crate) fn require(&self, target: &Path) -> Result<PathBuf> {
+        self.find_or_install(target)?
+            .with_context(|| format!("put `{}` or `micromamba` on the PATH", self.program))
+    }
+}
