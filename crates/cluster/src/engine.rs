@@ -18,6 +18,7 @@ use crate::codec::damaged;
 use crate::log::{Log, LogSize};
 use crate::net::raft::Network;
 use crate::node::Node;
+use crate::reversion::CommitMark;
 use crate::types::{MemberId, Metrics, Raft, Vote};
 use crate::{Settings, blocking, lock};
 
@@ -30,6 +31,7 @@ pub(crate) struct Engine {
     pub(crate) id: MemberId,
     pub(crate) raft: Raft,
     pub(crate) log: Log,
+    pub(crate) commit_mark: Arc<CommitMark>,
     pub(crate) started: Instant,
     /// Held during a membership change.
     pub(crate) changing: tokio::sync::Mutex<()>,
@@ -95,8 +97,24 @@ impl Node {
         }
         let (id, stop) = (self.id(), CancellationToken::new());
         let config = Arc::new(config(&self.settings).validate().map_err(io::Error::other)?);
-        let machine =
-            RaftMachine { applier: self.applier.clone(), dir: self.settings.dir.clone(), stop: stop.clone() };
+        let dir = self.settings.dir.clone();
+        let commit_mark =
+            Arc::new(self.applier.run(move |worker| CommitMark::open(&dir, id, worker.state.applied)).await?);
+        // If the majority has lost these entries, no leader will ever let this member apply them.
+        if let Some(committed) =
+            commit_mark.last().filter(|committed| applied > 0 && committed.index > applied)
+        {
+            let entries = log.try_get_log_entries(applied + 1..=committed.index).await?;
+            if entries.last().is_some_and(|last| last.log_id == committed) {
+                self.applier.run(|worker| worker.apply(entries)).await?;
+            }
+        }
+        let machine = RaftMachine {
+            applier: self.applier.clone(),
+            dir: self.settings.dir.clone(),
+            commit_mark: commit_mark.clone(),
+            stop: stop.clone(),
+        };
         let raft = Raft::new(id, config, Network { node: self.clone(), id }, log.clone(), machine)
             .await
             .map_err(damaged)?;
@@ -104,6 +122,7 @@ impl Node {
             id,
             raft,
             log,
+            commit_mark,
             started: Instant::now(),
             changing: Default::default(),
             receiving: Default::default(),
@@ -162,8 +181,6 @@ fn config(settings: &Settings) -> Config {
         enable_pre_vote: Some(true),
         // A leader that reaches only a minority must fall silent, or those followers would never vote for another.
         quorum_loss_probe_interval: Some(election * 2),
-        // A follower whose disk was rolled back must not stop the leader.
-        allow_log_reversion: Some(true),
         // The buffer holds index ranges, not entries. A slow state machine must not delay heartbeats.
         enable_unbounded_state_machine_buffer: Some(true),
         snapshot_policy: SnapshotPolicy::Never,

@@ -20,7 +20,7 @@ use crate::{
 };
 
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(15);
-const SEED_BACKOFF: Duration = Duration::from_millis(250);
+pub(crate) const SEED_BACKOFF: Duration = Duration::from_millis(250);
 
 impl Node {
     /// Forwards a node's request to join.
@@ -179,7 +179,10 @@ impl Node {
             }
             let error =
                 errors.into_iter().min_by_key(ClusterError::is_transient).unwrap_or(ClusterError::NoQuorum);
-            if !error.is_transient() || start.elapsed() >= self.settings.join_timeout {
+            // The leader may not resolve this node's name yet, or wait for another member to return.
+            let may_pass =
+                error.is_transient() || (!is_rebuild && matches!(error, ClusterError::Conflict(_)));
+            if !may_pass || start.elapsed() >= self.settings.join_timeout {
                 return Err(error);
             }
             tokio::time::sleep(SEED_BACKOFF).await;

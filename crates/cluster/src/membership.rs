@@ -103,7 +103,9 @@ impl Node {
         let Applicant { name, address, .. } = applicant;
         self.require_current(name, applicant.id)?;
         self.require_unique(name, applicant.start_id)?;
-        if is_member && !applicant.is_rebuild {
+        // A node with a member's name and address has lost its disk. It gets a new ID, as in a rebuild.
+        let has_same_address = self.peers.get(name).is_some_and(|peer| peer.has_address(address));
+        if is_member && !applicant.is_rebuild && !has_same_address {
             return Err(RefusalReason::WipedMember.because(format!("{name} is already a member, but this node does not have its data; if that data is lost, run `cluster remove --node {name} --force` and join again")));
         }
         if !is_member && self.replica.hosts().len() >= MEMBERS_MAX {
@@ -117,7 +119,8 @@ impl Node {
                 "the leader cannot connect to {name} ({error}); check the firewall and the advertised address"
             ))
         })?;
-        self.check_applicant_level(&connection).await
+        self.check_applicant_level(&connection).await?;
+        self.check_applicant_database(&connection).await
     }
 
     pub(crate) async fn remove_member(&self, engine: &Engine, id: MemberId) -> Result<(), ClusterError> {

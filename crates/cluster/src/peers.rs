@@ -162,6 +162,10 @@ impl Peer {
         lock(&self.state).addresses.front().cloned().ok_or_else(|| self.unreachable())
     }
 
+    pub(crate) fn has_address(&self, address: &String) -> bool {
+        lock(&self.state).addresses.contains(address)
+    }
+
     pub(crate) fn connection(&self, lane: Lane) -> Option<Arc<Connection>> {
         lock(&self.state)
             .connections

@@ -30,6 +30,14 @@ pub struct Settings {
     pub advertise: Option<String>,
     /// What to do with a folder that has no identity.
     pub start: Start,
+    /// Addresses at which to look for an existing cluster before bootstrapping, and for members that have moved.
+    pub seeds: Vec<String>,
+    /// Whether a joining node, which is the first of its own seeds, founds the cluster once all the others wait to join too.
+    pub may_found: bool,
+    /// Identifies the database of the event log. The leader admits only nodes with the same value.
+    pub database: String,
+    /// Files that a node with a certificate and the same database may fetch before it joins.
+    pub shared_files: Vec<PathBuf>,
     /// The number of members that the operator expects.
     pub bootstrap_expect: u32,
     /// The time between two exchanges with each peer.
@@ -91,6 +99,10 @@ impl Settings {
             bind: (Ipv4Addr::UNSPECIFIED, DEFAULT_PORT).into(),
             advertise: None,
             start: Start::Wait,
+            seeds: Vec::new(),
+            may_found: false,
+            database: String::new(),
+            shared_files: Vec::new(),
             bootstrap_expect: 1,
             gossip_interval: Duration::from_millis(200),
             tls,
@@ -106,6 +118,15 @@ impl Settings {
             join_timeout: Duration::from_secs(60),
             clock: Arc::new(SystemClock),
         }
+    }
+
+    /// Whether the seeds list all expected members, and the first is this node by its address or its name.
+    pub fn is_first_seed(&self) -> bool {
+        let [first, _, ..] = self.seeds.as_slice() else { return false };
+        let own = self.advertise.clone().unwrap_or_else(|| self.bind.to_string());
+        let is_own = with_port(first, DEFAULT_PORT) == with_port(&own, self.bind.port())
+            || first.split(['.', ':']).next() == Some(self.name.as_str());
+        is_own && self.seeds.len() >= self.bootstrap_expect as usize
     }
 
     /// Describes each invalid setting.

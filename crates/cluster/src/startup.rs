@@ -137,6 +137,7 @@ impl Node {
         self.spawn_essential(&self.stop, Box::pin(self.clone().probe_peers()));
         self.spawn_essential(&self.stop, Box::pin(self.clone().track_standing()));
         self.spawn_essential(&self.stop, Box::pin(self.clone().supervise()));
+        self.spawn_essential(&self.stop, Box::pin(self.clone().search_seeds()));
         let is_new = identity.member.cluster_id.is_none();
         match Box::pin(self.recover(identity)).await {
             Err(OpenError::Storage(error)) if !is_new && error.kind() == io::ErrorKind::InvalidData => {
@@ -164,7 +165,13 @@ impl Node {
         let stored = self.applier.run(|worker| worker.load()).await?;
         match (identity.phase, &self.settings.start) {
             (Phase::New, _) if stored.is_some() => return Err(OpenError::MissingIdentity),
+            (Phase::New, Start::Bootstrap) if self.finds_cluster().await => {
+                self.join(&self.settings.seeds).await?
+            }
             (Phase::New, Start::Bootstrap) | (Phase::Founding, _) => self.found().await?,
+            (Phase::New, Start::Join(_)) if self.settings.may_found && self.is_founder().await? => {
+                self.found().await?
+            }
             (Phase::New, Start::Join(seeds)) => self.join(seeds).await?,
             (Phase::New, Start::Wait) => self.require_empty().await?,
             _ if identity.member.cluster_id.is_none() => self.join(&identity.seeds).await?,

@@ -77,12 +77,11 @@ impl Node {
             }
             Standing::Damaged => {
                 let problem = self.replica.faults.damage().unwrap_or_default();
-                self.publish(
-                    EventLevel::Error,
-                    format!(
-                        "Node {name} is damaged: {problem}; run `cluster rebuild --node {name} --from-peers`"
-                    ),
-                );
+                let fix = match problem.starts_with(crate::LOST_WRITES) {
+                    true => "doctor --check cluster_replicas".to_owned(),
+                    false => format!("cluster rebuild --node {name} --from-peers"),
+                };
+                self.publish(EventLevel::Error, format!("Node {name} is damaged: {problem}; run `{fix}`"));
             }
         }
     }

@@ -36,6 +36,18 @@ pub struct Load {
     pub queued_writes: u64,
 }
 
+/// Where a node's agents find the event log.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum LogLocation {
+    /// In this node's database.
+    #[default]
+    Local,
+    /// On the member with this name.
+    Member(String),
+    /// No member is known to hold it.
+    Unknown,
+}
+
 /// How to spread agents over the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -80,6 +92,9 @@ pub struct WorkloadError(pub String);
 pub trait Workload: Debug + Send + Sync {
     /// The number of agents on each node, according to the local replica.
     fn agents_by_node(&self) -> BTreeMap<String, u64>;
+
+    /// Directs native actions and subscriptions to the event log.
+    fn set_log_location(&self, location: LogLocation);
 
     /// Messages in this node's minority queue.
     fn queued_writes(&self) -> u64;

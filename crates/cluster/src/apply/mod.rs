@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::worker::Worker;
 use crate::replica::Replica;
-use crate::types::{LogId, Membership, Snapshot, SnapshotMeta, Types};
+use crate::reversion::CommitMark;
+use crate::types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, Types};
 use crate::{Frozen, StateMachine, random_id};
 
 /// The subfolder for snapshots in transit, emptied at every start.
@@ -37,6 +38,7 @@ pub(crate) struct Applier {
 pub(crate) struct RaftMachine {
     pub(crate) applier: Applier,
     pub(crate) dir: PathBuf,
+    pub(crate) commit_mark: Arc<CommitMark>,
     /// `openraft` drains its queue after shutdown, which must not reach a state that has been reset since.
     pub(crate) stop: CancellationToken,
 }
@@ -116,8 +118,15 @@ impl RaftStateMachine<Types> for RaftMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
-        let outcomes = self.run(|worker| worker.apply(entries)).await?;
+        let (entries, responders): (Vec<Entry>, Vec<_>) = entries.try_collect().await?;
+        let mark = self.commit_mark.clone();
+        let apply = move |worker: &mut Worker| {
+            if let Some(last) = entries.last() {
+                mark.advance(last.log_id);
+            }
+            worker.apply(entries)
+        };
+        let outcomes = self.run(apply).await?;
         for (responder, outcome) in responders.into_iter().zip(outcomes) {
             if let Some(responder) = responder {
                 responder.send(outcome);

@@ -104,7 +104,7 @@ impl Worker {
         Ok(vote)
     }
 
-    pub(super) fn apply(&mut self, entries: Vec<Entry>) -> io::Result<Vec<Outcome>> {
+    pub(crate) fn apply(&mut self, entries: Vec<Entry>) -> io::Result<Vec<Outcome>> {
         let (mut outcomes, mut effects, mut bytes) = (Vec::with_capacity(entries.len()), Vec::new(), 0);
         for entry in entries {
             if bytes >= BATCH_BYTES_MAX {
@@ -190,7 +190,7 @@ impl Worker {
         Ok(())
     }
 
-    fn sync(&mut self) -> io::Result<()> {
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.unsynced_since.map_or(Ok(()), |_| self.flush(true))
     }
 

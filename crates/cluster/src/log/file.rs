@@ -15,6 +15,7 @@ use redb::{Database, ReadOnlyTable, ReadableDatabase as _, TableDefinition};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{damaged, seal, unseal};
+use crate::reversion::{COMMIT_FILE, FINDING_FILE};
 use crate::types::{Entry, LogId, Vote};
 
 pub(super) const DATABASE: &str = "log.redb";
@@ -123,7 +124,7 @@ impl Reader {
 
 /// Deletes a closed log.
 pub(crate) fn remove(dir: &Path) -> io::Result<()> {
-    for path in [MARKER, DATABASE].map(|name| dir.join(name)) {
+    for path in [MARKER, DATABASE, COMMIT_FILE, FINDING_FILE].map(|name| dir.join(name)) {
         if path.try_exists()? {
             fs::remove_file(path)?;
         }

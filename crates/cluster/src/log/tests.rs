@@ -19,7 +19,9 @@ impl StoreBuilder<Types, Log, RaftMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, Log, RaftMachine), StorageError<Types>> {
         let dir = tempdir().unwrap();
         let applier = Applier::spawn("a".to_owned(), Toy::default().open(), Arc::default()).unwrap();
-        let machine = RaftMachine { applier, dir: dir.path().to_owned(), stop: CancellationToken::new() };
+        let commit_mark = crate::reversion::CommitMark::open(dir.path(), 0, None).unwrap().into();
+        let machine =
+            RaftMachine { applier, commit_mark, dir: dir.path().to_owned(), stop: CancellationToken::new() };
         let log = open(&dir).unwrap();
         Ok((dir, log, machine))
     }

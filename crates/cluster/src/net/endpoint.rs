@@ -9,10 +9,9 @@ use async_trait::async_trait;
 
 use super::server::{self, Caller, Endpoint};
 use super::wire::{Lane, Reply, Request, Response, Stream, Welcome};
-use crate::level;
 use crate::node::Node;
 use crate::types::MemberId;
-use crate::{ClusterError, RefusalReason, lock};
+use crate::{ClusterError, RefusalReason, discovery, level, lock, reversion};
 
 #[async_trait]
 impl Endpoint for Node {
@@ -70,6 +69,12 @@ impl Endpoint for Node {
             (Lane::Admission, Request::Call { service, .. }) if service == level::SERVICE => {
                 self.report_level()
             }
+            (Lane::Admission, Request::Call { service, .. }) if service == discovery::DESCRIPTION => {
+                self.describe()
+            }
+            (Lane::Admission, Request::Call { service, body }) if service == discovery::FILES => {
+                self.share_files(&body).await
+            }
             (Lane::Direct, request @ Request::Call { .. }) => self.dispatch(&caller.name, request).await,
             (lane, request) if lane == request.lane() => self.dispatch(&caller.name, request).await,
             _ => Err(misplaced()),
@@ -97,6 +102,9 @@ impl Node {
             Request::Leader(request) => Box::pin(self.handle_as_leader(request)),
             Request::Call { service, .. } if service == level::SERVICE => {
                 Box::pin(async { self.report_level() })
+            }
+            Request::Call { service, body } if service == reversion::SERVICE => {
+                Box::pin(async move { self.accept_reversion(&body).await })
             }
             Request::Call { service, body } => Box::pin(async move {
                 let handler = lock(&self.services).get(service.as_str()).cloned();

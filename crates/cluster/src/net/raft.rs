@@ -9,8 +9,8 @@ use std::time::Duration;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
@@ -29,9 +29,9 @@ pub(crate) struct Network {
 }
 
 pub(crate) struct Link {
-    pub(super) node: Arc<Node>,
-    pub(super) name: String,
-    pub(super) route: Route,
+    pub(crate) node: Arc<Node>,
+    pub(crate) name: String,
+    pub(crate) route: Route,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -57,9 +57,15 @@ impl RaftNetworkV2<Types> for Link {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let acknowledged = self.acknowledged(request.vote);
         let Response::Append(result) = self.send(RaftRequest::Append(request)).await? else {
             return Err(unexpected());
         };
+        if let Err(StreamAppendError::Conflict(missing)) = result
+            && acknowledged.is_some_and(|last| missing.index <= last.index)
+        {
+            return Err(Unreachable::from_string(self.report_reversion().await).into());
+        }
         Ok(result.map_err(Into::into))
     }
 
@@ -112,7 +118,8 @@ impl RaftNetworkV2<Types> for Link {
 
 impl Node {
     pub(super) async fn handle_raft(&self, from: &str, route: Route, request: RaftRequest) -> Reply {
-        let raft = &self.routed_engine(from, route)?.raft;
+        let engine = self.routed_engine(from, route)?;
+        let raft = &engine.raft;
         let response = match request {
             RaftRequest::Append(request) => {
                 // `openraft` asserts this, so a malformed request would stop the node.
@@ -121,6 +128,9 @@ impl Node {
                 if !request.vote.committed || !indexes.eq((first..u64::MAX).take(request.entries.len())) {
                     return Err(ClusterError::Invalid("the append request is inconsistent".to_owned()));
                 }
+                let ids: Vec<_> =
+                    request.entries.iter().map(|entry| entry.log_id).chain(request.prev_log_id).collect();
+                self.require_same_history(&engine, request.vote, ids).await?;
                 raft.append_entries(request).await.map(|result| Response::Append(result.map_err(Into::into)))
             }
             RaftRequest::Vote(request) => raft.vote(request).await.map(Response::Vote),
@@ -135,7 +145,10 @@ impl Node {
     /// The consensus instance that a message is addressed to. A rebuilt member never responds for its former ID.
     pub(super) fn routed_engine(&self, from: &str, route: Route) -> Result<Arc<Engine>, ClusterError> {
         self.require_current(from, route.from)?;
-        let engine = self.engine().ok().filter(|engine| engine.id == route.to);
+        let engine = self
+            .engine()
+            .ok()
+            .filter(|engine| engine.id == route.to && self.replica.faults.damage().is_none());
         engine.ok_or_else(|| ClusterError::Unreachable(format!("{} is not replicating", self.settings.name)))
     }
 }

@@ -93,6 +93,7 @@ impl Node {
             return Err(ClusterError::Invalid("the snapshot is newer than its sender's term".to_owned()));
         }
         let engine = self.routed_engine(from, route)?;
+        self.require_same_history(&engine, vote, meta.last_log_id).await?;
         let _receiving = engine.receiving.try_lock().map_err(ClusterError::failed)?;
         write(&mut stream, SnapshotFrame::Ready).await?;
         let folder = self.peers.ensure(from).unless_failed(self.store_files(&mut stream)).await;

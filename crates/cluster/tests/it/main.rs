@@ -7,8 +7,10 @@
 
 mod admission;
 mod calls;
+mod formation;
 mod levels;
 mod recovery;
 mod replication;
+mod reversion;
 mod rig;
 mod toy;

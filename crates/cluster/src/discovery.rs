@@ -1,0 +1,186 @@
+//! What nodes ask each other before they are members of one cluster.
+//!
+//! Nodes with identical settings must form exactly one cluster. The first seed therefore founds it only when every other seed
+//! confirms that it has none: an unreachable seed may be a member, and this node may have lost its disk.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::identity::Phase;
+use crate::join::SEED_BACKOFF;
+use crate::net::client::{Connection, Dial};
+use crate::net::tls::Tls;
+use crate::net::wire::{Hello, Lane, Reply, Request, Response};
+use crate::node::Node;
+use crate::settings::{DEFAULT_PORT, with_port};
+use crate::{ClusterError, EventLevel, RefusalReason, Settings, Start, blocking, lock, random_id};
+
+/// Services instead of new request types, for which version 0.3.0 would close the connection.
+pub(crate) const DESCRIPTION: &str = "description";
+pub(crate) const FILES: &str = "shared files";
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(3);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+struct Description {
+    database: String,
+    is_member: bool,
+    /// It has no cluster, and will not found one unless it is the first seed.
+    is_waiting: bool,
+}
+
+/// The [`Settings::shared_files`] of a seed, by file name. A seed of version 0.3.0 has none.
+pub async fn fetch_shared_files(
+    settings: &Settings,
+    seeds: &[String],
+) -> Result<BTreeMap<String, String>, ClusterError> {
+    let tls = Tls::load(&settings.tls, &settings.name).map_err(ClusterError::Invalid)?;
+    let hello = Hello {
+        lane: Lane::Admission,
+        cluster_id: None,
+        id: 0,
+        start_id: random_id(),
+        to: None,
+        address: None,
+        port: 0,
+    };
+    let start = Instant::now();
+    for seed in seeds.iter().cycle() {
+        let address = with_port(seed, DEFAULT_PORT).map_err(ClusterError::Invalid)?;
+        let dial =
+            Dial { connector: tls.connector(), source: settings.bind.ip(), address, hello: hello.clone() };
+        let fetch = async {
+            let connection = Connection::open(dial, CancellationToken::new()).await?;
+            ask(&connection, FILES, settings.database.clone().into()).await
+        };
+        match Box::pin(fetch).await {
+            Err(error) if error.is_transient() && start.elapsed() < settings.join_timeout => {
+                sleep(SEED_BACKOFF).await
+            }
+            files => return files.map(Option::unwrap_or_default),
+        }
+    }
+    Ok(BTreeMap::new())
+}
+
+impl Node {
+    pub(crate) fn describe(&self) -> Reply {
+        let is_waiting = lock(&self.identity).phase == Phase::New && self.settings.start != Start::Bootstrap;
+        respond(&Description {
+            database: self.settings.database.clone(),
+            is_member: self.cluster_id().is_some(),
+            is_waiting,
+        })
+    }
+
+    pub(crate) async fn share_files(&self, database: &[u8]) -> Reply {
+        self.require_database(&String::from_utf8_lossy(database))?;
+        let paths = self.settings.shared_files.clone();
+        let read = move || {
+            let mut files = BTreeMap::new();
+            for path in paths.iter().filter(|path| path.exists()) {
+                files.insert(
+                    path.file_name().unwrap_or_default().display().to_string(),
+                    fs::read_to_string(path)?,
+                );
+            }
+            Ok(files)
+        };
+        respond(&blocking(read).await.map_err(ClusterError::failed)?)
+    }
+
+    pub(crate) async fn check_applicant_database(&self, applicant: &Connection) -> Result<(), ClusterError> {
+        let description = ask::<Description>(applicant, DESCRIPTION, Bytes::new()).await?;
+        description.map_or(Ok(()), |description| self.require_database(&description.database))
+    }
+
+    fn require_database(&self, theirs: &str) -> Result<(), ClusterError> {
+        let ours = &self.settings.database;
+        if theirs == ours {
+            return Ok(());
+        }
+        Err(RefusalReason::OtherCluster.because(format!(
+            "the joining node uses another database ({theirs:.64}) than the cluster ({ours}); give all members the same DATABASE_URL"
+        )))
+    }
+
+    /// Whether an empty node that was told to bootstrap finds a cluster at its seeds.
+    pub(crate) async fn finds_cluster(&self) -> bool {
+        let seeds = join_all(self.settings.seeds.iter().map(|seed| self.describe_seed(seed))).await;
+        let has_member = seeds.into_iter().flatten().any(|seed| seed.is_none_or(|seed| seed.is_member));
+        has_member && self.require_empty().await.is_ok()
+    }
+
+    /// Waits until all other seeds are known to have no cluster, or until one may have it.
+    pub(crate) async fn is_founder(&self) -> Result<bool, ClusterError> {
+        let mut previous = None;
+        loop {
+            let (mut failure, mut is_unanimous) = (None, true);
+            for seed in self.settings.seeds.iter().skip(1) {
+                match self.describe_seed(seed).await {
+                    Ok(description) => is_unanimous &= description.is_some_and(|seed| seed.is_waiting),
+                    Err(error) if error.is_transient() => failure = Some(error),
+                    Err(error) => return Err(error),
+                }
+            }
+            let Some(error) = failure.filter(|_| is_unanimous) else { return Ok(is_unanimous) };
+            if previous.as_ref() != Some(&error) {
+                self.publish(
+                    EventLevel::Info,
+                    format!("Waiting for all seeds before founding a cluster: {error}"),
+                );
+            }
+            previous = Some(error);
+            sleep(SEED_BACKOFF).await;
+        }
+    }
+
+    /// Without advertised addresses, members that all move at once can find each other only through the seeds.
+    pub(crate) async fn search_seeds(self: Arc<Self>) {
+        while self.settings.advertise.is_none() {
+            sleep(SEARCH_INTERVAL).await;
+            if self.member_peers().iter().all(|peer| peer.is_reachable()) {
+                continue;
+            }
+            for seed in &self.settings.seeds {
+                if let Ok(address) = with_port(seed, DEFAULT_PORT)
+                    && let Ok(connection) = self.connect(&address, None, Lane::Admission).await
+                    && let Some(peer) = self.peers.get(&connection.name)
+                {
+                    peer.suggest_address(&address);
+                }
+            }
+        }
+    }
+
+    async fn describe_seed(&self, seed: &str) -> Result<Option<Description>, ClusterError> {
+        let address = with_port(seed, DEFAULT_PORT).map_err(ClusterError::Invalid)?;
+        let connection = self.connect(&address, None, Lane::Admission).await?;
+        ask(&connection, DESCRIPTION, Bytes::new()).await
+    }
+}
+
+/// Returns `None` if the peer's release lacks the service.
+async fn ask<T: DeserializeOwned>(
+    connection: &Connection,
+    service: &str,
+    body: Bytes,
+) -> Result<Option<T>, ClusterError> {
+    match connection.request(&Request::Call { service: service.to_owned(), body }, REQUEST_TIME_MAX).await {
+        Err(ClusterError::Refused(refusal)) if refusal.reason == RefusalReason::MalformedFrame => Ok(None),
+        reply => serde_json::from_slice(&reply?.into_body()?).map_err(ClusterError::failed),
+    }
+}
+
+fn respond(value: &impl Serialize) -> Reply {
+    Ok(Response::Body(serde_json::to_vec(value).map_err(ClusterError::failed)?.into()))
+}

@@ -1,0 +1,137 @@
+//! Detects members that have forgotten entries which they acknowledged, as after a return to a VM snapshot.
+//!
+//! A leader knows what each follower acknowledged, and tells a reverted one to stop. If a reverted member has already helped
+//! to elect a leader, every member that knows a lost commit rejects that leader and keeps its own data. Both kinds of member
+//! report damage until they are rebuilt, even across restarts.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use crate::codec::{damaged, seal, unseal};
+use crate::engine::Engine;
+use crate::net::raft::Link;
+use crate::net::wire::{Reply, Request, Response};
+use crate::node::Node;
+use crate::types::{LogId, MemberId, Vote};
+use crate::{ClusterError, RefusalReason, blocking, lock};
+
+/// A service instead of a new request type, for which version 0.3.0 would close the connection.
+pub(crate) const SERVICE: &str = "reversion";
+pub(crate) const COMMIT_FILE: &str = "committed";
+pub(crate) const FINDING_FILE: &str = "reversion";
+/// The start of the damage report of a member that may have the only copy of acknowledged writes.
+pub const LOST_WRITES: &str = "the majority has lost acknowledged writes";
+const REVERTED: &str = "its log lacks entries that it acknowledged, as after a return to a disk snapshot";
+const NOTICE_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The last entry that this member knows to be committed. The state is synced only once per second, so the mark has a file
+/// of its own. That file is never synced: it survives the process, and an older mark is still true.
+pub(crate) struct CommitMark {
+    file: File,
+    /// An earlier release leaves the file behind when it replaces the log.
+    member: MemberId,
+    last: Mutex<Option<LogId>>,
+}
+
+impl CommitMark {
+    /// Fails with the finding of an earlier process, if there is one.
+    pub(crate) fn open(dir: &Path, member: MemberId, applied: Option<LogId>) -> io::Result<Self> {
+        if dir.join(FINDING_FILE).try_exists()? {
+            return Err(damaged(fs::read_to_string(dir.join(FINDING_FILE))?));
+        }
+        let path = dir.join(COMMIT_FILE);
+        let mut file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        let mut record = Vec::new();
+        file.read_to_end(&mut record)?;
+        let saved = unseal::<(MemberId, LogId)>(&record).ok().filter(|saved| saved.0 == member);
+        if saved.is_none() {
+            file.set_len(0)?;
+        }
+        Ok(Self { file, member, last: Mutex::new(saved.map(|saved| saved.1).max(applied)) })
+    }
+
+    pub(crate) fn last(&self) -> Option<LogId> {
+        *lock(&self.last)
+    }
+
+    pub(crate) fn advance(&self, id: LogId) {
+        let mut last = lock(&self.last);
+        if Some(id) > *last {
+            *last = Some(id);
+            // The log reports a failing disk.
+            let _ = seal(&(self.member, id)).and_then(|record| self.file.write_all_at(&record, 0));
+        }
+    }
+}
+
+/// Within one log, leaders never decrease as indexes grow.
+fn contradicts(committed: LogId, other: LogId) -> bool {
+    (other.index <= committed.index && other.leader_id > committed.leader_id)
+        || (other.index >= committed.index && other.leader_id < committed.leader_id)
+}
+
+impl Node {
+    /// Rejects a later leader whose log, which contains `ids`, cannot contain this member's last commit.
+    pub(crate) async fn require_same_history(
+        &self,
+        engine: &Engine,
+        vote: Vote,
+        ids: impl IntoIterator<Item = LogId>,
+    ) -> Result<(), ClusterError> {
+        let Some(committed) = engine.commit_mark.last() else { return Ok(()) };
+        if vote.leader_id <= committed.leader_id || !ids.into_iter().any(|id| contradicts(committed, id)) {
+            return Ok(());
+        }
+        let problem = format!(
+            "{LOST_WRITES} up to log index {}, because a member returned to an older copy of its data; {} still has them",
+            committed.index, self.settings.name
+        );
+        // A damaged member no longer syncs its state.
+        self.applier.run(|worker| worker.sync()).await.map_err(ClusterError::failed)?;
+        self.record_finding(problem.clone()).await?;
+        Err(ClusterError::Failed(problem))
+    }
+
+    /// Handles the leader's notice, which names the member ID that it is about.
+    pub(crate) async fn accept_reversion(&self, id: &[u8]) -> Reply {
+        if id == self.id().to_be_bytes() {
+            self.record_finding(REVERTED.to_owned()).await?;
+        }
+        Ok(Response::Done)
+    }
+
+    async fn record_finding(&self, problem: String) -> Result<(), ClusterError> {
+        self.replica.faults.set_damage(problem.clone());
+        self.replica.session.end();
+        let dir = self.settings.dir.clone();
+        let save = move || {
+            bowline_durable::write_file(&dir.join(FINDING_FILE), problem.as_bytes())?;
+            bowline_durable::sync_folder(&dir)
+        };
+        blocking(save).await.map_err(ClusterError::failed)
+    }
+}
+
+impl Link {
+    /// The last entry that the peer has acknowledged to the leader with this vote.
+    pub(crate) fn acknowledged(&self, vote: Vote) -> Option<LogId> {
+        self.node.engine().ok()?.metrics(|metrics| {
+            *metrics.replication.as_ref().filter(|_| metrics.vote == vote)?.get(&self.route.to)?
+        })
+    }
+
+    pub(crate) async fn report_reversion(&self) -> ClusterError {
+        let error = RefusalReason::WipedMember.because(format!("{} must be rebuilt: {REVERTED}", self.name));
+        let body = self.route.to.to_be_bytes().to_vec().into();
+        let notice = Request::Call { service: SERVICE.to_owned(), body };
+        // A member of version 0.3.0 cannot report its own damage.
+        if self.node.send(&self.node.peers.ensure(&self.name), &notice, NOTICE_TIME_MAX).await.is_err() {
+            self.node.replica.events.record_refusal(&self.name, &error);
+        }
+        error
+    }
+}
