@@ -6,6 +6,7 @@
 //! write to the store [`AGENTS`].
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -71,6 +72,8 @@ struct Inner {
     line: Line,
     store: Store,
     key: RwLock<Arc<SecretKey>>,
+    /// Another member holds the event log, so no erasure would reach the events in this database.
+    is_spare: AtomicBool,
     live: broadcast::Sender<Arc<NoticeRecord>>,
 }
 
@@ -116,7 +119,17 @@ impl Notices {
     /// Notices for that line. The key that signs the events is derived from `secret`.
     pub(crate) fn new(line: Line, store: Store, secret: &Secret) -> Self {
         let (live, _) = broadcast::channel(LIVE_MAX);
-        Self(Arc::new(Inner { line, store, key: RwLock::new(signing_key(secret)), live }))
+        Self(Arc::new(Inner {
+            line,
+            store,
+            key: RwLock::new(signing_key(secret)),
+            is_spare: AtomicBool::new(false),
+            live,
+        }))
+    }
+
+    pub(crate) fn set_spare(&self, is_spare: bool) {
+        self.0.is_spare.store(is_spare, Ordering::Relaxed);
     }
 
     pub(crate) fn rekey(&self, secret: &Secret) {
@@ -266,11 +279,13 @@ impl Notices {
 
     /// A message can be handled after its story was erased. Its event then keeps only the content's hash.
     async fn omit_erased_content(&self, notice: &mut NoticeRecord) -> Result<(), StoreError> {
+        let mut omits = self.0.is_spare.load(Ordering::Relaxed);
         if let Some(first) = EventRef::of_conversation(notice.tenant_id, &notice.entity_id)
             && let Some(event) = self.0.line.store.event(first.stream(), first.event_id).await?
-            && event.envelope.payload.is_removed()
-            && let Ok(mut members) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(&notice.payload)
         {
+            omits |= event.envelope.payload.is_removed();
+        }
+        if omits && let Ok(mut members) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(&notice.payload) {
             members.retain(|name, _| !["content", "content_text"].contains(name));
             notice.payload = serde_json::to_string(&members).map_err(StoreError::damaged)?;
         }

@@ -57,18 +57,25 @@ pub struct AgentPart {
     host: OnceLock<Services>,
     cluster: Option<(Settings, Offer<ClusterNode>)>,
     member: OnceLock<ClusterMember>,
+    other_host: Option<String>,
 }
 
 impl AgentPart {
     /// Agents by these settings, with their files in `dir`.
     pub fn new(config: Config, dir: PathBuf) -> Self {
-        Self { config, dir, host: OnceLock::new(), cluster: None, member: OnceLock::new() }
+        Self { config, dir, host: OnceLock::new(), cluster: None, member: OnceLock::new(), other_host: None }
     }
 
     /// Makes the node a member of a cluster. The offer is filled when the part is built in the process that hosts agents.
     #[must_use]
     pub fn clustered(self, settings: Settings, offer: Offer<ClusterNode>) -> Self {
         Self { cluster: Some((settings, offer)), ..self }
+    }
+
+    /// Leaves the stored agents closed, and responds to requests about agents with this explanation.
+    #[must_use]
+    pub fn hosted_elsewhere(self, explanation: String) -> Self {
+        Self { other_host: Some(explanation), ..self }
     }
 
     async fn open(&self, line: Line, secret: Secret) -> Result<Services, OpenError> {
@@ -228,6 +235,9 @@ impl Part for AgentPart {
         }
         if !dependencies.runs_here {
             return Ok(without(AgentRoutes::Elsewhere));
+        }
+        if let Some(explanation) = self.other_host.as_deref() {
+            return Ok(without(AgentRoutes::OtherHost(explanation.into())));
         }
         let secret = dependencies.keys.key(KEY_FILE)?;
         let opening = self.open(dependencies.line.clone(), secret);

@@ -6,6 +6,7 @@
 //! killed.
 
 mod dispatch;
+pub(crate) mod event_log;
 mod native;
 mod queue;
 mod secrets;
@@ -59,6 +60,7 @@ struct Inner {
     client: ToolClient,
     /// Set once all parts of the node have registered their actions.
     automation: OnceLock<Automation>,
+    log_location: std::sync::Mutex<bowline_cluster::LogLocation>,
     /// Agents run on threads outside of the runtime.
     runtime: Handle,
     queue: CallQueue,
@@ -157,6 +159,7 @@ impl Tools {
             notices,
             client,
             automation: OnceLock::new(),
+            log_location: Default::default(),
             runtime,
             queue,
             secrets,

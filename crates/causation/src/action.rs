@@ -31,7 +31,7 @@ pub enum ActionKind {
 }
 
 /// One execution of an action.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ActionRequest {
     /// The organization within which it runs.
     pub tenant_id: TenantId,
@@ -44,7 +44,7 @@ pub struct ActionRequest {
 }
 
 /// Why an action has no result.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ActionError {
     /// It is in progress. Repeat the request after this time; that is not a failed attempt.
     #[error("the action is in progress")]
@@ -71,6 +71,11 @@ pub trait ActionHandler: fmt::Debug + Send + Sync {
     /// All requests with one key MUST have at most one effect, even if they run concurrently, in different processes, or are
     /// cancelled at any point. The effect MUST be durable before `Ok`, and MUST stay within the request's tenant.
     async fn perform(&self, request: &ActionRequest) -> Result<Value, ActionError>;
+
+    /// Whether this process can perform the action at the moment. If not, workers leave its jobs to other processes.
+    fn is_ready(&self) -> bool {
+        true
+    }
 }
 
 impl ActionKind {

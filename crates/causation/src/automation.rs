@@ -140,6 +140,11 @@ impl Automation {
         self.entries().handlers.contains_key(&kind)
     }
 
+    /// Whether this process supports an action, but cannot perform it at the moment.
+    pub fn is_paused(&self, kind: ActionKind) -> bool {
+        self.entries().handlers.get(&kind).is_some_and(|handler| !handler.is_ready())
+    }
+
     /// The journal.
     pub fn journal(&self) -> &Journal {
         &self.journal

@@ -23,7 +23,7 @@ const TIMER_PATH_EVENTS_MAX: usize = 256;
 pub const TIMER_INITIATOR: &str = "timer";
 
 /// What led to an action.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, serde::Serialize, Deserialize)]
 pub struct Provenance {
     /// The member for the events that result.
     pub caused_by: CausedBy,

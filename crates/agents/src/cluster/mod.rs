@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_cluster::{
-    AgentMove, Cluster, Load, RebalanceStrategy, ReplayReport, Settings, Standing, Workload, WorkloadError,
+    AgentMove, Cluster, Load, LogLocation, RebalanceStrategy, ReplayReport, Settings, Standing, Workload,
+    WorkloadError,
 };
 use bowline_line::Handle as Line;
 use bowline_runtime::{Shutdown, Tasks, compute};
@@ -42,6 +43,7 @@ use crate::router::LINK_SERVICE;
 use crate::sandbox::Sandbox;
 use crate::services::Services;
 use crate::store::{Change, ClusterChange, Found, Limits, Replica, ReplicaSettings};
+use crate::tools::event_log::LOG_SERVICE;
 
 const TICK: Duration = Duration::from_millis(500);
 /// How long parked agents wait for their own node once another one could take them.
@@ -109,6 +111,7 @@ impl ClusterMember {
         let cluster = Box::pin(Cluster::open(settings, replica)).await.map_err(failed)?;
         host.store().connect(cluster.clone());
         cluster.serve(LINK_SERVICE, Arc::new(host.router().clone()));
+        cluster.serve(LOG_SERVICE, Arc::new(host.tools().clone()));
         let member = Self(Arc::new(Inner {
             host,
             cluster,
@@ -204,6 +207,12 @@ impl ClusterMember {
 impl Workload for ClusterMember {
     fn agents_by_node(&self) -> BTreeMap<String, u64> {
         self.host().store().view().agents_by_node.clone()
+    }
+
+    fn set_log_location(&self, location: LogLocation) {
+        self.host().subscriber().set_suspended(location != LogLocation::Local);
+        self.host().notices().set_spare(location != LogLocation::Local);
+        self.host().tools().set_log_location(location);
     }
 
     fn queued_writes(&self) -> u64 {

@@ -7,7 +7,7 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bowline_cluster::{CallError, Cluster, RebalanceStrategy, Service};
+use bowline_cluster::{CallError, Cluster, LogLocation, RebalanceStrategy, Service};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
@@ -35,6 +35,7 @@ pub(super) enum PeerRequest {
     Pause(Uuid),
     Resume(Uuid),
     FollowHops,
+    UpdateSubscriptions,
     Hops(Vec<Hop>),
 }
 
@@ -81,6 +82,16 @@ impl ClusterMember {
             drop(guard);
             resuming.await.map_err(|error| error.to_string())?
         }))
+    }
+
+    /// Applies a deployment or removal to the subscriptions on the member that holds the event log.
+    pub(crate) async fn update_remote_subscriptions(&self) {
+        if let LogLocation::Member(node) = self.host().tools().log_location()
+            && self.cluster().is_reachable(&node)
+            && let Err(problem) = self.ask::<()>(&node, &PeerRequest::UpdateSubscriptions).await
+        {
+            tracing::warn!(component = "agents", problem, "The log holder updates its subscriptions later");
+        }
     }
 
     pub(super) async fn ask<T: DeserializeOwned>(
@@ -134,6 +145,10 @@ impl Service for ClusterMember {
             PeerRequest::Resume(id) => drop(
                 self.backup_pauses().remove(&id).ok_or("its agents resumed too early; repeat the backup")?,
             ),
+            PeerRequest::UpdateSubscriptions => {
+                self.cluster().barrier().await.map_err(|error| error.to_string())?;
+                self.host().subscriber().reconcile_all(self.host()).await;
+            }
             PeerRequest::FollowHops => self.relay_hops_to(from),
             PeerRequest::Hops(hops) => self.0.live.announce(hops),
         }

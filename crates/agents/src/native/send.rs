@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, CausedBy, EventRef, Journal, NewEvent, names, parse_arguments,
 };
+use bowline_cluster::Standing;
 use bowline_store::features::Release;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::TenantId;
@@ -22,6 +23,7 @@ use crate::model::{
 use crate::router::Router;
 
 const FULL_MAILBOX_WAIT: Duration = Duration::from_secs(1);
+const NO_QUORUM_WAIT: Duration = Duration::from_millis(250);
 const STOPPED_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -49,7 +51,15 @@ struct Issued {
 
 #[async_trait]
 impl ActionHandler for SendToAgent {
+    fn is_ready(&self) -> bool {
+        self.host.store().cluster().is_none_or(|cluster| cluster.standing() == Standing::Majority)
+    }
+
     async fn perform(&self, request: &ActionRequest) -> Result<Value, ActionError> {
+        // A stale replica would reject a message to an agent that it does not know yet.
+        if let Some(cluster) = self.host.store().cluster() {
+            cluster.barrier().await.map_err(|_| ActionError::Pending(NO_QUORUM_WAIT))?;
+        }
         let ActionRequest { tenant_id, key, .. } = *request;
         let event = match self.journal.get(tenant_id, key).await? {
             Some(event) => event,
@@ -79,6 +89,9 @@ impl ActionHandler for SendToAgent {
             };
             let origin = Origin { tenant_id, sender: Party::Client(AUTOMATION_SENDER.into()), cause: None };
             self.router.send(origin, draft).await.map_err(|error| match error.reason {
+                FailureReason::Timeout | FailureReason::Unavailable if !self.is_ready() => {
+                    ActionError::Pending(NO_QUORUM_WAIT)
+                }
                 FailureReason::QueueFull => ActionError::Pending(FULL_MAILBOX_WAIT),
                 FailureReason::AgentNotFound
                 | FailureReason::MessageTooLarge

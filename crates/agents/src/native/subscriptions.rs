@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bowline_causation::Automation;
@@ -20,6 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct Subscriber {
     automation: OnceLock<Automation>,
+    /// Another member holds the event log, so this database has no subscriptions.
+    is_suspended: AtomicBool,
     applied: Mutex<HashMap<AgentId, (TenantId, Selection)>>,
 }
 
@@ -32,6 +35,10 @@ struct Selection {
 impl Subscriber {
     pub(crate) fn connect(&self, automation: Automation) {
         self.automation.get_or_init(|| automation);
+    }
+
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Relaxed);
     }
 
     pub(crate) async fn run(&self, host: &Host, shutdown: Shutdown) -> Result<(), Infallible> {
@@ -49,9 +56,13 @@ impl Subscriber {
     pub(crate) async fn reconcile(&self, host: &Host, agent: &Agent) -> Result<(), String> {
         let mut applied = self.applied.lock().await;
         let (tenant_id, id, manifest) = (agent.tenant_id(), agent.id(), agent.manifest());
-        let selection =
-            Selection { patterns: manifest.events.clone(), is_node_only: manifest.signed_by.is_some() };
-        if applied.get(&id).map_or(!selection.patterns.is_empty(), |(_, known)| *known != selection)
+        let selection = match self.is_suspended.load(Ordering::Relaxed) {
+            true => Selection::default(),
+            false => {
+                Selection { patterns: manifest.events.clone(), is_node_only: manifest.signed_by.is_some() }
+            }
+        };
+        if applied.get(&id).map_or(!manifest.events.is_empty(), |(_, known)| *known != selection)
             && first_of(host.agents(), agent).is_none()
         {
             self.set(tenant_id, (id, agent.name().as_str()), &selection).await?;
@@ -60,7 +71,7 @@ impl Subscriber {
         Ok(())
     }
 
-    async fn reconcile_all(&self, host: &Host) {
+    pub(crate) async fn reconcile_all(&self, host: &Host) {
         for agent in host.agents().of_tenant(None) {
             self.reconcile(host, &agent).await.unwrap_or_else(|problem| report(agent.id(), &problem));
         }

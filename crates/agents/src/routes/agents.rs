@@ -156,5 +156,8 @@ pub(super) async fn remove(
     open.at_owner(agent.id(), OwnerRequest::Remove { force, by }).await?;
     open.record(&member, tenant_id, "agent.removed", name).await;
     open.host.subscriber().unsubscribe_removed(&open.host).await;
+    if let Some(member) = &open.member {
+        member.update_remote_subscriptions().await;
+    }
     Ok(StatusCode::NO_CONTENT)
 }

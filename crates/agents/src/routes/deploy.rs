@@ -266,6 +266,9 @@ impl Open {
         let deployment = self.at_chosen(&NodeRequest::Deploy(Box::new(call)), choose).await?;
         self.record(member, tenant_id, "agent.deployed", name.clone()).await;
         if let Some(agent) = self.host.agents().find(tenant_id, name.as_str()) {
+            if let Some(member) = self.member.as_ref().filter(|_| !agent.manifest().events.is_empty()) {
+                member.update_remote_subscriptions().await;
+            }
             self.host.subscriber().reconcile(&self.host, &agent).await.map_err(|problem| {
                 let message =
                     format!("the agent was deployed, but does not receive its `events` yet: {problem}");

@@ -66,6 +66,8 @@ pub(crate) enum AgentRoutes {
     Unset,
     /// The agents run in another process, to which their folder belongs.
     Elsewhere,
+    /// Another node or a cluster hosts the agents of this database, as the text explains.
+    OtherHost(Arc<str>),
     /// This process hosts the agents.
     Here(Arc<Open>),
 }
@@ -121,6 +123,7 @@ impl AgentRoutes {
         let problem = match self {
             Self::Here(open) => return Ok(open),
             Self::Unset => "this node hosts no agents: set `agents.enabled`",
+            Self::OtherHost(explanation) => explanation.as_ref(),
             Self::Elsewhere => {
                 "another process hosts the agents; send the request to the one with the role `agents`"
             }

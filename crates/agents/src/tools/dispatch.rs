@@ -12,6 +12,7 @@ use bowline_ves::Hash;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
+use super::event_log::LogRequest;
 use super::queue::Ticket;
 use super::{PendingToolCall, Tools, not_called, options};
 use crate::host::Agent;
@@ -78,7 +79,7 @@ impl Tools {
             let manifest = asked.agent.manifest();
             let access = manifest.tools.get(&asked.tool).ok_or_else(|| not_called(NO_SUCH_TOOL))?;
             let prepared = self.prepare(access.clone(), asked, arguments).await?;
-            self.require_unretracted(asked).await?;
+            self.require_unretracted(ticket, asked).await?;
             if manifest.audit || asked.cause.is_audited {
                 self.record_request(asked, arguments, &prepared).await?;
             }
@@ -93,13 +94,26 @@ impl Tools {
         })
     }
 
-    async fn require_unretracted(&self, asked: &PendingToolCall) -> Result<(), ToolError> {
-        let (Some(automation), event @ Some(_)) = (self.0.automation.get(), asked.cause.story()) else {
+    async fn require_unretracted(
+        &self,
+        ticket: &mut Ticket,
+        asked: &PendingToolCall,
+    ) -> Result<(), ToolError> {
+        let (Some(_), event @ Some(_)) = (self.0.automation.get(), asked.cause.story()) else {
             return Ok(());
         };
-        let caused_by = CausedBy { event, via: None };
-        let checked =
-            Box::pin(automation.journal().require_unretracted(asked.agent.tenant_id(), &caused_by)).await;
+        let checked = loop {
+            let request =
+                LogRequest::RequireUnretracted(asked.agent.tenant_id(), CausedBy { event, via: None });
+            match self.query_log(request).await {
+                Err(ActionError::Pending(wait)) => {
+                    ticket.park();
+                    tokio::time::sleep(wait).await;
+                    self.may_call(ticket, &asked.agent).await?;
+                }
+                checked => break checked,
+            }
+        };
         checked.map_err(|error| match error {
             ActionError::Rejected(reason) => not_called(&reason),
             other => ToolError::new(

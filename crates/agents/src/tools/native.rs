@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_causation::{ActionError, ActionKind, ActionRequest, Automation, Initiator, TIMER_INITIATOR};
+use bowline_causation::{ActionError, ActionKind, ActionRequest, Automation, Initiator};
 use bowline_deliveries::{ToolError, ToolOutcome};
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, parse_foreign};
 use futures_util::future::BoxFuture;
@@ -14,6 +14,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
 use super::dispatch::{AGENT_REMOVED, NO_SUCH_TOOL, POLL_INTERVAL, Withdrawal};
+use super::event_log::LogRequest;
 use super::queue::Ticket;
 use super::{PendingToolCall, Tools, not_called};
 use crate::model::{ActionGrant, Content, LogLevel};
@@ -67,13 +68,10 @@ impl Tools {
     ) -> Option<Result<Box<RawValue>, ToolError>> {
         let (mut interruptions, mut may_have_run) = (0, call.is_resumed);
         loop {
-            let result = match (self.may_call(ticket, &call.agent).await, self.0.automation.get()) {
-                (Err(Withdrawal::Interrupted), _) => return None,
-                (Err(Withdrawal::AgentRemoved), _) => Err(AttemptError::Blocked(not_called(AGENT_REMOVED))),
-                (Ok(()), Some(automation)) => {
-                    self.attempt(automation, call, arguments, &mut may_have_run).await
-                }
-                (Ok(()), None) => Err(ActionError::Pending(POLL_INTERVAL).into()),
+            let result = match self.may_call(ticket, &call.agent).await {
+                Err(Withdrawal::Interrupted) => return None,
+                Err(Withdrawal::AgentRemoved) => Err(AttemptError::Blocked(not_called(AGENT_REMOVED))),
+                Ok(()) => self.attempt(call, arguments, &mut may_have_run).await,
             };
             let error = match result {
                 Ok(result) => return Some(Ok(result)),
@@ -111,13 +109,11 @@ impl Tools {
 
     async fn attempt(
         &self,
-        automation: &Automation,
         call: &PendingToolCall,
         arguments: &Content,
         may_have_run: &mut bool,
     ) -> Result<Box<RawValue>, AttemptError> {
-        let (journal, tenant_id, manifest) =
-            (automation.journal(), call.agent.tenant_id(), call.agent.manifest());
+        let (tenant_id, manifest) = (call.agent.tenant_id(), call.agent.manifest());
         let key =
             call.id.parse().map_err(|_| ActionError::Rejected("the call's ID is damaged".to_owned()))?;
         let failed = |problem: String| AttemptError::Blocked(ToolError::new(ToolOutcome::Failed, problem));
@@ -128,32 +124,22 @@ impl Tools {
         let (kind, arguments) = match granted {
             Ok((ActionKind::CallContract, arguments)) => (ActionKind::CallContract, arguments),
             // The chain decides a signed call whatever the manifest says now. Without arguments, it is never signed again.
-            _ if *may_have_run && journal.has_signed(tenant_id, key).await? => {
+            _ if *may_have_run && self.query_log(LogRequest::HasSigned(tenant_id, key)).await? => {
                 (ActionKind::CallContract, Value::Null)
             }
             other => other?,
         };
-        if !automation.supports(kind) {
+        if !self.query_log::<bool>(LogRequest::Supports(kind)).await? {
             return Err(failed(kind.unsupported()));
         }
-        let mut cause = call.cause.story();
-        let follows_timer = call.cause.id.follows_timer();
-        // In a SQLite cluster, a periodic agent can run on a member that does not have its story.
-        if follows_timer
-            && let Some(first) = cause
-            && journal.get(tenant_id, first.event_id).await?.is_none()
-        {
-            cause = None;
-        }
+        let (cause, follows_timer) = (call.cause.story(), call.cause.id.follows_timer());
         let via = Initiator {
-            kind: if follows_timer && cause.is_some() { TIMER_INITIATOR } else { "agent" }.to_owned(),
+            kind: "agent".to_owned(),
             id: call.agent.id().uuid(),
             name: call.agent.name().to_string(),
         };
-        let provenance = match journal
-            .trace((tenant_id, key), cause.map(|cause| (cause.stream(), cause.event_id)), via)
-            .await
-        {
+        let trace = LogRequest::Trace { tenant_id, key, cause, follows_timer, via };
+        let provenance = match self.query_log(trace).await {
             Err(error @ (ActionError::Rejected(_) | ActionError::Loop(_))) => {
                 self.report_to_operator(call, &error.to_string());
                 return Err(AttemptError::Blocked(tool_error(&error)));
@@ -165,8 +151,9 @@ impl Tools {
             return Err(ActionError::Pending(POLL_INTERVAL).into());
         }
         *may_have_run = true;
-        let result =
-            automation.perform(kind, &ActionRequest { tenant_id, key, provenance, arguments }).await?;
+        let result = self
+            .ask_log(LogRequest::Perform(kind, ActionRequest { tenant_id, key, provenance, arguments }))
+            .await?;
         to_raw_value(&result).map_err(|error| ActionError::Interrupted(error.to_string()).into())
     }
 }

@@ -171,6 +171,11 @@ impl AttemptRunner {
             {
                 Err(Box::new(cancel(&job, DEADLINE_PASSED.to_owned())))
             }
+            Some(Ok(action)) if causal::is_paused(&self.context, &action) => {
+                let is_noted = self.unable.pause(action_id, Instant::now());
+                let wait = if is_noted { Duration::ZERO } else { BUSY_PAUSE };
+                Err(Box::new(give_back(&job, wait, ReturnReason::Busy, self.context.clock.now())))
+            }
             Some(action) => Ok(PreparedJob { claimed: job, owner, ready, action, trace: None }),
             None => Err(Box::new(cancel(&job, "the action was deleted".to_owned()))),
         }

@@ -13,6 +13,9 @@ use uuid::Uuid;
 /// Time for which an action's jobs are not claimed.
 const KEPT: Duration = Duration::from_secs(60);
 
+/// The same for an action that this process may soon perform again.
+const PAUSE: Duration = Duration::from_secs(3);
+
 /// Actions at most: a claim names them all.
 const ACTIONS_MAX: usize = 1_000;
 
@@ -45,12 +48,21 @@ impl UnableActions {
 
     /// The same without a log entry, for a native action whose subsystem runs in another process.
     pub(crate) fn exclude(&self, action_id: Uuid, now: Instant) -> bool {
+        self.exclude_for(action_id, now, KEPT)
+    }
+
+    /// Excludes an action briefly.
+    pub(crate) fn pause(&self, action_id: Uuid, now: Instant) -> bool {
+        self.exclude_for(action_id, now, PAUSE)
+    }
+
+    fn exclude_for(&self, action_id: Uuid, now: Instant, time: Duration) -> bool {
         let mut known = self.known();
         known.until.retain(|_, until| *until > now);
         if known.until.len() >= ACTIONS_MAX && !known.until.contains_key(&action_id) {
             return false;
         }
-        known.until.insert(action_id, now + KEPT);
+        known.until.insert(action_id, now + time);
         true
     }
 

@@ -1,0 +1,102 @@
+//! What tool calls need from the event log, which in a SQLite cluster is on one member.
+//!
+//! Every request is idempotent. While that member is unavailable, requests are pending; none falls back to the local database.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_causation::{
+    ActionError, ActionKind, ActionRequest, CausedBy, EventRef, Initiator, TIMER_INITIATOR,
+};
+use bowline_cluster::{CallError, LogLocation, Service};
+use bowline_types::{EventId, TenantId, parse_foreign};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::Tools;
+use super::dispatch::POLL_INTERVAL;
+
+pub(crate) const LOG_SERVICE: &str = "agents.log";
+const CALL_TIME_MAX: Duration = Duration::from_secs(60);
+const UNAVAILABLE: ActionError = ActionError::Pending(Duration::from_millis(500));
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum LogRequest {
+    HasSigned(TenantId, EventId),
+    Supports(ActionKind),
+    Trace { tenant_id: TenantId, key: EventId, cause: Option<EventRef>, follows_timer: bool, via: Initiator },
+    Perform(ActionKind, ActionRequest),
+    RequireUnretracted(TenantId, CausedBy),
+}
+
+impl Tools {
+    pub(crate) fn set_log_location(&self, location: LogLocation) {
+        *self.0.log_location.lock().unwrap_or_else(PoisonError::into_inner) = location;
+    }
+
+    pub(crate) fn log_location(&self) -> LogLocation {
+        self.0.log_location.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) async fn query_log<T: DeserializeOwned>(&self, request: LogRequest) -> Result<T, ActionError> {
+        serde_json::from_value(self.ask_log(request).await?).map_err(interrupted)
+    }
+
+    pub(super) async fn ask_log(&self, request: LogRequest) -> Result<Value, ActionError> {
+        let (LogLocation::Member(node), Some(cluster)) =
+            (self.log_location(), self.0.router.store().cluster())
+        else {
+            return Box::pin(self.execute_on_log(request)).await;
+        };
+        let body = serde_json::to_vec(&request).map_err(interrupted)?;
+        match cluster.call(&node, LOG_SERVICE, body.into(), CALL_TIME_MAX).await {
+            Ok(response) => parse_foreign(&response).map_err(interrupted)?,
+            Err(CallError::Unreachable(_) | CallError::OutcomeUnknown(_)) => Err(UNAVAILABLE),
+            Err(error @ CallError::Failed(_)) => Err(interrupted(error)),
+        }
+    }
+
+    async fn execute_on_log(&self, request: LogRequest) -> Result<Value, ActionError> {
+        if self.log_location() != LogLocation::Local {
+            return Err(UNAVAILABLE);
+        }
+        let automation = self.0.automation.get().ok_or(ActionError::Pending(POLL_INTERVAL))?;
+        let journal = automation.journal();
+        match request {
+            LogRequest::HasSigned(tenant_id, key) => Ok(journal.has_signed(tenant_id, key).await?.into()),
+            LogRequest::Supports(kind) => Ok(automation.supports(kind).into()),
+            LogRequest::Trace { tenant_id, key, mut cause, follows_timer, mut via } => {
+                if let Some(first) = cause.filter(|_| follows_timer) {
+                    // With separate logs, a periodic agent can run on a member that does not have its story.
+                    match journal.get(tenant_id, first.event_id).await? {
+                        Some(_) => TIMER_INITIATOR.clone_into(&mut via.kind),
+                        None => cause = None,
+                    }
+                }
+                let cause = cause.map(|cause| (cause.stream(), cause.event_id));
+                Ok(json!(journal.trace((tenant_id, key), cause, via).await?))
+            }
+            LogRequest::Perform(kind, request) => automation.perform(kind, &request).await,
+            LogRequest::RequireUnretracted(tenant_id, caused_by) => {
+                journal.require_unretracted(tenant_id, &caused_by).await.map(|()| Value::Null)
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Service for Tools {
+    async fn call(&self, _: &str, request: Bytes) -> Result<Bytes, String> {
+        let request = parse_foreign(&request).map_err(|error| error.to_string())?;
+        let response = self.execute_on_log(request).await;
+        serde_json::to_vec(&response).map(Bytes::from).map_err(|error| error.to_string())
+    }
+}
+
+fn interrupted(error: impl ToString) -> ActionError {
+    ActionError::Interrupted(error.to_string())
+}
