@@ -27,6 +27,8 @@ pub(crate) const SERVICE: &str = "line-copies";
 const LINES: &str = "lines";
 /// Names the member whose line is the backup's main database.
 const ORIGIN: &str = "origin";
+/// Names the member that held the event log. Earlier releases ignore and then delete this file.
+const HOLDER: &str = "lines/holder";
 const CHUNK_BYTES: usize = 4 << 20;
 const COPIES_MAX: usize = 4;
 const IDLE_TIME_MAX: Duration = Duration::from_secs(120);
@@ -151,6 +153,9 @@ pub(crate) async fn archive(
         _ => Vec::new(),
     };
     fs::create_dir(folder.join(LINES))?;
+    if let Some(holder) = running.and_then(Member::log_holder) {
+        fs::write(folder.join(HOLDER), holder)?;
+    }
     let fetches = peers.into_iter().map(|node: String| async move {
         let path = line_file(folder, &node);
         let fetched = match running {
@@ -179,7 +184,7 @@ pub fn line_of(path: &str) -> Option<(&str, bool)> {
     Some((node, extension == "db"))
 }
 
-/// The unpacked line that replaces the backup's main database: that of `node`, or else that of the member in `data`.
+/// The unpacked line that replaces the backup's main database: that of `node`, of the member in `data`, or of the log holder.
 ///
 /// # Errors
 /// The backup has no line of `node`.
@@ -191,7 +196,10 @@ pub fn restored_line(data: &Path, staged: &Path, node: Option<&str>) -> Result<O
         Some(node) => existing(node)
             .map(Some)
             .ok_or_else(|| Error::invalid(format!("the backup has no line of `{node}`"))),
-        None => Ok(saved_member(data).ok().flatten().and_then(|member| existing(&member.name))),
+        None => {
+            let member = saved_member(data).ok().flatten().map(|member| member.name);
+            Ok(member.or(files::read(&folder.join(HOLDER))?).and_then(|node| existing(&node)))
+        }
     }
 }
 
@@ -205,6 +213,9 @@ pub fn prepare_restore(data: &Path, staged: &Path) -> Result<()> {
         fs::remove_dir_all(folder.join(LINES))?;
     }
     files::remove(&folder.join(ORIGIN))?;
+    if staged.join("agents").exists() {
+        files::replace(&staged.join(crate::hosting::RESTORED_FILE), "")?;
+    }
     if !data.join(NAME).exists() || !(folder.exists() || staged.join("agents").exists()) {
         return Ok(());
     }

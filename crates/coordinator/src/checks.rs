@@ -2,7 +2,7 @@
 //!
 //! Each is a pure function of one node's status, and names the command that fixes what it finds.
 
-use bowline_cluster::{Health, Standing};
+use bowline_cluster::{Health, LOST_WRITES, Standing};
 use bowline_runtime::{Check, Fact, Finding};
 
 use crate::model::{MemberStatus, Status};
@@ -40,6 +40,11 @@ pub(crate) const CHECKS: &[Check<Facts>] = &[
         name: "cluster_replicas",
         about: "no member is damaged or isolated",
         judge: |facts| run(facts, replicas),
+    },
+    Check {
+        name: "cluster_log",
+        about: "the cluster has one event log",
+        judge: |facts| run(facts, event_log),
     },
     Check {
         name: "cluster_queue",
@@ -86,7 +91,8 @@ fn quorum(status: &Status) -> Finding {
         ),
         Standing::Starting => Finding::warn("this node is catching up", "bowline cluster watch"),
         Standing::Isolated => Finding::warn("this node is isolated", "bowline cluster rejoin"),
-        Standing::Damaged | Standing::Removed => Finding::fail(
+        Standing::Damaged => Finding::fail("this node is damaged", "bowline doctor --check cluster_replicas"),
+        Standing::Removed => Finding::fail(
             format!("this node is {}", status.standing.as_str()),
             format!("bowline cluster rebuild --node {} --from-peers", status.node),
         ),
@@ -167,7 +173,39 @@ fn tls(status: &Status) -> Finding {
     }
 }
 
+fn event_log(status: &Status) -> Finding {
+    let Some(log) = &status.event_log else { return Finding::ok("no member reports a separate event log") };
+    match log.holders.as_slice() {
+        _ if log.is_separate => {
+            Finding::ok("an operator has confirmed that the members' event logs are separate")
+        }
+        [_, _, ..] => Finding::fail(
+            format!(
+                "{} each serve their own event log, so sequence numbers can repeat",
+                log.holders.join(", ")
+            ),
+            "bowline cluster choose-log --node NODE, or if no client uses more than one: bowline cluster choose-log --separate",
+        ),
+        _ if !log.unreported.is_empty() => Finding::warn(
+            format!("{} may serve a separate event log", log.unreported.join(", ")),
+            "start or upgrade these members",
+        ),
+        [holder] => Finding::ok(format!("{holder} holds the event log")),
+        [] => Finding::fail(
+            "the holder of the event log was removed or has lost its database",
+            "restore a backup, or start a new log: bowline cluster choose-log --node NODE",
+        ),
+    }
+}
+
 fn replicas(status: &Status) -> Finding {
+    let mut damage = status.members.iter().filter_map(|member| member.damage.as_deref());
+    if let Some(problem) = damage.find(|problem| problem.starts_with(LOST_WRITES)) {
+        return Finding::fail(
+            problem,
+            "a rebuild discards those writes; see Reverted members in docs/cluster.md first",
+        );
+    }
     if let Some(nodes) = named(status, |member| member.damage.is_some()) {
         return Finding::fail(
             format!("state corruption on {nodes}"),

@@ -16,10 +16,12 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Never start unclustered. Without `bootstrap` or `seeds`, a new node waits for `cluster add-node`.
     pub enabled: bool,
-    /// Create a cluster from this node's data. Ignored once the node is a member.
+    /// Create a cluster from this node's data, unless `seeds` or the database lead to one. Ignored once the node is a member.
     pub bootstrap: bool,
-    /// Members to join, as `HOST:PORT`. Ignored with `bootstrap`, and once the node is a member.
+    /// Members to join, as `HOST:PORT`. If all of them are new and have this list, the first founds the cluster.
     pub seeds: Vec<String>,
+    /// The ID of the host of agents, or of the cluster's database, that this node replaces. Errors name the ID.
+    pub replaces: Option<String>,
     /// The node's name. The default is its previous name, a custom `agents.node`, its certificate's name, or the host name.
     pub node: Option<String>,
     /// The address on which to listen for peers. The default is the previous one, or `0.0.0.0:7946`.
@@ -89,6 +91,7 @@ impl Default for Config {
             enabled: false,
             bootstrap: false,
             seeds: Vec::new(),
+            replaces: None,
             node: None,
             bind_address: None,
             advertise_address: None,
@@ -140,6 +143,7 @@ impl Config {
             (false, false) => Start::Join(self.seeds.clone()),
             (false, true) => Start::Wait,
         };
+        settings.seeds.clone_from(&self.seeds);
         settings.gossip_interval = Duration::from_millis(self.gossip_interval_ms);
         settings.heartbeat_interval = Duration::from_millis(self.heartbeat_interval_ms);
         settings.election_timeout = Duration::from_millis(self.election_timeout_ms);

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bowline_cluster::{Cluster, ClusterNode, Expected, Standing, Workload};
 use bowline_part::Offer;
 use bowline_runtime::{MetricsHandle, Shutdown};
-use bowline_types::{Secret, TenantId};
+use bowline_types::{Secret, StoreId, TenantId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -19,7 +19,7 @@ use crate::backup::LineCopies;
 use crate::error::Result;
 use crate::keys::KeyMirror;
 use crate::operations::Operations;
-use crate::{Config, NAME, UpgradeConfig, files};
+use crate::{Config, EventLog, NAME, UpgradeConfig, files};
 
 /// The registry key and the file name of the default organization.
 pub(crate) const ORGANIZATION: &str = "organization";
@@ -37,6 +37,10 @@ pub struct Membership {
     pub settings: Map<String, Value>,
     /// Asks the process to shut down gracefully and execute the installed program again.
     pub restart: Shutdown,
+    /// `None` on PostgreSQL, where all members share the event log.
+    pub event_log: Option<Arc<EventLog>>,
+    /// The store with the events about agents.
+    pub agents_store: StoreId,
 }
 
 /// Work that only the composition root can do.

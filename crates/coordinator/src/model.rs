@@ -62,9 +62,23 @@ pub struct Status {
     pub default_organization: Option<TenantId>,
     /// The latest upgrade, rollback or rolling restart.
     pub plan: Option<Plan>,
+    /// Null on PostgreSQL, where all members share the event log.
+    pub event_log: Option<EventLogStatus>,
     /// This node's clock.
     #[schema(value_type = String, format = "date-time")]
     pub time: Timestamp,
+}
+
+/// Which members of a SQLite cluster serve an event log.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[schema(as = ClusterEventLog)]
+pub struct EventLogStatus {
+    /// The members that serve one.
+    pub holders: Vec<String>,
+    /// The members that have not reported, such as those of an earlier release.
+    pub unreported: Vec<String>,
+    /// Whether an operator has confirmed that the members' logs are separate.
+    pub is_separate: bool,
 }
 
 /// One member. What it reports about itself is null until it has responded.

@@ -106,6 +106,9 @@ impl Member {
                 "the other voters would have no live majority; repair or remove the failed nodes first",
             ));
         }
+        if !force {
+            self.release_event_log(&node).await?;
+        }
         let removal = async {
             let moves = if is_alive && member.has_session {
                 self.drain(&node, drain_time).await

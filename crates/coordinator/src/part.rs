@@ -1,6 +1,6 @@
 //! Cluster administration as a part of the node.
 //!
-//! It is built after the agents, which open the cluster. On an unclustered node it runs no task.
+//! It is built after the agents, which open the cluster. On an unclustered node it only watches that no other host has replaced it.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 
 use crate::checks::CHECKS;
 use crate::error::Result;
+use crate::hosting::HostClaim;
 use crate::member::{Member, Membership};
 use crate::model::StatusResponse;
 use crate::routes::{ClusterRoutes, routes};
@@ -38,12 +39,19 @@ pub struct CoordinatorPart {
     data: PathBuf,
     membership: Option<Membership>,
     member: OnceLock<Arc<Member>>,
+    claim: Option<HostClaim>,
 }
 
 impl CoordinatorPart {
     /// `membership` is `None` on an unclustered node, and in a process that does not serve.
     pub fn new(config: Config, data: PathBuf, membership: Option<Membership>) -> Self {
-        Self { config, data, membership, member: OnceLock::new() }
+        Self { config, data, membership, member: OnceLock::new(), claim: None }
+    }
+
+    /// For an unclustered node that hosts the agents of a PostgreSQL database.
+    #[must_use]
+    pub fn hosting(self, claim: HostClaim) -> Self {
+        Self { claim: Some(claim), ..self }
     }
 
     fn open(&self, dependencies: &Dependencies<'_>) -> Result<Option<Arc<Member>>, PartError> {
@@ -127,7 +135,22 @@ impl Part for CoordinatorPart {
         let member = self.open(dependencies)?;
         metrics::declare(member.is_some());
         let routes = Some(Router::from(routes()).with_state(ClusterRoutes(member.clone())));
-        let Some(member) = member else { return Ok(Built { routes, ..Built::default() }) };
+        let Some(member) = member else {
+            let mut built = Built { routes, ..Built::default() };
+            if let Some(claim) = self.claim.clone() {
+                let engine = dependencies.line.store.engine();
+                built.start =
+                    Box::new(|tasks| spawn(&tasks.followers, "agents host", Box::pin(claim.watch(engine))));
+            }
+            return Ok(built);
+        };
+        // The background rounds repeat both steps, and log their errors.
+        if let Ok(Some(conflict)) = Box::pin(member.record_binding()).await {
+            member.cluster.shutdown().await;
+            return Err(PartError::Setting(conflict));
+        }
+        member.workload.set_log_location(member.log_location());
+        let _ = Box::pin(member.follow_event_log()).await;
         bowline_store::features::attach_cluster(
             &member.line.store.engine(),
             Arc::<Member>::downgrade(&member),
@@ -142,6 +165,7 @@ impl Part for CoordinatorPart {
             routes,
             facts: vec![member.clone()],
             key_registry: Some(member.clone()),
+            route_guard: member.host.event_log.is_some().then(|| member.clone() as _),
             start: Box::new(move |tasks| start(member, &tasks.followers)),
             ..Built::default()
         })
@@ -152,7 +176,9 @@ fn start(member: Arc<Member>, tasks: &Tasks) {
     member.cluster.serve(peers::SERVICE, Arc::new(peers::PeerService(member.clone())));
     member.cluster.serve(backup::SERVICE, Arc::new(member.copies.clone()));
     member.cluster.serve(standby::SERVICE, Arc::new(standby::Running));
-    let rounds: [(_, _, Round); 6] = [
+    let rounds: [(_, _, Round); 8] = [
+        ("cluster event log", ROUND, |member| Box::pin(member.follow_event_log())),
+        ("cluster database", SLOW_ROUND, |member| Box::pin(keep_binding(member))),
         ("cluster level", ROUND, |member| Box::pin(member.record_level(member.cluster.feature_level()))),
         ("cluster keys", ROUND, |member| Box::pin(share(member))),
         ("cluster plan", ROUND, |member| Box::pin(member.advance_plan())),
@@ -204,6 +230,14 @@ async fn share(member: &Member) -> Result<()> {
     }
     if member.cluster.is_leader() {
         member.prune_admin_keys().await?;
+    }
+    Ok(())
+}
+
+/// After a conflict, the next start fails and explains it.
+async fn keep_binding(member: &Member) -> Result<()> {
+    if member.record_binding().await?.is_some() {
+        member.host.restart.begin();
     }
     Ok(())
 }

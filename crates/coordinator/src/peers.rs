@@ -49,6 +49,9 @@ pub(crate) enum Request {
     QueuedWrites,
     /// Record in the database that the log is about to have this feature level.
     RecordLevel(u32),
+    ReportEventLog,
+    /// Apply the latest assignment of the event log.
+    FollowEventLog,
 }
 
 impl Request {
@@ -135,6 +138,11 @@ impl Service for PeerService {
             }
             Request::HoldReplay(is_held) => encode(member.hold_locally(is_held)),
             Request::RecordLevel(level) => encode(member.record_level(level).await),
+            Request::ReportEventLog => encode(member.report_event_log().await),
+            Request::FollowEventLog => {
+                member.cluster.barrier().await.map_err(|error| error.to_string())?;
+                encode(member.follow_event_log().await)
+            }
             Request::Probe => encode(Ok(())),
             Request::QueuedWrites => encode(Ok(member.workload.queued_writes())),
             Request::Diagnostics => encode(member.diagnostics()),

@@ -5,8 +5,8 @@
 pub use bowline_cluster::{EventLevel, Health, Standing};
 
 pub use crate::model::{
-    Diagnostics, Event, MemberStatus, Move, Operation, Outcome as OperationResult, Partition, Ping,
-    Rejection, Replica, SilentNode, Status,
+    Diagnostics, Event, EventLogStatus, MemberStatus, Move, Operation, Outcome as OperationResult, Partition,
+    Ping, Rejection, Replica, SilentNode, Status,
 };
 pub use crate::rollout::plan::{Kind, Phase, Plan, Step, StepState};
 pub use crate::routes::maintenance::SigningRequests;

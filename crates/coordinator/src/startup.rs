@@ -81,6 +81,7 @@ fn resolve(
     if let Some(problem) = settings.problems().pop() {
         return Err(Error::invalid(problem));
     }
+    settings.may_found = !config.bootstrap && settings.is_first_seed();
     credentials::ensure(config, &settings)?;
     Ok(settings)
 }
@@ -93,7 +94,7 @@ fn bind_address(text: &str) -> Result<SocketAddr> {
     })
 }
 
-fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     Some(name.trim()).filter(|name| !name.is_empty()).unwrap_or("node-1").to_owned()
 }

@@ -49,6 +49,7 @@ impl Member {
                 .map(|authority| authority.until),
             default_organization: self.read(ORGANIZATION)?.0,
             plan: self.plan()?,
+            event_log: self.event_log_status(),
             time: self.line.clock.now(),
             cluster_id: view.cluster_id,
             leader: view.leader,

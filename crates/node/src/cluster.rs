@@ -7,34 +7,53 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bowline_agents::AgentPart;
-use bowline_coordinator::{CoordinatorPart, Error, Membership, NodeServices, Settings, UpgradeConfig};
+use bowline_coordinator::hosting::{self, Hosting};
+use bowline_coordinator::{
+    CoordinatorPart, Error, EventLog, Membership, NodeServices, Settings, UpgradeConfig,
+};
 use bowline_part::Offer;
 use bowline_runtime::Shutdown;
-use bowline_store::{PostgresSnapshot, Snapshot, SqliteSnapshot, StoreError, copy_sqlite};
+use bowline_store::{Engine, PostgresSnapshot, Snapshot, SqliteSnapshot, StoreError, copy_sqlite};
 use bowline_types::Secret;
 use futures_util::TryStreamExt as _;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::spawn_blocking;
 
+use crate::data::{ROTATED_FILE, SECRETS_FILE, configured_secrets_key};
 use crate::parts::{Clustering, schema};
-use crate::{AuditScope, Config, ConfigError, DataFolder, Destination, DestinationOptions, audit};
+use crate::{AuditScope, Config, DataFolder, Destination, DestinationOptions, audit};
 
 const FAULTS_SHOWN_MAX: usize = 20;
 
-/// Decides whether this node is a member, and if so enables its agents.
-pub(crate) fn prepare(config: &mut Config, restart: &Shutdown) -> Result<Clustering, ConfigError> {
-    let problem = |problem: String| ConfigError::Problems(vec![problem]);
+/// Decides whether this node is a member, and which subsystems it runs. A joining node also fetches the secrets key.
+pub(crate) async fn prepare(
+    config: &mut Config,
+    engine: &Engine,
+    restart: &Shutdown,
+) -> Result<Clustering, Error> {
     if !config.roles.words().contains(&"agents") {
         return Ok(Clustering::default());
     }
+    let is_shared = matches!(engine, Engine::Postgres(_));
     let name =
         Some(config.agents.node.as_str()).filter(|name| *name != bowline_agents::Config::default().node);
-    let prepared = bowline_coordinator::prepare(&config.cluster, &config.data, name);
-    let Some(settings) = prepared.map_err(|error| problem(error.to_string()))? else {
-        return Ok(Clustering::default());
+    let Some(mut settings) = bowline_coordinator::prepare(&config.cluster, &config.data, name)? else {
+        if !is_shared || !config.agents.enabled {
+            return Ok(Clustering::default());
+        }
+        let hosting = hosting::claim(&config.cluster, &config.data, engine, restart.clone()).await?;
+        if let Hosting::Elsewhere(cause) = &hosting {
+            tracing::warn!(
+                component = "agents",
+                cause,
+                "This node runs no agents, and keeps those that it has stored"
+            );
+        }
+        return Ok(Clustering { member: None, hosting: Some(hosting) });
     };
     config.agents.enabled = true;
-    let membership = Membership {
+    hosting::bind(&config.cluster, &config.data, engine, &mut settings).await?;
+    let mut membership = Membership {
         node: Offer::of("agents"),
         services: Arc::new(Services {
             url: config.store.url.clone(),
@@ -43,11 +62,23 @@ pub(crate) fn prepare(config: &mut Config, restart: &Shutdown) -> Result<Cluster
         admin_key: config.api.auth.bootstrap_admin_api_key.clone(),
         settings: config.shown(),
         restart: restart.clone(),
+        event_log: None,
+        agents_store: bowline_causation::names::AGENTS_STORE,
     };
-    Ok(Clustering { member: Some((settings, membership)) })
+    if is_shared {
+        share_secrets_key(config, &mut settings).await?;
+    } else {
+        let log = EventLog::open(&config.data, engine, &settings).await?;
+        membership.event_log = Some(Arc::new(restrict_to_holder(config, log)));
+    }
+    Ok(Clustering { member: Some((settings, membership)), hosting: None })
 }
 
-pub(crate) fn parts(config: &Config, member: Option<(Settings, Membership)>) -> (CoordinatorPart, AgentPart) {
+pub(crate) fn parts(
+    config: &Config,
+    member: Option<(Settings, Membership)>,
+    hosting: Option<Hosting>,
+) -> (CoordinatorPart, AgentPart) {
     let agents = AgentPart::new(config.agents.clone(), config.data.join("agents"));
     let (agents, membership) = match member {
         Some((settings, membership)) => {
@@ -55,7 +86,54 @@ pub(crate) fn parts(config: &Config, member: Option<(Settings, Membership)>) -> 
         }
         None => (agents, None),
     };
-    (CoordinatorPart::new(config.cluster.clone(), config.data.clone(), membership), agents)
+    let coordinator = CoordinatorPart::new(config.cluster.clone(), config.data.clone(), membership);
+    match hosting {
+        Some(Hosting::Here(claim)) => (coordinator.hosting(claim), agents),
+        Some(Hosting::Elsewhere(explanation)) => (coordinator, agents.hosted_elsewhere(explanation)),
+        None => (coordinator, agents),
+    }
+}
+
+/// A generated secrets key passes from members to joining nodes. One from the settings never leaves its process.
+async fn share_secrets_key(config: &Config, settings: &mut Settings) -> Result<(), Error> {
+    // The secrets key comes last, because its file marks the transfer as complete.
+    const FILES: [&str; 2] = [ROTATED_FILE, SECRETS_FILE];
+    if !cfg!(feature = "triggers") || configured_secrets_key(config).is_some() {
+        return Ok(());
+    }
+    settings.shared_files = FILES.map(|name| config.data.join(name)).into();
+    if !config.data.join(SECRETS_FILE).exists() && bowline_coordinator::saved_member(&config.data)?.is_none()
+    {
+        let fetched = hosting::fetch_keys(settings).await?;
+        for (name, text) in FILES.iter().filter_map(|name| fetched.get_key_value(*name)) {
+            DataFolder::place_key(&config.data, name, text.as_bytes()).map_err(Error::failed)?;
+        }
+    }
+    Ok(())
+}
+
+/// Unless this member holds the log, disables the subsystems that have their own listeners or sources of events.
+fn restrict_to_holder(config: &mut Config, mut log: EventLog) -> EventLog {
+    let original = config.clone();
+    #[cfg(feature = "chain")]
+    {
+        log.follows_chain = config.chain.mode == bowline_chain::Mode::Follower;
+    }
+    let disabled: &[bool] = &[
+        #[cfg(feature = "approvals")]
+        std::mem::take(&mut config.approvals.enabled),
+        #[cfg(feature = "casper")]
+        config.casper.network.take().is_some(),
+        #[cfg(feature = "chain")]
+        config.chain.id.take_if(|_| !log.follows_chain).is_some(),
+        #[cfg(feature = "triggers")]
+        !std::mem::take(&mut config.indexer.chains).is_empty(),
+    ];
+    log.needs_restart = disabled.contains(&true);
+    if log.was_served {
+        *config = original;
+    }
+    log
 }
 
 #[derive(Debug, Clone)]

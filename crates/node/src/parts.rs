@@ -22,11 +22,13 @@ pub struct Network {
     pub transport: Option<std::sync::Arc<dyn bowline_deliveries::Transport>>,
 }
 
-/// What the parts of a cluster member need; empty for any other process.
+/// What the parts of a cluster member, or of a host of agents on PostgreSQL, need; empty for any other process.
 #[derive(Debug, Default)]
 pub(crate) struct Clustering {
     #[cfg(feature = "agents")]
     pub(crate) member: Option<(bowline_coordinator::Settings, bowline_coordinator::Membership)>,
+    #[cfg(feature = "agents")]
+    pub(crate) hosting: Option<bowline_coordinator::hosting::Hosting>,
 }
 
 /// Every part of a node with these settings.
@@ -43,9 +45,11 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
     let Clustering {
         #[cfg(feature = "agents")]
         member,
+        #[cfg(feature = "agents")]
+        hosting,
     } = clustering;
     #[cfg(feature = "agents")]
-    let (coordinator, agents) = crate::cluster::parts(config, member);
+    let (coordinator, agents) = crate::cluster::parts(config, member, hosting);
     let Network {
         #[cfg(feature = "triggers")]
         transport,

@@ -26,7 +26,7 @@ const ALARM: &str = r#"(module
     (func (export "handle_message") (param i32 i32) (result i32) (drop (call $timer_set (i64.const 4000))) (i32.const 0))
     (func (export "handle_timer") (param i64) (result i32) (call $send (i32.const 0) (i32.const 38))))"#;
 
-async fn deploy_on(team: &Team, node: u8, name: &str, code: Vec<u8>, manifest: Value) {
+pub(crate) async fn deploy_on(team: &Team, node: u8, name: &str, code: Vec<u8>, manifest: Value) {
     let request = json!({ "name": name, "module": STANDARD.encode(code), "manifest": manifest });
     let response = team.api.post(&format!("/api/v1/agents?node=node-{node}"), request.to_string()).await;
     assert_eq!(response.status, 201, "{}", response.text);
@@ -126,6 +126,7 @@ pub(crate) async fn every_node_serves_every_agent(site: Arc<TestSite>) {
     for team in [one, two, three] {
         team.api.get("/api/v1/agents/crasher").await.refused(404, "AGENT_NOT_FOUND");
         assert_eq!(column(&get(team, "agent-letters").await["data"], "agent"), ["crasher"; 3]);
+        let team = if site.database_url().is_some() { team } else { one };
         let events = format!(
             "/api/v1/ves/events?tenant_id={}&store_id={AGENTS_STORE}&from=1&limit=100",
             team.organization()

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use self::network::Network;
 use crate::agents_node::{Team, one_more};
 use crate::client::Api;
-use crate::node::{BINARY, Ended, Node, Spec, run_program};
+use crate::node::{BINARY, Ended, Node, Spec, bowline, run_program};
 use crate::site::{TestSite, until};
 
 const NODES_MAX: u8 = 7;
@@ -45,6 +45,7 @@ pub(crate) struct TestCluster {
     pub(crate) addresses: BTreeMap<u8, Addresses>,
     /// `KEY=VALUE` settings for the nodes that start from now on.
     pub(crate) overrides: Vec<String>,
+    has_all_roles: bool,
     network: Network,
     site: Arc<TestSite>,
 }
@@ -69,6 +70,7 @@ impl TestCluster {
             nodes: BTreeMap::new(),
             addresses,
             overrides: vec!["runtime.max_agents=50".to_owned()],
+            has_all_roles: false,
             network,
             site: site.clone(),
         }
@@ -77,6 +79,13 @@ impl TestCluster {
     /// A healthy cluster of `size` nodes.
     pub(crate) async fn of(site: &Arc<TestSite>, size: u8) -> Self {
         let mut cluster = Self::new(site).await;
+        cluster.form(size).await;
+        cluster
+    }
+
+    /// The same with `bowline serve`, whose nodes also match triggers and deliver their jobs.
+    pub(crate) async fn with_all_roles(site: &Arc<TestSite>, size: u8) -> Self {
+        let mut cluster = Self { has_all_roles: true, ..Self::new(site).await };
         cluster.form(size).await;
         cluster
     }
@@ -92,6 +101,23 @@ impl TestCluster {
 
     pub(crate) fn spec(&self, node: u8, flags: &str) -> Spec {
         let Addresses { bind, cluster, api_port, metrics_port } = &self.addresses[&node];
+        if self.has_all_roles {
+            let (name, ca_cert) = (format!("node-{node}"), self.site.path("etc/certs/ca.crt"));
+            let settings = json!({
+                "agents": { "agents_max": 50 },
+                "cluster": { "node": name, "bind_address": bind, "advertise_address": cluster, "ca_cert": ca_cert },
+            });
+            let (file, data) =
+                (self.site.write(&format!("{name}.yaml"), settings.to_string()), self.data(node));
+            let line = format!(
+                "serve {flags} --port {api_port} --config {} --data {}",
+                file.display(),
+                data.display()
+            );
+            let words: Vec<_> = line.split_whitespace().collect();
+            let spec = self.site.node(&name).without("BOOTSTRAP_ADMIN_API_KEY");
+            return spec.called(self.site.path("programs/bowline"), &words);
+        }
         let line = format!(
             "server start {flags} --node-id node-{node} --bind-addr {bind} --advertise-addr {cluster} \
              --api-addr 127.0.0.1:{api_port} --override server.metrics_port={metrics_port}"
@@ -185,6 +211,27 @@ impl TestCluster {
         let environment: Vec<_> = environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let words: Vec<_> = line.split_whitespace().collect();
         run_program(&self.site.path("programs/caxton"), &self.site.path(""), &environment, &words, "").await
+    }
+
+    /// Waits until one check of `doctor` exits with this code on a node, and returns its output.
+    pub(crate) async fn until_doctor(&self, node: u8, check: &str, exit: i32) -> String {
+        let (url, data, mut output) = (self.url(node), format!("node-{node}"), String::new());
+        until(async || {
+            let words = ["doctor", "--check", check, "--url", &url, "--data", &data, "--output", "json"];
+            let ended = bowline(&self.site.path(""), &words).await;
+            output = ended.stdout;
+            ended.code == Some(exit)
+        })
+        .await;
+        output
+    }
+
+    /// Kills a node and deletes its data folder.
+    pub(crate) async fn wipe(&mut self, node: u8) {
+        let mut process = self.nodes.remove(&node).unwrap();
+        process.kill();
+        process.ended().await;
+        std::fs::remove_dir_all(self.data(node)).unwrap();
     }
 
     /// The variables of a shell on a node's machine.

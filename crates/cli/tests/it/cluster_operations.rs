@@ -168,6 +168,7 @@ pub(crate) async fn a_backup_restores_to_a_cluster_of_another_size(site: Arc<Tes
     teams[0].deploy("counter", "counter", json!({})).await;
     deliver(&teams, "counter").await;
     let key = create_key(&teams[0].api, teams[0].organization()).await.json();
+    cluster.caxton(1, "cluster choose-log --node node-2").await.must(0);
     let author = Author::known_to(&cluster.api(2)).await;
     author.grow(&cluster.api(2), 4).await;
     let previous_id = cluster.status(1).await["cluster_id"].take();

@@ -19,6 +19,7 @@ pub(super) fn add(all: Routes<ClusterRoutes>) -> Routes<ClusterRoutes> {
         .with(routes!(rebuild))
         .with(routes!(rejoin))
         .with(routes!(rebalance))
+        .with(routes!(choose_log))
         .with(routes!(hold))
         .with(routes!(resolve))
 }
@@ -62,6 +63,17 @@ struct RebalanceRequest {
     /// Only return the moves.
     #[serde(default)]
     dry_run: bool,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ClusterChooseLogRequest)]
+struct ChooseLogRequest {
+    /// The member whose log the cluster uses. The others keep their data, but stop serving it.
+    node: Option<String>,
+    /// Instead of `node`: every member serves a separate log.
+    #[serde(default)]
+    separate: bool,
 }
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -179,6 +191,24 @@ async fn rebalance(admin: Admin, JsonBody(request): JsonBody<RebalanceRequest>) 
             member.cluster.barrier().await?;
             Ok(Outcome::moved(member.workload.rebalance(strategy, request.dry_run).await?))
         })
+        .await
+}
+
+/// Choose the SQLite member that holds the event log, triggers, approvals and chain.
+#[utoipa::path(post, path = "/api/v1/cluster/choose-log", operation_id = "choose_cluster_log", tag = "cluster",
+    request_body = ChooseLogRequest,
+    responses((status = 200, description = "The operation", body = Operation),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: the node is unclustered"),
+        (status = 404, description = "`RESOURCE_NOT_FOUND`"),
+        (status = 409, description = "`AGENT_STATE_CONFLICT`: the cluster's state does not allow it")))]
+async fn choose_log(admin: Admin, JsonBody(request): JsonBody<ChooseLogRequest>) -> Response<Operation> {
+    let node = match (request.node, request.separate) {
+        (node @ Some(_), false) => Some(admin.target(node)?),
+        (None, true) => None,
+        _ => return Err(ApiError::field("node", "or `separate` is required, but not both")),
+    };
+    admin
+        .operate(Some("cluster.log_chosen"), |member| async move { member.choose_event_log(node).await })
         .await
 }
 

@@ -76,6 +76,16 @@ pub(in crate::agents::caxton) enum Command {
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
     },
+    /// Choose the SQLite member that holds the event log, triggers, approvals and chain
+    #[command(group = clap::ArgGroup::new("choice").required(true))]
+    ChooseLog {
+        /// The member; the others keep their data, but stop serving it
+        #[arg(long, value_name = "NODE", group = "choice")]
+        node: Option<String>,
+        /// Confirm that each member has a separate log, and that no client uses more than one
+        #[arg(long, group = "choice")]
+        separate: bool,
+    },
 }
 
 pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
@@ -97,6 +107,11 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
         Command::Isolate { node } => ("isolate", json!({ "node": node }), "is isolated"),
         Command::Rebuild { node, .. } => ("rebuild", json!({ "node": node }), "was rebuilt from its peers"),
         Command::Rejoin { node } => ("rejoin", json!({ "node": node }), "rejoined the cluster"),
+        Command::ChooseLog { node, separate } => (
+            "choose-log",
+            json!({ "node": node, "separate": separate }),
+            if separate { "hold separate event logs" } else { "holds the event log" },
+        ),
         Command::Rebalance { strategy, dry_run } => return rebalance(site, &strategy, dry_run).await,
         Command::ResolvePartition { .. } => {
             let result = operate(site, "resolve-partition", json!({})).await?;

@@ -66,7 +66,10 @@ pub(super) async fn show(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome 
     let cause = match status.standing {
         Standing::Majority => {
             let node = node(site).await?;
-            trouble(&node).or(disk.map(str::to_owned))
+            let damaged = members.iter().find_map(|member| {
+                Some(format!("{} is damaged: {}", text(&member.node), text(member.damage.as_ref()?)))
+            });
+            trouble(&node).or(disk.map(str::to_owned)).or(damaged)
         }
         Standing::Minority => Some("minority partition".to_owned()),
         Standing::Starting if status.cluster_id.is_none() => {

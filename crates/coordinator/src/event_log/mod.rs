@@ -1,0 +1,281 @@
+//! Decides which member of a SQLite cluster holds the event log, with its triggers, approvals and chain.
+//!
+//! The assignment is in the registry, and each member copies it into its database, where it is known before the cluster opens
+//! and survives a restore. It names a database, so a holder that has lost its disk does not start numbering again. Only an
+//! operator moves it, or closes a log that an earlier release has served.
+
+mod guard;
+
+use std::path::Path;
+use std::sync::{PoisonError, RwLock};
+
+use bowline_cluster::{LogLocation, Settings, Standing, Start};
+use bowline_store::{Engine, shared_records};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::hosting::database_id;
+use crate::member::Member;
+use crate::model::{EventLogStatus, Outcome};
+use crate::peers::Request;
+use crate::saved_member;
+
+/// The name in the registry and among the shared records.
+const ASSIGNMENT: &str = "event-log";
+const REPORT_PREFIX: &str = "event-logs/";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Assignment {
+    /// A founder, or a member from an earlier release. It serves its log.
+    Undecided,
+    /// The node has joined, and does not know the holder yet.
+    Pending,
+    /// `is_chosen` means that an operator decided.
+    Holder {
+        node: String,
+        database: String,
+        is_chosen: bool,
+    },
+    Separate,
+}
+
+/// What a member publishes about its database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogReport {
+    database: String,
+    is_served: bool,
+    /// Whether it has more than what every member records about agents.
+    has_data: bool,
+}
+
+/// A SQLite member's relation to the event log.
+#[derive(Debug)]
+pub struct EventLog {
+    node: String,
+    database: String,
+    assignment: RwLock<Assignment>,
+    following: tokio::sync::Mutex<()>,
+    /// Whether this process started as a holder.
+    pub was_served: bool,
+    /// Whether the settings enable subsystems that only a holder starts.
+    pub needs_restart: bool,
+    /// Whether this node follows another node's chain, which is independent of the event log.
+    pub follows_chain: bool,
+}
+
+impl EventLog {
+    /// Reads the assignment before the cluster opens.
+    ///
+    /// # Errors
+    /// The database or the member's identity is unreadable.
+    pub async fn open(data: &Path, engine: &Engine, settings: &Settings) -> Result<Self> {
+        let (node, own, saved) = (settings.name.clone(), database_id(engine).await?, saved_member(data)?);
+        let stored = shared_records::get(engine, ASSIGNMENT).await?;
+        let may_found = settings.start == Start::Bootstrap || settings.may_found;
+        let assignment = match stored.as_deref().map(serde_json::from_str).transpose()? {
+            _ if saved.is_none() && !may_found => Assignment::Pending,
+            Some(Assignment::Pending) if saved.is_none() => Assignment::Undecided,
+            // The holder's database was restored on this node.
+            Some(Assignment::Holder { database, is_chosen, .. })
+                if database == own && saved.is_none_or(|member| member.cluster_id.is_none()) =>
+            {
+                Assignment::Holder { node: node.clone(), database, is_chosen }
+            }
+            stored => stored.unwrap_or(Assignment::Undecided),
+        };
+        save(engine, &assignment).await?;
+        let log = Self {
+            node,
+            database: own,
+            assignment: RwLock::new(assignment),
+            following: Default::default(),
+            was_served: false,
+            needs_restart: false,
+            follows_chain: false,
+        };
+        Ok(Self { was_served: log.location() == LogLocation::Local, ..log })
+    }
+
+    fn assignment(&self) -> Assignment {
+        self.assignment.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn location(&self) -> LogLocation {
+        self.locate(&self.assignment.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn locate(&self, assignment: &Assignment) -> LogLocation {
+        match assignment {
+            Assignment::Undecided | Assignment::Separate => LogLocation::Local,
+            Assignment::Holder { node, .. } if *node != self.node => LogLocation::Member(node.clone()),
+            Assignment::Holder { database, .. } if *database == self.database => LogLocation::Local,
+            Assignment::Holder { .. } | Assignment::Pending => LogLocation::Unknown,
+        }
+    }
+}
+
+impl Member {
+    /// Applies the cluster's assignment to this member, after proposing one if there is none.
+    pub(crate) async fn follow_event_log(&self) -> Result<()> {
+        let Some(log) = &self.host.event_log else { return Ok(()) };
+        let _following = log.following.lock().await;
+        let current = log.assignment();
+        let has_data = current == Assignment::Undecided && self.has_log_data().await?;
+        if self.has_majority() {
+            self.update(ASSIGNMENT, |agreed| {
+                Ok(agreed.is_none().then(|| self.propose(log, has_data)).flatten())
+            })
+            .await?;
+        }
+        if let Some(agreed) = self.read::<Assignment>(ASSIGNMENT)?.0.filter(|agreed| *agreed != current) {
+            let is_automatic = matches!(agreed, Assignment::Holder { is_chosen: false, .. });
+            if !(has_data && is_automatic) || log.locate(&agreed) == LogLocation::Local {
+                save(&self.line.store.engine(), &agreed).await?;
+                *log.assignment.write().unwrap_or_else(PoisonError::into_inner) = agreed;
+            }
+        }
+        let is_served = log.location() == LogLocation::Local;
+        if log.needs_restart && is_served != log.was_served {
+            self.host.restart.begin();
+        }
+        self.workload.set_log_location(self.log_location());
+        if !self.has_majority() {
+            return Ok(());
+        }
+        let report = LogReport { database: log.database.clone(), is_served, has_data };
+        let key = format!("{REPORT_PREFIX}{}", log.node);
+        self.update(&key, |known| Ok(Some(report.clone()).filter(|report| known.as_ref() != Some(report))))
+            .await
+    }
+
+    /// Makes `node` the holder, or with `None` lets every member serve its own log.
+    pub(crate) async fn choose_event_log(&self, node: Option<String>) -> Result<Outcome> {
+        if self.host.event_log.is_none() {
+            return Err(Error::conflict("the members share one event log in PostgreSQL"));
+        }
+        self.cluster.barrier().await?;
+        let mut nodes = self
+            .event_log_status()
+            .map(|status| [status.holders, status.unreported].concat())
+            .unwrap_or_default();
+        nodes.extend(node.clone());
+        let (reports, silent) = self.ask_each::<LogReport>(nodes, &Request::ReportEventLog).await;
+        if let Some(silent) = silent.first() {
+            return Err(Error::conflict(format!(
+                "{} may serve a log, and did not respond; start, upgrade or remove it first",
+                silent.node
+            )));
+        }
+        let assignment = match reports.into_iter().find(|(name, _)| Some(name) == node.as_ref()) {
+            Some((node, LogReport { database, .. })) => {
+                Assignment::Holder { node, database, is_chosen: true }
+            }
+            None => Assignment::Separate,
+        };
+        self.update(ASSIGNMENT, |_| Ok(Some(assignment.clone()))).await?;
+        let silent = self.broadcast(Request::FollowEventLog).await;
+        Ok(Outcome {
+            nodes: node.map_or_else(|| self.names(), |node| vec![node]),
+            silent,
+            ..Outcome::default()
+        })
+    }
+
+    /// Before the holder leaves, moves a log that has only the events about agents, which every member records.
+    pub(crate) async fn release_event_log(&self, node: &str) -> Result<()> {
+        if self.log_holder().as_deref() != Some(node) {
+            return Ok(());
+        }
+        if self.ask::<LogReport>(node, &Request::ReportEventLog).await?.has_data {
+            return Err(Error::conflict(format!(
+                "{node} holds the event log, which is not replicated; back it up, then run `cluster choose-log` or `cluster remove --force`"
+            )));
+        }
+        match self.names().into_iter().find(|other| other != node && self.cluster.is_reachable(other)) {
+            Some(successor) => self.choose_event_log(Some(successor)).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn report_event_log(&self) -> Result<LogReport> {
+        Ok(LogReport {
+            database: database_id(&self.line.store.engine()).await?,
+            is_served: self.log_location() == LogLocation::Local,
+            has_data: self.has_log_data().await?,
+        })
+    }
+
+    pub(crate) fn log_location(&self) -> LogLocation {
+        let Some(log) = &self.host.event_log else { return LogLocation::Local };
+        match log.location() {
+            LogLocation::Local if log.needs_restart && !log.was_served => LogLocation::Unknown,
+            LogLocation::Local
+                if self.cluster.standing() == Standing::Removed
+                    && log.assignment() != Assignment::Separate =>
+            {
+                LogLocation::Unknown
+            }
+            location => location,
+        }
+    }
+
+    /// The only member that serves an event log.
+    pub(crate) fn log_holder(&self) -> Option<String> {
+        let status = self.event_log_status().filter(|status| status.unreported.is_empty())?;
+        <[String; 1]>::try_from(status.holders).ok().map(|[node]| node)
+    }
+
+    pub(crate) fn event_log_status(&self) -> Option<EventLogStatus> {
+        let is_separate = self.host.event_log.as_ref()?.assignment() == Assignment::Separate;
+        let mut status = EventLogStatus { holders: Vec::new(), unreported: Vec::new(), is_separate };
+        for node in self.names() {
+            match self.published_report(&node) {
+                Some(report) => status.holders.extend(report.is_served.then_some(node)),
+                None => status.unreported.push(node),
+            }
+        }
+        Some(status)
+    }
+
+    /// A member with data proposes itself. If none has any, the first that serves a log does.
+    fn propose(&self, log: &EventLog, has_data: bool) -> Option<Assignment> {
+        let yields = |peer: &String| {
+            self.published_report(peer)
+                .is_some_and(|report| !report.is_served || (!report.has_data && *peer > log.node))
+        };
+        match log.assignment() {
+            Assignment::Pending => None,
+            Assignment::Undecided => {
+                (has_data || self.cluster.peers().iter().all(yields)).then(|| Assignment::Holder {
+                    node: log.node.clone(),
+                    database: log.database.clone(),
+                    is_chosen: false,
+                })
+            }
+            restored @ (Assignment::Holder { .. } | Assignment::Separate) => Some(restored),
+        }
+    }
+
+    fn published_report(&self, node: &str) -> Option<LogReport> {
+        self.read(&format!("{REPORT_PREFIX}{node}")).ok()?.0
+    }
+
+    async fn has_log_data(&self) -> Result<bool> {
+        let Some(store) = self.own_store() else { return Ok(true) };
+        let sql = "SELECT EXISTS (SELECT 1 FROM streams WHERE store_id <> ?1)
+            OR EXISTS (SELECT 1 FROM audit_log WHERE substr(action, 1, instr(action, '.') - 1) IN
+                ('agent_key', 'agent_policy', 'encryption_key', 'endpoint', 'inbound_source', 'schema', 'trigger'))";
+        let agents = self.host.agents_store.as_bytes().to_vec();
+        Ok(store.with_reader(move |file| Ok(file.query_row(sql, [agents], |row| row.get(0))?)).await?)
+    }
+}
+
+async fn save(engine: &Engine, assignment: &Assignment) -> Result<()> {
+    let (stored, value) =
+        (shared_records::get(engine, ASSIGNMENT).await?, serde_json::to_string(assignment)?);
+    if stored.as_ref() != Some(&value) {
+        shared_records::swap(engine, ASSIGNMENT, stored, value).await?;
+    }
+    Ok(())
+}

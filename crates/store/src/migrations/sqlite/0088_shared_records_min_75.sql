@@ -1,0 +1,5 @@
+-- What the processes of one database must agree on: its ID, who hosts its agents, and their encrypted keys.
+CREATE TABLE IF NOT EXISTS shared_records (
+    name TEXT NOT NULL PRIMARY KEY,
+    value TEXT NOT NULL
+) STRICT;
