@@ -16,13 +16,14 @@ use bowline_ves::SecretKey;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::config::SequencerConfig;
+use crate::config::{Config, SequencerConfig};
 use crate::optional;
 use crate::parts::parts;
 
 const LOCK_FILE: &str = "bowline.lock";
 const DATABASE_FILE: &str = "bowline.db";
-const SEQUENCER_FILE: &str = "sequencer.key";
+pub(crate) const SEQUENCER_FILE: &str = "sequencer.key";
+pub(crate) const SECRETS_FILE: &str = "secrets.key";
 const ADMIN_FILE: &str = "admin.key";
 /// The keys that rotations have introduced; absent before the first one.
 pub(crate) const ROTATED_FILE: &str = "rotated.key";
@@ -155,18 +156,8 @@ impl DataFolder {
         if let (Some(id), Some(seed)) = (config.id, &configured) {
             return Ok((id, parse_key(seed, Path::new("sequencer.signing_key"))?));
         }
-        let file = match read(&path)? {
-            Some(text) => serde_json::from_str(&text)
-                .map_err(|error| DataError::Key { path: path.clone(), problem: error.to_string() })?,
-            None => {
-                let fresh = SecretKey::random()
-                    .map_err(|error| DataError::Key { path: path.clone(), problem: error.to_string() })?;
-                let seed: String = fresh.seed().iter().map(|byte| format!("{byte:02x}")).collect();
-                let file = SequencerFile { sequencer_id: config.id.unwrap_or_else(Uuid::new_v4), seed };
-                write_once(&path, &serde_json::to_string(&file).unwrap_or_default())?;
-                file
-            }
-        };
+        let text = self.kept(SEQUENCER_FILE, |path| new_sequencer_file(path, config))?;
+        let file: SequencerFile = serde_json::from_str(&text).map_err(|error| no_key(&path, &error))?;
         let key = parse_key(configured.as_ref().unwrap_or(&file.seed), &path)?;
         Ok((config.id.unwrap_or(file.sequencer_id), key))
     }
@@ -213,8 +204,26 @@ impl KeyFiles for DataFolder {
     }
 }
 
+/// The secrets key, if the settings or the environment supply it.
+#[cfg(feature = "triggers")]
+pub(crate) fn configured_secrets_key(config: &Config) -> Option<&Secret> {
+    config.triggers.secrets_key.as_ref()
+}
+
+#[cfg(not(feature = "triggers"))]
+pub(crate) fn configured_secrets_key(_: &Config) -> Option<&Secret> {
+    None
+}
+
+/// The contents of a new `sequencer.key`.
+pub(crate) fn new_sequencer_file(path: &Path, config: &SequencerConfig) -> Result<String, DataError> {
+    let file =
+        SequencerFile { sequencer_id: config.id.unwrap_or_else(Uuid::new_v4), seed: random_hex(path)? };
+    serde_json::to_string(&file).map_err(|error| no_key(path, &error))
+}
+
 /// 32 random bytes for that file.
-fn random_hex(path: &Path) -> Result<String, DataError> {
+pub(crate) fn random_hex(path: &Path) -> Result<String, DataError> {
     let mut random = [0; 32];
     getrandom::fill(&mut random).map_err(|error| no_key(path, &error))?;
     Ok(hex::encode(random))

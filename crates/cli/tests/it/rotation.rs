@@ -110,7 +110,8 @@ pub(crate) async fn a_pinned_sequencer_key_leads_to_its_successors(site: Arc<Tes
     node.ended().await;
     site.verify_store("data").await.must(0);
     std::fs::remove_file(site.path("data/rotated.key")).unwrap();
-    assert_retired(&spec).await;
+    // PostgreSQL also has the successors, under the secrets key.
+    assert_retired(&spec.env("BOWLINE_SECRETS_KEY", &"03".repeat(32))).await;
 }
 
 pub(crate) async fn a_damaged_succession_is_a_finding(site: Arc<TestSite>) {
@@ -161,7 +162,11 @@ pub(crate) async fn doctor_reports_unfinished_and_undone_rotations(site: Arc<Tes
     person.asks(&format!("backup restore --replace --destination backups {database}")).await;
     let node = site.node("data").start().await;
     for report in [doctor(&node, 1).await, node.api().get("/health/findings").await.text] {
-        assert_eq!(report.matches("undone by a restore").count(), 2, "{report}");
+        assert_eq!(report.matches("undone by a restore").count(), 1, "{report}");
+        assert!(
+            report.contains("previous secrets key is in use"),
+            "the sequencer's succession is carried over: {report}"
+        );
     }
     rotate_both(&node).await;
 }
@@ -234,8 +239,23 @@ pub(crate) async fn other_nodes_follow_key_rotations(site: Arc<TestSite>) {
     until(async || there.get(KEYS).await.json()["current_key_version"].as_u64() > before).await;
     author.grow(&there, 1).await;
     let late = spec("late").start().await;
+    let adopted: Value =
+        serde_json::from_slice(&std::fs::read(site.path("first/rotated.key")).unwrap()).unwrap();
+    let mut updated = spec("updated");
+    for (path, variable, rotation) in [
+        (ROTATE_SEQUENCER, "VES_SEQUENCER_SIGNING_KEY", &sequencer),
+        (ROTATE_SECRETS, "BOWLINE_SECRETS_KEY", &secrets),
+    ] {
+        let rejected = there.post(path, r#"{"finish":true}"#).await;
+        assert!(rejected.status == 400 && rejected.text.contains(variable), "{rejected:?}");
+        updated = updated.env(
+            variable,
+            adopted[rotation.json()["current_key"].as_str().unwrap()]["key"].as_str().unwrap(),
+        );
+    }
+    let updated = updated.start().await;
     for path in [ROTATE_SEQUENCER, ROTATE_SECRETS] {
-        assert_eq!(there.post(path, r#"{"finish":true}"#).await.json()["finished"], true);
+        assert_eq!(updated.api().post(path, r#"{"finish":true}"#).await.json()["finished"], true);
     }
     second.kill();
     second.ended().await;

@@ -21,6 +21,9 @@ pub trait KeyRotator: std::fmt::Debug + Send + Sync {
 
     /// The state of a key; `None` if this build has no such key.
     async fn state(&self, kind: KeyKind) -> Result<Option<NodeKeyState>, ApiError>;
+
+    /// See [`NodeKeys::mismatches`].
+    fn mismatches(&self) -> Vec<String>;
 }
 
 /// Whether a key's rotation needs attention.
@@ -42,6 +45,9 @@ pub struct NodeKeys {
     pub sequencer: NodeKeyState,
     /// The key that encrypts secrets; null in a build without one.
     pub secrets: Option<NodeKeyState>,
+    /// Describes each key that differed from that of the database's other nodes at startup.
+    #[serde(default)]
+    pub mismatches: Vec<String>,
 }
 
 /// The step of a rotation to perform.
@@ -75,7 +81,7 @@ pub struct NodeKeyRotation {
 /// Until the rotation is finished, repeating the request resumes it and creates no further key.
 #[utoipa::path(post, path = "/api/v1/sequencer/keys/rotate", operation_id = "rotate_sequencer_key", tag = "keys", request_body = NodeKeyRotationRequest, responses(
     (status = 200, description = "The new key is in use", body = NodeKeyRotation),
-    (status = 400, description = "There is no rotation to finish, or the limit on rotations is reached")))]
+    (status = 400, description = "There is no rotation to finish, the settings still supply the previous key, or the limit on rotations is reached")))]
 pub(super) async fn rotate_sequencer(
     State(api): State<Api>,
     principal: Principal,
@@ -89,7 +95,7 @@ pub(super) async fn rotate_sequencer(
 /// Until the rotation is finished, repeating the request resumes it and creates no further key.
 #[utoipa::path(post, path = "/api/v1/secrets-key/rotate", operation_id = "rotate_secrets_key", tag = "keys", request_body = NodeKeyRotationRequest, responses(
     (status = 200, description = "The new key is in use", body = NodeKeyRotation),
-    (status = 400, description = "There is no rotation to finish, or the limit on rotations is reached"),
+    (status = 400, description = "There is no rotation to finish, the settings still supply the previous key, or the limit on rotations is reached"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this build has no secrets key")))]
 pub(super) async fn rotate_secrets(
     State(api): State<Api>,
@@ -109,6 +115,7 @@ pub(crate) async fn states(State(api): State<Api>, principal: Principal) -> Resu
         sequencer: sequencer
             .ok_or_else(|| ApiError::new(Code::InternalError, "the node has no sequencer key"))?,
         secrets: rotator.state(KeyKind::Secrets).await?,
+        mismatches: rotator.mismatches(),
     }))
 }
 

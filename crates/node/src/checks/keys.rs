@@ -1,4 +1,5 @@
 //! The `key_rotation` check: no rotation is unfinished, and no restore has put a replaced key back in use.
+//! The `shared_keys` check: the node found no mismatch with the keys of its database.
 //!
 //! Only the node's data folder records a rotation that the database has lost, so the check asks the node.
 
@@ -6,8 +7,10 @@ use bowline_gateway::responses::{NodeKeyState, NodeKeys};
 use bowline_part::Look;
 use bowline_runtime::{Check, Checked, Fact, Finding};
 
-pub(super) const CHECKS: &[Check<Fact<NodeKeys>>] =
-    &[Check { name: "key_rotation", about: "rotations of the node's keys are finished", judge: evaluate }];
+pub(super) const CHECKS: &[Check<Fact<NodeKeys>>] = &[
+    Check { name: "key_rotation", about: "rotations of the node's keys are finished", judge: evaluate },
+    Check { name: "shared_keys", about: "the node has the same keys as the others", judge: compare },
+];
 
 pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
     if !look.wants_any(CHECKS) {
@@ -16,6 +19,14 @@ pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
     let response = look.answers.node(&["api", "v1", "node-keys"]).await;
     let keys = response.and_then(|json| serde_json::from_value(json).map_err(|error| error.to_string()));
     bowline_part::run(CHECKS, &keys, look)
+}
+
+fn compare(facts: &Fact<NodeKeys>) -> Finding {
+    match facts {
+        Ok(keys) if keys.mismatches.is_empty() => Finding::ok("no key differs from the shared ones"),
+        Ok(keys) => Finding::fail(keys.mismatches.join("; "), "see Shared keys in docs/key-rotation.md"),
+        Err(reason) => Finding::skipped(reason),
+    }
 }
 
 fn evaluate(facts: &Fact<NodeKeys>) -> Finding {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use bowline_part::{KeyFiles as _, PartError};
 use bowline_runtime::{KeyGenerations, Sealer};
 use bowline_store::Engine;
 use bowline_store::key_rotations::{self, KeyKind, Rotation, Stage};
@@ -15,8 +16,11 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::Error;
+use super::shared_keys::SharedKeys;
 use crate::config::Config;
-use crate::data::{DataError, DataFolder, ROTATED_FILE, read, write_once};
+use crate::data::{
+    DataError, DataFolder, ROTATED_FILE, SECRETS_FILE, configured_secrets_key, read, write_once,
+};
 
 type Key = [u8; 32];
 
@@ -25,9 +29,16 @@ pub(super) struct Keyring {
     path: PathBuf,
     /// The file's content, by [`key_id`].
     adopted: BTreeMap<String, AdoptedKey>,
-    sequencer: (Uuid, Key),
+    sequencer: Option<Key>,
     /// Absent in a build without triggers.
     secrets: Option<Key>,
+    /// Whether these keys come from the settings instead of the data folder.
+    is_sequencer_supplied: bool,
+    is_secrets_supplied: bool,
+    /// Present on PostgreSQL.
+    pub(super) shared: Option<SharedKeys>,
+    /// The keys that differed from the shared ones at startup.
+    pub(super) mismatches: Vec<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -51,38 +62,63 @@ impl Lineage {
 }
 
 impl Keyring {
-    pub(super) fn open(data: &DataFolder, config: &Config) -> Result<Self, Error> {
-        let (sequencer_id, key) = data.sequencer(&config.sequencer)?;
-        #[cfg(feature = "triggers")]
-        let secrets = {
-            use bowline_part::{KeyFiles as _, PartError};
-            let secret = config.triggers.secrets_key.clone().map_or_else(|| data.key("secrets.key"), Ok);
-            // Deliveries report an invalid key.
-            bowline_runtime::parse_secrets_key(secret.map_err(PartError::from)?.reveal()).ok()
+    /// Also returns the sequencer's ID and current key. On PostgreSQL, missing key files come from the database.
+    pub(super) async fn open(
+        data: &DataFolder,
+        config: &Config,
+        engine: &Engine,
+    ) -> Result<(Self, (Uuid, SecretKey)), Error> {
+        let supplied_secret = configured_secrets_key(config);
+        let mut keyring = Self {
+            path: data.path().join(ROTATED_FILE),
+            adopted: BTreeMap::new(),
+            sequencer: None,
+            secrets: None,
+            is_sequencer_supplied: config.sequencer.signing_key.is_some(),
+            is_secrets_supplied: supplied_secret.is_some(),
+            shared: None,
+            mismatches: Vec::new(),
         };
-        #[cfg(not(feature = "triggers"))]
-        let secrets = None;
-        let path = data.path().join(ROTATED_FILE);
-        let mut keyring =
-            Self { path, adopted: BTreeMap::new(), sequencer: (sequencer_id, key.seed()), secrets };
         if let Some(text) = read(&keyring.path)? {
             keyring.adopted =
                 serde_json::from_str(&text).map_err(|_| keyring.error("the file is damaged"))?;
         }
-        Ok(keyring)
+        if cfg!(feature = "triggers") {
+            let secret = supplied_secret.cloned().map_or_else(|| data.key(SECRETS_FILE), Ok);
+            // Deliveries report an invalid key.
+            keyring.secrets =
+                bowline_runtime::parse_secrets_key(secret.map_err(PartError::from)?.reveal()).ok();
+        }
+        keyring.lineage(engine, KeyKind::Secrets).await?;
+        if let Some(shared) = &keyring.shared {
+            keyring.mismatches = shared.provide(data, config).await?;
+        }
+        for problem in &keyring.mismatches {
+            tracing::warn!(
+                component = "node",
+                problem,
+                "A key is not shared; see Shared keys in docs/key-rotation.md"
+            );
+        }
+        let (sequencer_id, key) = data.sequencer(&config.sequencer)?;
+        keyring.sequencer = Some(key.seed());
+        let lineage = keyring.lineage(engine, KeyKind::Sequencer).await?;
+        Ok((keyring, (sequencer_id, lineage.map_or(key, |lineage| SecretKey::from_seed(lineage.current())))))
     }
 
-    /// The sequencer's ID and current key.
-    pub(super) async fn sequencer_at_startup(&mut self, engine: &Engine) -> Result<(Uuid, SecretKey), Error> {
-        let (sequencer_id, configured) = self.sequencer;
-        let lineage = self.lineage(engine, KeyKind::Sequencer).await?;
-        Ok((sequencer_id, SecretKey::from_seed(lineage.as_ref().map_or(configured, Lineage::current))))
+    /// The variable that supplies a predecessor of the rotation's new key, if there is one.
+    pub(super) fn outdated_setting(&self, kind: KeyKind, rotation: &Rotation) -> Option<&'static str> {
+        let (name, is_supplied, key) = match kind {
+            KeyKind::Sequencer => ("VES_SEQUENCER_SIGNING_KEY", self.is_sequencer_supplied, self.sequencer?),
+            KeyKind::Secrets => ("BOWLINE_SECRETS_KEY", self.is_secrets_supplied, self.secrets?),
+        };
+        (is_supplied && key_id(kind, key) != rotation.next_id).then_some(name)
     }
 
     /// Reads a key's history and adopts its successors. `None` if this node has no such key.
     pub(super) async fn lineage(&mut self, engine: &Engine, kind: KeyKind) -> Result<Option<Lineage>, Error> {
         let configured = match kind {
-            KeyKind::Sequencer => Some(self.sequencer.1),
+            KeyKind::Sequencer => self.sequencer,
             KeyKind::Secrets => self.secrets,
         };
         let Some(configured) = configured else { return Ok(None) };
@@ -91,7 +127,13 @@ impl Keyring {
         let mut latest = rotations.iter().find(|rotation| rotation.next_id == id).cloned();
         while let Some(index) = rotations.iter().position(|rotation| rotation.previous_id == id) {
             let rotation = rotations.swap_remove(index);
-            keys.push(self.successor(kind, keys[keys.len() - 1], &rotation)?);
+            let previous = keys[keys.len() - 1];
+            keys.push(match kind {
+                KeyKind::Sequencer if !self.is_sequencer_supplied => {
+                    self.shared_successor(previous, &rotation).await?
+                }
+                _ => self.successor(kind, previous, &rotation)?,
+            });
             id.clone_from(&rotation.next_id);
             latest = Some(rotation);
         }
@@ -114,7 +156,11 @@ impl Keyring {
             Some(Stage::Active) => (newest, before),
             Some(Stage::Finished) | None => (newest, newest),
         };
-        Ok(Some(Lineage { generations: KeyGenerations { keys, current, retired }, latest }))
+        let generations = KeyGenerations { keys, current, retired };
+        if kind == KeyKind::Secrets && matches!(engine, Engine::Postgres(_)) {
+            self.shared = Some(SharedKeys::new(engine.clone(), generations.clone()));
+        }
+        Ok(Some(Lineage { generations, latest }))
     }
 
     /// Generates and saves a successor. It has no effect until the rotation is stored.
@@ -157,6 +203,23 @@ impl Keyring {
     pub(super) fn has_successor(&self, kind: KeyKind, key: Key) -> bool {
         let id = key_id(kind, key);
         self.adopted.values().any(|adopted| adopted.replaces == id)
+    }
+
+    /// The successors of a generated sequencer key are shared too, so that new nodes need no handover.
+    async fn shared_successor(&mut self, previous: Key, rotation: &Rotation) -> Result<Key, Error> {
+        let id = &rotation.next_id;
+        if let Some(shared) = self.shared.as_ref().filter(|_| !self.adopted.contains_key(id))
+            && let Some(key) = shared.get(id).await?.and_then(|text| Hash::parse_hex(&text).ok())
+        {
+            self.adopt(rotation, *key.as_bytes())?;
+        }
+        let key = self.successor(KeyKind::Sequencer, previous, rotation)?;
+        if let Some(shared) = &self.shared
+            && shared.has_right_key().await?
+        {
+            shared.offer(id, &hex::encode(key)).await?;
+        }
+        Ok(key)
     }
 
     fn successor(&mut self, kind: KeyKind, previous: Key, rotation: &Rotation) -> Result<Key, DataError> {

@@ -43,6 +43,7 @@ pub(super) struct Rotator {
     engine: Engine,
     columns: Vec<SealedColumn>,
     shares_attestations: bool,
+    mismatches: Vec<String>,
 }
 
 impl Rotator {
@@ -54,6 +55,7 @@ impl Rotator {
         config: &Config,
     ) -> Result<Arc<Self>, Error> {
         let rotator = Arc::new(Self {
+            mismatches: keyring.mismatches.clone(),
             keyring: Mutex::new(keyring),
             engine: line.store.engine(),
             line,
@@ -161,6 +163,9 @@ impl Rotator {
     }
 
     async fn reencrypt(&self) -> Result<Pass, ApiError> {
+        if let Some(shared) = &self.keyring.lock().await.shared {
+            shared.reencrypt().await?;
+        }
         let mut total = Pass::default();
         'columns: for column in &self.columns {
             for _ in 0..PASSES_MAX {
@@ -192,6 +197,17 @@ impl KeyRotator for Rotator {
             }
             _ => (self.announce(kind, current).await?, false),
         };
+        if finish
+            && rotation.stage != Stage::Finished
+            && let Some(setting) = self.keyring.lock().await.outdated_setting(kind, &rotation)
+        {
+            let problem = format!(
+                "would retire the key that {setting} or its setting still supplies; set that to the key {} from rotated.key \
+                 on every node, and restart them first",
+                rotation.next_id
+            );
+            return Err(ApiError::field("finish", problem));
+        }
         if rotation.stage == Stage::Announced {
             if matches!(self.engine, Engine::Postgres(_)) {
                 tokio::time::sleep(PROPAGATION).await;
@@ -216,6 +232,10 @@ impl KeyRotator for Rotator {
             reencrypted,
             unreadable,
         })
+    }
+
+    fn mismatches(&self) -> Vec<String> {
+        self.mismatches.clone()
     }
 
     async fn state(&self, kind: KeyKind) -> Result<Option<NodeKeyState>, ApiError> {

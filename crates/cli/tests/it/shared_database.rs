@@ -1,0 +1,95 @@
+//! Unclustered nodes on one PostgreSQL database: they share their keys, and only one hosts agents.
+//!
+//! No test copies a file from one data folder to another.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::agents_node::{self, Team};
+use crate::author::{Author, sequencer_keys};
+use crate::backups::stop;
+use crate::chain_node;
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Node};
+use crate::site::{TestSite, until};
+
+mod postgres {
+    tests! { Postgres:
+        shared_database {
+            one_secret_provides_every_key_across_rotations,
+            only_one_unclustered_node_hosts_agents,
+        }
+    }
+}
+
+async fn account(site: &TestSite, node: &Node) -> Value {
+    chain_node::until_begun(&node.api()).await;
+    let command = format!("chain organization-account --organization {}", Uuid::from_u128(7));
+    Person::with_key(site, node, ADMIN_KEY).asks(&command).await["data"]["account"].take()
+}
+
+async fn one_secret_provides_every_key_across_rotations(site: Arc<TestSite>) {
+    let settings = chain_node::settings(&json!({}));
+    let spec =
+        |name: &str, secret: &str| site.node(name).config(&settings).env("BOWLINE_SECRETS_KEY", secret);
+    let specs = ["first", "second"].map(|name| spec(name, &"01".repeat(32)));
+    let (first, second) = tokio::join!(specs[0].start(), specs[1].start());
+    let expected = account(&site, &first).await;
+    assert_eq!(account(&site, &second).await, expected);
+    assert_eq!(sequencer_keys(&second.api()).await.len(), 1);
+    let rejected = spec("stranger", &"02".repeat(32)).try_start().await.unwrap_err();
+    assert!(rejected.stderr.contains("BOWLINE_SECRETS_KEY"), "{rejected:?}");
+
+    let operator = Person::with_key(&site, &first, ADMIN_KEY);
+    operator.asks("keys rotate-sequencer").await;
+    operator.asks("keys rotate-sequencer --finish --yes").await;
+    let rotation = operator.asks("keys rotate-secrets").await;
+    let adopted: Value =
+        serde_json::from_slice(&std::fs::read(site.path("first/rotated.key")).unwrap()).unwrap();
+    let secret = adopted[rotation["current_key"].as_str().unwrap()]["key"].as_str().unwrap();
+    stop(first).await;
+    stop(second).await;
+    for name in ["third", "fourth"] {
+        let node = spec(name, secret).start().await;
+        Person::with_key(&site, &node, ADMIN_KEY).asks("keys rotate-secrets --finish --yes").await;
+        assert_eq!(account(&site, &node).await, expected);
+        assert_eq!(sequencer_keys(&node.api()).await.len(), 2);
+        stop(node).await;
+    }
+
+    site.write("fourth/chain.key", "04".repeat(32));
+    let node = spec("fourth", secret).start().await;
+    assert!(node.said().contains("chain.key gives organizations other accounts"));
+    Person::with_key(&site, &node, ADMIN_KEY).types("doctor --check shared_keys").await.must(2);
+}
+
+async fn only_one_unclustered_node_hosts_agents(site: Arc<TestSite>) {
+    let rejection =
+        async |node: &Node| node.api().get("/api/v1/agent-node").await.refused(501, "SUBSYSTEM_DISABLED");
+    let spec = |name: &str| site.node(name).config(&agents_node::settings(&json!({})));
+    let replacing = |name: &str, error: &str| {
+        let id = error.split_whitespace().find(|word| word.parse::<Uuid>().is_ok());
+        site.node(name).config(
+            &json!({"agents": {"enabled": true, "agents_max": 50}, "cluster": {"replaces": id}}).to_string(),
+        )
+    };
+    let first = spec("first").start().await;
+    let team = Team::on(&first);
+    team.deploy("counter", "counter", json!({})).await;
+    stop(first).await;
+    let second = spec("second").start().await;
+    let error = rejection(&second).await;
+    assert!(error.contains("first") && error.contains("cluster"), "{error}");
+    Author::known_to(&second.api()).await.grow(&second.api(), 1).await;
+    stop(second).await;
+
+    let second = replacing("second", &error).start().await;
+    let first = spec("first").start().await;
+    let error = rejection(&first).await;
+    stop(first).await;
+    let first = replacing("first", &error).start().await;
+    team.at(&first).agent("counter").await;
+    until(async || second.said().contains("This node runs no agents")).await;
+}
