@@ -3,19 +3,20 @@
 import http.client
 import json
 import os
-import shutil
 import signal
-import socket
 import subprocess
 import time
 import urllib.error
 import urllib.request
 from pathlib import Path
+from typing import Any
 
-from network import Network
+from database import Database
+from network import Network, reserve_port
 
 ROOT = Path(__file__).resolve().parents[4]
 ADMIN_KEY = "test-only-whole-product-admin-key"
+SECRETS_KEY = "07" * 32
 TOPOLOGIES = ("sqlite", "postgres-cluster", "sqlite-cluster")
 WAIT_SECS = 90
 
@@ -38,16 +39,24 @@ def until(what, probe, secs=WAIT_SECS):
     return result
 
 
-def reserve_port():
-    """A port that no other process gets, even while its node is down. Nodes bind with SO_REUSEADDR too."""
-    holder = socket.socket()
-    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    holder.bind(("127.0.0.1", 0))
-    return holder
-
-
 def address(holder):
     return f"127.0.0.1:{holder.getsockname()[1]}"
+
+
+def send(method: str, url: str, body: object, headers: dict[str, str] | None) -> tuple[int, Any]:
+    """Returns the status and the parsed body; status 0 means no response."""
+    data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+    headers = {"Content-Type": "application/json", **(headers or {})}
+    request = urllib.request.Request(url, data, headers, method=method)
+    try:
+        try:
+            response = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60)
+        except urllib.error.HTTPError as error:
+            response = error
+        with response:
+            return response.status, json.loads(response.read() or "null")
+    except (OSError, http.client.HTTPException) as error:
+        return 0, str(error)
 
 
 class Node:
@@ -83,20 +92,7 @@ class Node:
             self.process.wait()
 
     def request(self, method, path, body=None, headers=None, *, rpc=False):
-        """Returns the status and the parsed body; status 0 means no response."""
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        headers = {"Content-Type": "application/json", **(headers or {})}
-        url = f"http://{address(self.rpc)}" if rpc else self.url
-        request = urllib.request.Request(url + path, data, headers, method=method)
-        try:
-            try:
-                response = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60)
-            except urllib.error.HTTPError as error:
-                response = error
-            with response:
-                return response.status, json.loads(response.read() or "null")
-        except (OSError, http.client.HTTPException) as error:
-            return 0, str(error)
+        return send(method, (f"http://{address(self.rpc)}" if rpc else self.url) + path, body, headers)
 
 
 class Deployment:
@@ -108,9 +104,10 @@ class Deployment:
         self.env["BOWLINE_PLANTED_DEFECT"] = options.defect
         self.network = Network()
         self.nodes = [Node(self, f"node-{n}") for n in range(1, 2 if self.topology == "sqlite" else 4)]
-        # The members of a SQLite cluster share only their agents.
+        # In a SQLite cluster, the founder holds the event log.
         self.gateways = self.nodes[:1] if self.topology == "sqlite-cluster" else self.nodes
         self.follower = Node(self, "follower") if self.topology != "sqlite-cluster" else None
+        self.url, self.database = self.nodes[0].url, None
         self.bank = self.folder / "bank"
         bank = self.cli("chain", "keys", "create", "default", data=self.bank)["account"]
         chain = {"id": "stories", "block_time_ms": 100, "genesis": [{"account": bank, "balance": 10**15}]}
@@ -120,7 +117,6 @@ class Deployment:
                 "approvals": {"enabled": True},
                 "triggers": {"delivery": {"allow": ["127.0.0.1"], "lease_secs": 10, "retry_secs": [1] * 19}},
             }
-        for node in self.gateways:
             node.settings["chain"] = {**chain, "rpc_address": address(node.rpc)}
         if len(self.nodes) > 1:
             self.configure_cluster()
@@ -131,31 +127,31 @@ class Deployment:
             for node in self.nodes:
                 node.settings["chain"]["peers"] = [f"http://{address(self.follower.rpc)}"]
         if self.topology == "postgres-cluster":
+            self.url = f"http://{self.network.balance([node.api.getsockname() for node in self.nodes])}"
+            self.database = Database(self.network)
             for node in self.nodes:
-                node.env |= {"DATABASE_URL": options.database_url, "REDIS_URL": options.redis_url}
+                node.env |= {"DATABASE_URL": self.database.url, "REDIS_URL": options.redis_url}
+                node.env["BOWLINE_SECRETS_KEY"] = SECRETS_KEY
 
     def configure_cluster(self):
         caxton = self.folder / "caxton"
         caxton.symlink_to(self.binary)
         subprocess.run([caxton, "security", "init-ca", "--output", self.folder / "ca"], check=True, capture_output=True)
-        for node in self.nodes:
-            entry = {"bootstrap": True} if node is self.nodes[0] else {"seeds": [address(self.nodes[0].peer)]}
-            own = {"node": node.name, "bind_address": address(node.peer), "ca_cert": str(self.folder / "ca/ca.crt")}
-            own["advertise_address"] = self.network.proxy(node.peer.getsockname(), node)
-            node.settings["cluster"] = {"enabled": True, **own, **entry}
+        seeds = [self.network.proxy(node.peer.getsockname(), node) for node in self.nodes]
+        for node, seed in zip(self.nodes, seeds, strict=True):
+            own = {"node": node.name, "bind_address": address(node.peer), "advertise_address": seed}
+            node.settings["cluster"] = {"seeds": seeds, "ca_cert": str(self.folder / "ca/ca.crt"), **own}
 
     def log(self, text):
         self.history.write(f"{time.monotonic() - self.started:7.2f} {text}\n")
 
     def start(self):
-        """Starts the first node, and joins the others with empty data folders."""
+        """Starts all nodes at once, with empty data folders."""
+        if self.database:
+            self.database.start()
         for node in self.nodes:
-            if node is not self.nodes[0]:
-                node.data.mkdir(mode=0o700)
-                for key in self.nodes[0].data.glob("*.key") if node in self.gateways else ():
-                    shutil.copy(key, node.data)
             node.start()
-            node.wait_until_ready()
+        self.wait_until_ready()
         if self.follower:
             call = {"jsonrpc": "2.0", "id": 1, "method": "accumen.status"}
             status = self.nodes[0].request("POST", "/rpc", call, {"X-API-Key": ADMIN_KEY})[1]["result"]
@@ -165,11 +161,19 @@ class Deployment:
     def stop(self):
         for node in filter(None, [*self.nodes, self.follower]):
             node.kill()
+        if self.database:
+            self.database.stop()
+
+    def request(self, method: str, path: str, body: object, headers: dict[str, str]) -> tuple[int, Any]:
+        """Sends a request as a client does: through the balancer, if there is one."""
+        return send(method, self.url + path, body, headers)
 
     def cli(self, *words, data=None, exits=(0,)):
-        """Runs a command against the first node, and returns its JSON."""
+        """Runs a command with the first node's data folder, and returns its JSON."""
         node = self.nodes[0]
-        env = {**node.env, "BOWLINE_URL": node.url, "BOWLINE_DATA": str(data or node.data), "BOWLINE_OUTPUT": "json"}
+        # A cluster operation is polled on the member that runs it.
+        url = node.url if words[0] == "cluster" else self.url
+        env = {**node.env, "BOWLINE_URL": url, "BOWLINE_DATA": str(data or node.data), "BOWLINE_OUTPUT": "json"}
         command = [self.binary, *map(str, words)]
 
         def attempt():

@@ -37,13 +37,12 @@ class Organization:
         self.source = self.api("PUT", "inbound-sources/shop", {"format": "cloudevents", "secret": SECRET})["data"]
 
     def request(self, method, path, body=None, headers=None):
-        """Sends a request to the nodes in turn, until one is available. Returns the status and the body."""
+        """Sends a request until a node is available. Returns the status and the body."""
         headers = headers or {"X-API-Key": ADMIN_KEY, "X-Organization-ID": self.id}
         path = path if path.startswith("/") else f"/api/v1/{path}"
 
         def attempt():
-            self.site.gateways = self.site.gateways[1:] + self.site.gateways[:1]
-            response = self.site.gateways[0].request(method, path, body, headers)
+            response = self.site.request(method, path, body, headers)
             if method != "GET":
                 self.site.log(f"{self.id} {method} {path} {str(body)[:300]}: {response[0]}")
             return response[0] not in (0, 429, 503) and response

@@ -4,6 +4,9 @@ An episode is a generator in `episodes/` whose name starts with `episode_`. It g
 `yield`, other episodes continue and a node may be killed, restarted, paused or partitioned. One that stops or restores
 the whole deployment is named `episode_alone_…`. The attribute `topologies` limits where an episode applies.
 
+On PostgreSQL, requests go through a round-robin balancer, and the primary is killed at least once. The servers' programs
+are in `BOWLINE_TEST_PG_BINDIR`, and run as `BOWLINE_TEST_PG_USER`.
+
 The seed fixes the schedule but not the timing, so the folder keeps `history.log` and the nodes' logs.
 This program shares no code with the product.
 """
@@ -13,10 +16,12 @@ import importlib
 import random
 import sys
 import traceback
+from collections.abc import Iterator
 from pathlib import Path
 
 from deployment import TOPOLOGIES, Deployment, ViolationError, check
 from organization import Organization
+from promotion import promote
 
 FAULT_CHANCE = 0.15
 
@@ -39,6 +44,12 @@ def play(site, episode, seed):
     organization.audit()
 
 
+def play_promotion(site: Deployment) -> Iterator[None]:
+    """Gives every run on PostgreSQL at least one promotion, once other episodes have begun."""
+    yield
+    promote(site)
+
+
 def interleave(site, running, schedule, options):
     """Runs the episodes to their ends, and returns the number that failed."""
     failures = 0
@@ -59,6 +70,8 @@ def interleave(site, running, schedule, options):
             faults = [site.crash, site.crash, site.restart, lambda node: site.pause(node, schedule.uniform(0.5, 5))]
             if len(site.nodes) > 1:
                 faults.append(site.partition)
+            if site.database:
+                faults.append(lambda _: promote(site))
             schedule.choice(faults)(schedule.choice(site.nodes))
     return failures
 
@@ -68,7 +81,6 @@ def main():
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("--folder", type=Path, required=True, help="a new folder")
     parser.add_argument("--topology", choices=TOPOLOGIES, default="sqlite")
-    parser.add_argument("--database-url", help="an empty database, for postgres-cluster")
     parser.add_argument("--redis-url")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--faults", type=int, default=6, help="faults at most")
@@ -80,6 +92,8 @@ def main():
     site, schedule = Deployment(options), random.Random(options.seed)
     plays = {name: play(site, episode, f"{options.seed} {name}") for name, episode in find_episodes(options).items()}
     check(plays, "no episode was selected")
+    if site.database and options.faults > 0:
+        plays["promotion"] = play_promotion(site)
     groups = [{name: plays.pop(name)} for name in sorted(plays) if ".alone_" in name] + [plays]
     schedule.shuffle(groups)
     try:

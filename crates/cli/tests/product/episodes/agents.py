@@ -23,8 +23,7 @@ def letters(org):
 def deploy_caller(org, receiver):
     note = {"action": "append_event", "arguments": {"event_type": "noted", "entity_type": "note", "entity_id": "1"}}
     note["arguments"]["store_id"] = org.id
-    # The agents of a SQLite cluster have no native actions.
-    actions = {} if org.site.topology == "sqlite-cluster" else {"note": note}
+    actions = {"note": note}
     # A call that timed out would let a queued one start before the stop.
     tools = {"pay": {"kind": "http", "url": receiver.url, "timeout_ms": 90_000}}
     org.apply(agents=[agent("caller", "tool-caller", tools=tools, actions=actions)])

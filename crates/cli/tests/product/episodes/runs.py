@@ -12,7 +12,6 @@ from episodes.agents import letters
 from episodes.stories import erase, steps
 
 AGENTS_STORE = "626f776c-696e-8000-8000-6167656e7473"
-SHARED_DATABASE = ("sqlite", "postgres-cluster")
 
 
 def on_order(name, **content):
@@ -151,9 +150,3 @@ def episode_a_client_cannot_suppress_a_message(org):
     check(reply["content"]["total"] == 1, "the delivery succeeded, but the agent never got the message")
     message_id = org.events("agent.message_issued")[0]["payload"]["message_id"]
     check(steps(org, message_id, "shop.order")[0]["event_id"] == order, "the message's ID leads to another story")
-
-
-episode_a_timer_keeps_its_story.topologies = SHARED_DATABASE
-episode_a_timer_resets_the_loop_limit.topologies = SHARED_DATABASE
-episode_a_call_for_an_erased_cause_leaves_a_dead_letter.topologies = SHARED_DATABASE
-episode_a_wildcard_does_not_feed_itself.topologies = SHARED_DATABASE

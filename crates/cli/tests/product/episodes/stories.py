@@ -82,9 +82,6 @@ def episode_purchases_are_proven_and_survive_erasure(org):
 
 
 # The agents of a SQLite cluster have no native actions.
-episode_purchases_are_proven_and_survive_erasure.topologies = ("sqlite", "postgres-cluster")
-
-
 def episode_alone_approving_again_after_a_restore_repeats_nothing(org):
     org.deploy_contract()
     org.must_pay.add(amount := next(org.amounts))
