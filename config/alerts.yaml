@@ -153,8 +153,8 @@ groups:
           cause: 'Its endpoints are away or refuse requests. What happens on the chain is read once one answers.'
           fix: 'bowline doctor --check indexer_endpoints; then check <NET>_RPC_URL, or add an endpoint'
       - alert: ChainNotAdvancing
-        expr: max by (chain) (changes(bowline_indexer_head_block[10m])) == 0 and max by (chain) (bowline_indexer_head_block) > 0
-        for: 10m
+        expr: max by (chain) (bowline_indexer_head_block > 0) == max by (chain) (bowline_indexer_head_block offset 15m)
+        for: 1m
         labels: { severity: P1 }
         annotations:
           summary: 'The head of chain {{ $labels.chain }} does not advance'

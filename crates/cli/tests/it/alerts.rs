@@ -22,6 +22,9 @@ use crate::separate::{free_address, let_through};
 use crate::server::Server;
 use crate::site::{TestSite, soak_secs, until};
 
+/// An idle chain would raise `ChainNotAdvancing` during a soak test.
+const STEADY_BLOCKS: [&str; 3] = ["--block-time", "60", "--mixed-mining"];
+
 /// The role of each process, and its job in `config/prometheus.yaml`.
 const PROCESSES: [(&str, &str); 4] = [
     ("gateway", "api-gateway"),
@@ -67,7 +70,7 @@ async fn trigger(own: &Api, name: &str, config: Value) -> String {
 }
 
 pub(crate) async fn alerts_follow_processes_chains_and_deliveries(site: Arc<TestSite>) {
-    let chain = Anvil::start(&[]);
+    let chain = Anvil::start(&STEADY_BLOCKS);
     let registry = Registry::deploy(&chain).await;
     let (endpoint, target) = (free_address(), chain.url().trim_start_matches("http://").to_owned());
     let way = let_through(endpoint, target.clone()).await;
@@ -130,7 +133,7 @@ pub(crate) async fn alerts_follow_processes_chains_and_deliveries(site: Arc<Test
 
 /// Logs of unknown contracts, and an event that can't be matched.
 pub(crate) async fn alerts_follow_what_is_unknown_and_unfit(site: Arc<TestSite>) {
-    let chain = Anvil::start(&[]);
+    let chain = Anvil::start(&STEADY_BLOCKS);
     let (registry, odd) = (Registry::deploy(&chain).await, Registry::deploy(&chain).await);
     let mut chain_settings = registry.chain_settings();
     let other = json!([{ "type": "event", "name": "Other", "inputs": [], "anonymous": false }]);
