@@ -91,6 +91,8 @@ pub struct Parts {
     pub traces: Option<Arc<dyn TraceKeeper>>,
     /// Replicates API keys; `None` on an unclustered node.
     pub key_registry: Option<Arc<dyn KeyRegistry>>,
+    /// Rejects requests that another node must serve.
+    pub route_guard: Option<Arc<dyn bowline_part::RouteGuard>>,
     /// Rotates the node's keys; none without a data folder.
     pub key_rotator: Option<Arc<dyn KeyRotator>>,
     /// The node's backups; none if its settings name no place for them.
@@ -105,6 +107,7 @@ pub(crate) struct Api(Arc<Inner>);
 
 #[derive(Debug)]
 pub(crate) struct Inner {
+    pub(crate) route_guard: Option<Arc<dyn bowline_part::RouteGuard>>,
     pub(crate) line: Handle,
     pub(crate) schemas: Registry,
     pub(crate) limits: Limits,
@@ -172,6 +175,7 @@ impl Api {
             roles,
             facts: parts.facts.into_iter().map(PartFacts::of).collect(),
             neighbours: parts.neighbours,
+            route_guard: parts.route_guard,
             description,
             config,
             access,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
-use bowline_http::KeyRegistry;
+use bowline_http::{ApiError, KeyRegistry};
 use bowline_line::explain::ChapterSource;
 use bowline_runtime::{MetricsHandle, Tasks, TraceContext};
 use bowline_store::StoreError;
@@ -106,6 +106,8 @@ pub struct Built {
     pub traces: Option<Arc<dyn TraceKeeper>>,
     /// Replicates API keys to the other members of a cluster.
     pub key_registry: Option<Arc<dyn KeyRegistry>>,
+    /// Rejects requests that another node must serve.
+    pub route_guard: Option<Arc<dyn RouteGuard>>,
     /// The columns that a rotation of the secrets key must re-encrypt.
     pub sealed_columns: Vec<SealedColumn>,
     /// How long what is under way may take to end.
@@ -127,6 +129,7 @@ impl Default for Built {
             neighbours: Vec::new(),
             traces: None,
             key_registry: None,
+            route_guard: None,
             sealed_columns: Vec::new(),
             grace: Duration::ZERO,
             start: Box::new(|_| {}),
@@ -142,6 +145,12 @@ impl fmt::Debug for Built {
             .field("grace", &self.grace)
             .finish_non_exhaustive()
     }
+}
+
+/// Decides which of the gateway's routes this node serves at the moment.
+pub trait RouteGuard: fmt::Debug + Send + Sync {
+    /// The error for a path that another node must serve. It runs for every request, and MUST NOT block.
+    fn rejection(&self, path: &str) -> Option<ApiError>;
 }
 
 /// Figures of a part, for `/health/detailed`.

@@ -24,8 +24,8 @@ use bowline_types::{StoreId, StreamId};
 
 pub use archive::{ArchiveError, Archived, PendingArchive};
 pub use built::{
-    Built, Dependencies, FactSource, KeyFileError, KeyFiles, Neighbour, PartError, PartTasks, Start,
-    StoreFigures, TraceKeeper,
+    Built, Dependencies, FactSource, KeyFileError, KeyFiles, Neighbour, PartError, PartTasks, RouteGuard,
+    Start, StoreFigures, TraceKeeper,
 };
 pub use fault::Fault;
 pub use look::{Answers, CheckName, Examiner, Look, names, run};

@@ -28,6 +28,7 @@ mod postgres;
 mod rescans;
 mod schemas;
 mod sessions;
+pub mod shared_records;
 mod snapshot;
 mod sources;
 mod sqlite;

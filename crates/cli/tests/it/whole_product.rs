@@ -31,9 +31,8 @@ async fn a_sqlite_cluster_keeps_the_guarantees(_: Arc<TestSite>) {
 }
 
 async fn a_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
-    let (redis, database) = (Redis::start(&site.path("")).await, site.database_url().unwrap());
-    let topology =
-        format!("--topology postgres-cluster --database-url {database} --redis-url {}", redis.url());
+    let redis = Redis::start(&site.path("")).await;
+    let topology = format!("--topology postgres-cluster --redis-url {}", redis.url());
     assert_passes(&topology, "--only failed_call purchases disabled_endpoint an_edit_runs").await;
 }
 

@@ -42,13 +42,16 @@ mod stream_names;
 mod sync;
 pub(crate) mod upgrade;
 
-use axum::extract::State;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
 use axum::http::header;
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
 use axum::{Extension, Router, middleware};
 use bowline_http::openapi::page;
 use bowline_http::{ApiError, KeptAnswer, Routes, framed, routes};
+use bowline_part::RouteGuard;
 use bowline_types::Code;
 use bytes::Bytes;
 
@@ -160,7 +163,18 @@ pub(crate) fn router(api: &Api, of_parts: Vec<Router>, serves: Serves) -> Router
         Serves::Everything => routes.layer(middleware::from_fn_with_state(api.clone(), sync::divert_pull)),
         Serves::VitalSigns => routes,
     };
+    let routes = match api.route_guard.clone() {
+        Some(guard) => routes.layer(middleware::map_request_with_state(guard, apply_guard)),
+        None => routes,
+    };
     framed(routes, api.access.clone())
+}
+
+async fn apply_guard(
+    State(guard): State<Arc<dyn RouteGuard>>,
+    request: Request,
+) -> Result<Request, ApiError> {
+    guard.rejection(request.uri().path()).map_or(Ok(request), Err)
 }
 
 const fn unknown_path(serves: Serves) -> &'static str {

@@ -238,6 +238,7 @@ fn surface(built: &mut [(Role, Built)]) -> bowline_gateway::Parts {
         surface.chapters.append(&mut part.chapters);
         surface.facts.append(&mut part.facts);
         surface.neighbours.append(&mut part.neighbours);
+        surface.route_guard = surface.route_guard.take().or(part.route_guard.take());
         surface.traces = surface.traces.take().or(part.traces.take());
         surface.key_registry = surface.key_registry.take().or(part.key_registry.take());
     }

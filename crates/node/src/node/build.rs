@@ -69,16 +69,17 @@ impl Node {
         Box::pin(follow_restore(&config)).await?;
         let disk = DiskWatch::new(config.disk, &data, store.gate().cloned());
         disk.activate();
-        let mut keyring = Keyring::open(&data, &config)?;
-        let sequencer = Box::pin(keyring.sequencer_at_startup(&store.engine())).await?;
         if config.api.auth.bootstrap_admin_api_key.is_none() {
             config.api.auth.bootstrap_admin_api_key = Some(data.admin_key()?);
         }
         let restart = Shutdown::new();
         #[cfg(feature = "agents")]
-        let clustering = crate::cluster::prepare(&mut config, &restart)?;
+        let clustering = Box::pin(crate::cluster::prepare(&mut config, &store.engine(), &restart))
+            .await
+            .map_err(|error| ConfigError::Problems(vec![error.to_string()]))?;
         #[cfg(not(feature = "agents"))]
         let clustering = parts::Clustering::default();
+        let (keyring, sequencer) = Box::pin(Keyring::open(&data, &config, &store.engine())).await?;
         // After the administrator's key is known: parts with listeners of their own take it.
         let parts = Arc::new(parts::compose(&config, parts::Network::default(), clustering));
         let source = match &config.store.url {

@@ -8,6 +8,7 @@ mod error;
 mod examiner;
 mod keyring;
 mod rotation;
+mod shared_keys;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
