@@ -153,6 +153,12 @@ impl From<StoreError> for ApiError {
                     "fix": "upgrade these nodes and start any unreachable member, then repeat the request; see `bowline upgrade status`",
                 }));
             }
+            StoreError::Rewound => {
+                let message =
+                    "the database has lost acknowledged data, so the node has halted; nothing was done";
+                let details = json!({ "reason": "rewind", "fix": "ask the node's administrator to run `bowline rewind status`" });
+                return Self::new(code, message).with_details(details);
+            }
             StoreError::SchemaChanged => {
                 "this node cannot use the database's schema; nothing was done, try another node"
             }

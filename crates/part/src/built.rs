@@ -110,6 +110,8 @@ pub struct Built {
     pub route_guard: Option<Arc<dyn RouteGuard>>,
     /// The columns that a rotation of the secrets key must re-encrypt.
     pub sealed_columns: Vec<SealedColumn>,
+    /// Applies the restrictions that a restore has undone.
+    pub carry_over: Option<Arc<dyn crate::CarryOver>>,
     /// How long what is under way may take to end.
     pub grace: Duration,
     /// Starts its tasks; the node calls it in a process of the part's role.
@@ -131,6 +133,7 @@ impl Default for Built {
             key_registry: None,
             route_guard: None,
             sealed_columns: Vec::new(),
+            carry_over: None,
             grace: Duration::ZERO,
             start: Box::new(|_| {}),
             start_without_role: Box::new(|_| {}),

@@ -7,6 +7,7 @@
 
 mod archive;
 mod built;
+mod carry;
 mod fault;
 mod look;
 mod offer;
@@ -19,6 +20,7 @@ use async_trait::async_trait;
 use bowline_causation::{Automation, RegistryGuard};
 use bowline_http::openapi::Fragment;
 use bowline_runtime::Checked;
+use bowline_store::continuity::CarriedTable;
 use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError};
 use bowline_types::{StoreId, StreamId};
 
@@ -27,6 +29,7 @@ pub use built::{
     Built, Dependencies, FactSource, KeyFileError, KeyFiles, Neighbour, PartError, PartTasks, RouteGuard,
     Start, StoreFigures, TraceKeeper,
 };
+pub use carry::CarryOver;
 pub use fault::Fault;
 pub use look::{Answers, CheckName, Examiner, Look, names, run};
 pub use offer::Offer;
@@ -57,6 +60,11 @@ pub trait Part: Debug + Send + Sync {
 
     /// The columns of its tables that the doctor scans for damaged records.
     fn encoded_columns(&self) -> &'static [EncodedColumn] {
+        &[]
+    }
+
+    /// The rows that a restore must not undo. [`Built::carry_over`] applies them.
+    fn carried_tables(&self) -> &'static [CarriedTable] {
         &[]
     }
 

@@ -19,6 +19,9 @@ pub enum StoreError {
     /// Another process has changed the schema to one that this binary cannot use. Another node may serve the call.
     #[error("the database's schema has changed, and this binary cannot use it")]
     SchemaChanged,
+    /// The database has lost acknowledged data, and this process does not use it until that is resolved.
+    #[error("the database has lost acknowledged data; see `bowline rewind status`")]
+    Rewound,
     /// Another node would misread the feature. The same call succeeds once that node is upgraded.
     #[error("{0}")]
     UpgradeIncomplete(Box<crate::features::UpgradeIncomplete>),
@@ -90,7 +93,7 @@ impl StoreError {
     /// Whether the call was refused because the store is known to be unavailable.
     /// The outage was logged when it was found, so the many calls that are refused because of it need not log it again.
     pub const fn is_known_absence(&self) -> bool {
-        matches!(self, Self::BreakerOpen | Self::SchemaChanged)
+        matches!(self, Self::BreakerOpen | Self::SchemaChanged | Self::Rewound)
     }
 
     /// The code that a client sees.
@@ -99,6 +102,7 @@ impl StoreError {
             Self::Unavailable(_)
             | Self::BreakerOpen
             | Self::SchemaChanged
+            | Self::Rewound
             | Self::UpgradeIncomplete(_)
             | Self::ReadOnly(_)
             | Self::LeaseLost(_)
@@ -120,6 +124,7 @@ impl StoreError {
             Self::Unavailable(_)
             | Self::BreakerOpen
             | Self::SchemaChanged
+            | Self::Rewound
             | Self::UpgradeIncomplete(_)
             | Self::ReadOnly(_)
             | Self::OutcomeUnknown(_)

@@ -111,6 +111,7 @@ pub use tail::{GrownStreams, Listening, Tail};
 
 pub mod agent_cursors;
 pub mod archive;
+pub mod continuity;
 pub mod entities;
 pub mod erasures;
 pub mod features;

@@ -18,13 +18,14 @@ macro_rules! reading {
     };
 }
 
-/// The same in a transaction of its own, for a function that writes.
+/// The same in a transaction of its own, for a function that writes. A third argument is a [`crate::ChangeKind`] to raise.
 #[macro_export]
 macro_rules! writing {
-    ($engine:expr, $name:ident($($argument:expr),*)) => {
+    ($engine:expr, $name:ident($($argument:expr),*) $(, $raised:expr)?) => {
         $engine
             .transact(move |tx| {
                 Box::pin(async move {
+                    $(tx.raise($raised);)?
                     match tx.connection() {
                         $crate::TxConnection::Sqlite(connection) => {
                             Ok::<_, $crate::tables::sqlite::Failure>(sqlite::$name(connection, $($argument),*)?)

@@ -4,7 +4,7 @@ use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Entity, postgres, sqlite};
+use super::{Entity, HOLD_CHANGES, postgres, sqlite};
 use crate::features::{self, Feature};
 use crate::{Engine, StoreError, reading, writing};
 
@@ -64,12 +64,25 @@ pub async fn place_hold(engine: &Engine, hold: &Hold) -> Result<bool, StoreError
     let json = serde_json::to_string(hold).map_err(|error| StoreError::Internal(error.to_string()))?;
     let (stream, id) = (hold.stream, hold.id);
     features::require(engine, Feature::ERASURE).await?;
-    writing!(engine, place_hold(stream, id, &json))
+    writing!(engine, place_hold(stream, id, &json), HOLD_CHANGES)
 }
 
 /// Releases a hold; `false` if the stream has none with that ID.
 pub async fn release_hold(engine: &Engine, stream: StreamId, id: Uuid) -> Result<bool, StoreError> {
-    writing!(engine, release_hold(stream, id))
+    writing!(engine, release_hold(stream, id), HOLD_CHANGES)
+}
+
+/// Places a hold that a restore has lost, unless it exists or was released. The tenant's limit does not apply.
+pub async fn reinstate_hold(engine: &Engine, hold: &Hold) -> Result<(), StoreError> {
+    let (stream, id, json) = (hold.stream, hold.id, serde_json::json!(hold).to_string());
+    features::record(engine, Feature::ERASURE).await?;
+    writing!(engine, reinstate_hold(stream, id, &json), HOLD_CHANGES)
+}
+
+/// Repeats a release that a restore has lost, even if it has lost the hold too.
+pub async fn reinstate_release(engine: &Engine, stream: StreamId, id: Uuid) -> Result<(), StoreError> {
+    release_hold(engine, stream, id).await?;
+    writing!(engine, record_release(stream, id), HOLD_CHANGES)
 }
 
 pub(super) fn decode(rows: &[String]) -> Result<Vec<Hold>, StoreError> {

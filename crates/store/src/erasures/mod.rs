@@ -15,11 +15,20 @@ use bowline_types::{EventId, StreamId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use self::holds::{HOLDS_MAX, Hold, Subject, holds, place_hold, release_hold};
-pub use self::requests::{Request, SaveOutcome, Stage, pending, request, requests, save};
+pub use self::holds::{
+    HOLDS_MAX, Hold, Subject, holds, place_hold, reinstate_hold, reinstate_release, release_hold,
+};
+pub use self::requests::{Request, SaveOutcome, Stage, pending, reinstate, request, requests, save};
 use crate::postgres::error::refuse;
 use crate::sqlite::pool::Failure;
-use crate::{Engine, Snapshot, SnapshotConnection, StoreError, Tx, TxConnection, reading, writing};
+use crate::{
+    ChangeKind, Engine, Snapshot, SnapshotConnection, StoreError, Tx, TxConnection, reading, writing,
+};
+
+/// Raised when a hold is placed or released.
+pub const HOLD_CHANGES: ChangeKind = ChangeKind::new("legal_holds");
+/// Raised when a request is accepted or extended.
+pub const REQUEST_CHANGES: ChangeKind = ChangeKind::new("erasure_requests");
 
 /// An event's stream and ID.
 pub type EventKey = (StreamId, EventId);

@@ -145,7 +145,29 @@ pub(super) async fn place_hold(
 
 pub(super) async fn release_hold(connection: &mut PgConnection, stream: StreamId, id: Uuid) -> Result<bool> {
     let sql = "DELETE FROM legal_holds WHERE tenant_id = $1 AND store_id = $2 AND hold_id = $3";
-    Ok(of_stream(sql, stream).bind(id).execute(connection).await?.rows_affected() > 0)
+    lock_holds(connection, stream.tenant_id).await?;
+    let is_released = of_stream(sql, stream).bind(id).execute(&mut *connection).await?.rows_affected() > 0;
+    if is_released {
+        record_release(connection, stream, id).await?;
+    }
+    Ok(is_released)
+}
+
+pub(super) async fn record_release(connection: &mut PgConnection, stream: StreamId, id: Uuid) -> Result<()> {
+    let sql = "INSERT INTO released_holds VALUES ($1, $2, $3) ON CONFLICT DO NOTHING";
+    of_stream(sql, stream).bind(id).execute(connection).await.map(drop)
+}
+
+pub(super) async fn reinstate_hold(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    id: Uuid,
+    json: &str,
+) -> Result<()> {
+    lock_holds(connection, stream.tenant_id).await?;
+    let sql = "INSERT INTO legal_holds SELECT $1, $2, $3, $4
+         WHERE NOT EXISTS (SELECT FROM released_holds WHERE hold_id = $3) ON CONFLICT DO NOTHING";
+    of_stream(sql, stream).bind(id).bind(json.to_owned()).execute(connection).await.map(drop)
 }
 
 pub(super) async fn save(

@@ -6,11 +6,11 @@ use bowline_types::{StreamId, Timestamp};
 use uuid::Uuid;
 
 use super::holds::decode;
-use super::{Hold, Subject, postgres, sqlite};
+use super::{Hold, REQUEST_CHANGES, Subject, postgres, sqlite};
 use crate::features::{self, Feature};
 use crate::postgres::error::refuse;
 use crate::sqlite::pool::Failure;
-use crate::{Engine, StoreError, Tx, TxConnection, reading};
+use crate::{Engine, StoreError, Tx, TxConnection, reading, writing};
 
 /// An accepted request.
 #[derive(Debug, Clone)]
@@ -78,6 +78,12 @@ pub async fn save(engine: &Engine, request: Request, added: Vec<Subject>) -> Res
     engine.transact(move |tx| Box::pin(async move { write(tx, &request, &added).await })).await
 }
 
+/// Inserts a request that a restore has lost. It has passed the legal hold check once, and later holds do not stop it.
+pub async fn reinstate(engine: &Engine, request: Request, subjects: Vec<Subject>) -> Result<(), StoreError> {
+    features::record(engine, Feature::ERASURE).await?;
+    writing!(engine, save(&request, &subjects), REQUEST_CHANGES).map(drop)
+}
+
 /// The request with that ID.
 pub async fn request(engine: &Engine, id: Uuid) -> Result<Option<Request>, StoreError> {
     reading!(engine, request(id))
@@ -116,5 +122,8 @@ async fn write(tx: &mut Tx<'_>, request: &Request, added: &[Subject]) -> Result<
             postgres::save(connection, request, added).await.map_err(|error| refuse(&error))?
         }
     };
+    if is_saved && !added.is_empty() {
+        tx.raise(REQUEST_CHANGES);
+    }
     Ok(if is_saved { SaveOutcome::Saved } else { SaveOutcome::Superseded })
 }

@@ -112,7 +112,28 @@ pub(super) fn place_hold(connection: &Connection, stream: StreamId, id: Uuid, js
 pub(super) fn release_hold(connection: &Connection, stream: StreamId, id: Uuid) -> Result<bool> {
     let (tenant, store) = ids(&stream);
     let sql = "DELETE FROM legal_holds WHERE tenant_id = ?1 AND store_id = ?2 AND hold_id = ?3";
-    Ok(connection.execute(sql, (tenant, store, id.as_bytes()))? > 0)
+    let is_released = connection.execute(sql, (tenant, store, id.as_bytes()))? > 0;
+    if is_released {
+        record_release(connection, stream, id)?;
+    }
+    Ok(is_released)
+}
+
+pub(super) fn record_release(connection: &Connection, stream: StreamId, id: Uuid) -> Result<()> {
+    let (tenant, store) = ids(&stream);
+    connection
+        .execute(
+            "INSERT INTO released_holds VALUES (?1, ?2, ?3) ON CONFLICT DO NOTHING",
+            (tenant, store, id.as_bytes()),
+        )
+        .map(drop)
+}
+
+pub(super) fn reinstate_hold(connection: &Connection, stream: StreamId, id: Uuid, json: &str) -> Result<()> {
+    let (tenant, store) = ids(&stream);
+    let sql = "INSERT INTO legal_holds SELECT ?1, ?2, ?3, ?4
+         WHERE NOT EXISTS (SELECT 1 FROM released_holds WHERE hold_id = ?3) ON CONFLICT DO NOTHING";
+    connection.execute(sql, (tenant, store, id.as_bytes(), json)).map(drop)
 }
 
 pub(super) fn save(connection: &Connection, request: &Request, added: &[Subject]) -> Result<bool> {

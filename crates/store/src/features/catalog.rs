@@ -18,7 +18,7 @@ pub struct Release {
 
 const LEVEL_1: Release = Release { name: "612256ba", commit: Some("612256ba"), level: 1, schema_version: 75 };
 const LEVEL_2: Release = Release { name: "0.3.0", commit: Some("5031aad3"), level: 2, schema_version: 84 };
-const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 86 };
+const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 89 };
 
 impl Release {
     /// This build.

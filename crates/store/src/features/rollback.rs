@@ -15,7 +15,12 @@ use crate::sqlite::pool::Failure;
 use crate::{Schema, StoreError, TxConnection};
 
 /// Acknowledged work that releases without the migration would never finish.
-const UNFINISHED: [(i64, &str); 2] = [
+const UNFINISHED: [(i64, &str); 3] = [
+    (
+        89,
+        r#"SELECT 'rewinds that are not accepted yet', count(*) FROM log_epochs
+            WHERE number = (SELECT max(number) FROM log_epochs) AND details LIKE '%"stage":"halted"%'"#,
+    ),
     (76, "SELECT 'transactions in the pool of the chain', count(*) FROM chain_pending"),
     (76, "SELECT 'abandoned blocks whose transactions are not forwarded yet', count(*) FROM chain_abandoned"),
 ];

@@ -38,6 +38,7 @@ use self::schema::{LeaseHolders, SchemaWatch, migrate};
 pub(crate) use self::schema::{applied_versions, history};
 use self::sessions::Sessions;
 use crate::archive::SegmentReader;
+use crate::continuity::Gate;
 use crate::events::postgres::append::Contention;
 use crate::events::prepared::Unwritten;
 use crate::features::FeatureGate;
@@ -115,12 +116,15 @@ pub struct PostgresStore {
     growth: Growth,
     pub(crate) archive: Arc<SegmentReader>,
     pub(crate) features: Arc<FeatureGate>,
+    pub(crate) continuity: Arc<Gate>,
+    /// Whether this is the view of [`Self::bypassing_gate`].
+    is_bypass: bool,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     guard: Guard,
     pub(crate) schema: Schema,
     pub(crate) lease_holders: LeaseHolders,
-    sessions: Arc<Sessions>,
+    pub(crate) sessions: Arc<Sessions>,
     companions: Arc<Companions>,
     trial: Arc<Trial>,
 }
@@ -175,14 +179,17 @@ impl PostgresStore {
         let applied = migrate(&sessions, &config.schema, config.migrate).await?;
         let guard = Guard::new();
         let (settled, opened_by, used_by) = (sessions.clone(), guard.clone(), guard.clone());
+        let continuity = Arc::<Gate>::default();
+        let inspector = Arc::clone(&continuity);
         let pool = PgPoolOptions::new()
             .max_connections(config.connections_max.max(2))
             .acquire_timeout(acquire_time_max + sessions.network_allowance())
             .after_connect(move |connection, _| {
-                let (sessions, guard) = (settled.clone(), opened_by.clone());
+                let (sessions, guard, gate) = (settled.clone(), opened_by.clone(), Arc::clone(&inspector));
                 Box::pin(async move {
                     reading::watch_client(connection).await;
                     sessions.settle(connection).await?;
+                    gate.inspect(connection).await?;
                     guard.notice_recovery(connection).await
                 })
             })
@@ -242,6 +249,8 @@ impl PostgresStore {
             growth,
             archive: Arc::default(),
             features,
+            continuity,
+            is_bypass: false,
             tail,
             changes,
             guard,
@@ -259,8 +268,26 @@ impl PostgresStore {
     /// # Errors
     /// [`StoreError::BreakerOpen`], at once, while the database does not answer.
     pub fn connections(&self) -> Result<&pool::Pool, StoreError> {
-        self.guard.check().map_err(count_error)?;
+        if !self.is_bypass {
+            self.continuity.pass().and_then(|()| self.guard.check()).map_err(count_error)?;
+        }
         Ok(&self.pool)
+    }
+
+    /// A view with its own connection, which is opened on first use and therefore leads to the current server.
+    pub(crate) fn bypassing_gate(&self) -> Self {
+        let sessions = Arc::clone(&self.sessions);
+        let pool = PgPoolOptions::new()
+            .max_connections(1)
+            .acquire_timeout(self.pool.0.options().get_acquire_timeout())
+            .idle_timeout(None)
+            .max_lifetime(None)
+            .after_connect(move |connection, _| {
+                let sessions = Arc::clone(&sessions);
+                Box::pin(async move { sessions.settle(connection).await })
+            })
+            .connect_lazy_with(self.sessions.options());
+        Self { pool: pool::Pool(pool), is_bypass: true, ..self.clone() }
     }
 
     /// The sqlx pool behind [`Self::connections`]. Using it from another crate is slow to compile.
@@ -355,6 +382,7 @@ impl LineStore for PostgresStore {
     }
 
     async fn try_write(&self) -> Result<(), StoreError> {
+        self.continuity.pass()?;
         let mut last = self.trial.last.lock().await;
         if let Some((at, answer)) = &*last
             && at.elapsed() < TRIAL_AGE_MAX

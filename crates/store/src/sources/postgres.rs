@@ -13,6 +13,7 @@ use bowline_ves::{Hash, SequencerSigner};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row as _};
 
+use crate::continuity::Mark;
 use crate::events::postgres::append::Append;
 use crate::events::sequencing::Source;
 use crate::metrics::record_append;
@@ -37,12 +38,14 @@ impl SourceStore for PostgresStore {
         let began = Instant::now();
         check_step(&advance, &batch)?;
         let (batch, keys_epoch) = (Arc::new(batch.events), batch.keys_epoch);
-        let append = Append { batch, keys_epoch, signer, now, source: Source::Chain };
+        let (now, gate) = (self.continuity.receipt_time(now), Arc::clone(&self.continuity));
+        let append = Append { batch, keys_epoch, signer, now, source: Source::Chain, gate };
         let appended = append_step(self.pool()?, &advance, &append).await;
         if let Err(StoreError::KeysChanged { epoch }) = &appended {
             self.changes.observe(ChangeKind::AGENT_KEYS, *epoch);
         }
         let head = self.counted(appended)?;
+        self.continuity.acknowledge(Mark::of_step(append.batch.last(), head, now));
         record_append(began.elapsed(), append.batch.len());
         self.tell_planner(append.batch.len() as u64);
         self.wake(&HashMap::from([(advance.stream, head)]));

@@ -10,6 +10,7 @@ use bowline_types::{SourceName, StreamId, Timestamp};
 use bowline_ves::SequencerSigner;
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
 
+use crate::continuity::{Gate, Mark};
 use crate::events::sqlite::append::{append_within, commit};
 use crate::sources::records::{BLOCKS_MAX, SourceTrace, check_step};
 use crate::sources::times::note_in_sqlite;
@@ -32,10 +33,11 @@ impl SourceStore for SqliteStore {
         self.gate.pass().map_err(metrics::count_error)?;
         check_step(&advance, &batch)?;
         let (tail, heard) = (self.tail.clone(), self.changes.clone());
+        let (now, gate) = (self.continuity.receipt_time(now), Arc::clone(&self.continuity));
         let append = move |connection: &mut Connection| {
             let began = Instant::now();
             let count = batch.events.len();
-            let head = append_step(connection, &heard, &advance, batch, &signer, now)?;
+            let head = append_step(connection, (&heard, &gate), &advance, batch, &signer, now)?;
             metrics::record_append(began.elapsed(), count);
             tail.advance(advance.stream, head);
             Ok(head)
@@ -150,7 +152,7 @@ fn source_name(row: &Row<'_>, column: usize) -> rusqlite::Result<SourceName> {
 
 fn append_step(
     connection: &mut Connection,
-    heard: &Changes,
+    (heard, gate): (&Changes, &Gate),
     advance: &SourceAdvance,
     batch: VerifiedBatch,
     signer: &SequencerSigner,
@@ -164,14 +166,16 @@ fn append_step(
     }
     let head = head(&transaction, advance.stream)?;
     let count = batch.events.len() as u64;
+    let mark = Mark::of_step(batch.events.last(), head + count, now);
     if count > 0 {
-        append_within(&transaction, heard, batch, signer, now)?;
+        append_within(&transaction, (heard, gate), batch, signer, now)?;
     }
     name_stream(&transaction, advance)?;
     move_blocks(&transaction, advance, head)?;
     move_checkpoint(&transaction, advance, now)?;
     note_in_sqlite(&transaction, advance.stream, advance.time)?;
     commit(transaction)?;
+    gate.acknowledge(mark);
     Ok(head + count)
 }
 

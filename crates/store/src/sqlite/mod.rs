@@ -8,7 +8,7 @@ pub(crate) mod compaction;
 pub(crate) mod copy;
 pub(crate) mod execution;
 pub(crate) mod pool;
-mod private;
+pub(crate) mod private;
 pub(crate) mod rows;
 mod wal;
 
@@ -25,6 +25,7 @@ use self::pool::{Failure, Readers, Writer};
 use self::private::make_private;
 use self::wal::WriteConnection;
 use crate::archive::SegmentReader;
+use crate::continuity::Gate;
 use crate::engine::GroupCommit;
 use crate::events::prepared::Unwritten;
 use crate::events::sqlite::id_filter::IdFilter;
@@ -79,6 +80,7 @@ pub struct SqliteStore {
     pub(crate) id_filter: IdFilter,
     pub(crate) archive: Arc<SegmentReader>,
     pub(crate) features: Arc<FeatureGate>,
+    pub(crate) continuity: Arc<Gate>,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     pub(crate) gate: WriteGate,
@@ -118,6 +120,7 @@ impl SqliteStore {
             id_filter,
             archive,
             features: Arc::default(),
+            continuity: Arc::default(),
             tail,
             changes,
             gate,
@@ -137,6 +140,7 @@ impl SqliteStore {
         T: Send + 'static,
         F: FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
     {
+        self.continuity.pass()?;
         self.readers.run(work).await
     }
 
@@ -150,6 +154,7 @@ impl SqliteStore {
         T: Send + 'static,
         F: FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
     {
+        self.continuity.pass()?;
         self.writer.run(work).await
     }
 }
@@ -268,6 +273,7 @@ impl LineStore for SqliteStore {
     }
 
     async fn ping(&self) -> Result<(), StoreError> {
+        self.continuity.pass()?;
         self.writer.ping().await?;
         self.readers
             .run(|connection| connection.query_row("SELECT 1", (), |_| Ok(())).map_err(Into::into))

@@ -20,6 +20,7 @@ use chrono::{DateTime, Utc};
 use sqlx::{AssertSqlSafe, PgConnection, PgPool};
 
 use super::known::{columns, known};
+use crate::continuity::{FENCE, Gate};
 use crate::events::prepared::{Plan, Unwritten};
 use crate::events::records::AppendReport;
 use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, sequence};
@@ -45,6 +46,7 @@ pub(crate) struct Append {
     pub(crate) now: Timestamp,
     /// The origin of these events.
     pub(crate) source: Source,
+    pub(crate) gate: Arc<Gate>,
 }
 
 /// How many of the next appends lock their counters first, because another process was faster.
@@ -118,7 +120,9 @@ impl Append {
         contention: &Contention,
     ) -> Result<AppendReport, StoreError> {
         match plan {
-            Plan::Decided(decision) if decision.has_its_ground() => {
+            Plan::Decided(decision)
+                if decision.has_its_ground() && self.gate.reused(&decision.sequenced).is_none() =>
+            {
                 let mut taken = slot.acquire(pool).await.map_err(|e| refuse(&e))?;
                 let written = self.write(&mut taken.connection, &decision.sequenced, &decision.before).await;
                 match written.map_err(|e| refuse_commit(&e))? {
@@ -129,6 +133,7 @@ impl Append {
                     }
                     Written::KeysChanged { epoch } => return Err(StoreError::KeysChanged { epoch }),
                     Written::CounterMoved => contention.met(),
+                    Written::Fenced => return Err(StoreError::Rewound),
                 }
             }
             Plan::Failed(error) => return Err(error),
@@ -164,9 +169,11 @@ impl Append {
         let known = known(transaction, &self.batch, streams, self.source).await.map_err(|e| refuse(&e))?;
         let read = known.counters.clone();
         let sequenced = self.sequence(known).await?;
+        self.gate.admit(&sequenced)?;
         match self.write(transaction, &sequenced, &read).await.map_err(|e| refuse(&e))? {
             Written::All => Ok(Some(sequenced.report())),
             Written::KeysChanged { epoch } => Err(StoreError::KeysChanged { epoch }),
+            Written::Fenced => Err(StoreError::Rewound),
             Written::CounterMoved => Err(StoreError::Internal("a locked counter moved".to_owned())),
         }
     }
@@ -231,6 +238,8 @@ enum Written {
     All,
     /// Nothing was written: a counter is not where it was read.
     CounterMoved,
+    /// Nothing was written: another process has found a loss.
+    Fenced,
     /// Nothing was written: the keys are not those that the batch was verified under.
     KeysChanged {
         epoch: u64,
@@ -314,10 +323,13 @@ impl Append {
             .bind(counters.iter().map(|(_, _, after)| after.updated_at.to_chrono()).collect::<Vec<_>>())
             .bind(ChangeKind::AGENT_KEYS.as_str())
             .bind(signed(self.keys_epoch))
+            .bind(FENCE.as_str())
+            .bind(signed(self.gate.fence()))
             .fetch_one(connection)
             .await?;
         let (epoch, moved) = (unsigned(&written, "epoch")?, unsigned(&written, "moved")?);
         Ok(match moved {
+            0 if unsigned(&written, "fenced")? > 0 => Written::Fenced,
             _ if epoch > self.keys_epoch => Written::KeysChanged { epoch },
             0 => Written::CounterMoved,
             // The statement writes all or nothing; that it wrote is known, so this is a defect and no refusal.
@@ -339,8 +351,9 @@ fn write_sql() -> String {
              ORDER BY c.tenant_id, c.store_id FOR UPDATE OF c),
          keys AS MATERIALIZED (
              SELECT epoch FROM change_epochs WHERE kind = $35 AND (SELECT count(*) FROM locked) >= 0 FOR SHARE),
+         fence AS MATERIALIZED (SELECT count(*) AS fenced FROM change_epochs WHERE kind = $37 AND epoch > $38),
          verdict AS MATERIALIZED (
-             SELECT (SELECT epoch FROM keys) <= $36
+             SELECT (SELECT epoch FROM keys) <= $36 AND (SELECT fenced FROM fence) = 0
                  AND count(*) FILTER (WHERE unmoved) = cardinality($30::uuid[]) AS good FROM locked),
          added AS (
              INSERT INTO ves_events ({EVENT_COLUMNS}, created_at, leaf)
@@ -356,6 +369,6 @@ fn write_sql() -> String {
              UPDATE sequence_counters c SET current_sequence = l.head, updated_at = l.moment FROM locked l
              WHERE (SELECT good FROM verdict) AND c.tenant_id = l.tenant_id AND c.store_id = l.store_id
              RETURNING c.store_id)
-         SELECT (SELECT epoch FROM keys) AS epoch, (SELECT count(*) FROM moved) AS moved"
+         SELECT (SELECT epoch FROM keys) AS epoch, (SELECT count(*) FROM moved) AS moved, (SELECT fenced FROM fence)"
     )
 }

@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
 
+use crate::continuity::Mark;
 use crate::events::postgres::append::Append;
 use crate::events::prepared::PreparedBatch;
 use crate::events::records::{
@@ -32,7 +33,9 @@ impl EventStore for PostgresStore {
         now: Timestamp,
     ) -> PreparedBatch {
         let events = Arc::new(events);
-        let append = Append { batch: Arc::clone(&events), keys_epoch, signer, now, source: Source::Client };
+        let (now, gate) = (self.continuity.receipt_time(now), Arc::clone(&self.continuity));
+        let append =
+            Append { batch: Arc::clone(&events), keys_epoch, signer, now, source: Source::Client, gate };
         let plan = match self.pool() {
             Ok(pool) if !self.contention.is_expected() => {
                 append.plan(pool, &self.deciding, &self.unwritten).await
@@ -46,12 +49,14 @@ impl EventStore for PostgresStore {
     async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
         let began = Instant::now();
         let PreparedBatch { events, keys_epoch, signer, now, plan } = prepared;
-        let append = Append { batch: events, keys_epoch, signer, now, source: Source::Client };
+        let gate = Arc::clone(&self.continuity);
+        let append = Append { batch: events, keys_epoch, signer, now, source: Source::Client, gate };
         let appended = append.run(self.pool()?, &self.writing, plan, &self.contention).await;
         if let Err(StoreError::KeysChanged { epoch }) = &appended {
             self.changes.observe(ChangeKind::AGENT_KEYS, *epoch);
         }
         let report = self.counted(appended)?;
+        self.continuity.acknowledge(Mark::of_report(&report));
         record_append(began.elapsed(), report.written());
         self.tell_planner(report.outcomes.len() as u64);
         self.wake(&report.heads);

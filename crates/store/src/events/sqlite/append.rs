@@ -15,6 +15,7 @@ use super::ids::{self, IdEntry};
 use super::{leaves, read};
 use crate::archive::{IndexKey, Location, sqlite as archive};
 use crate::changes::sqlite as changes;
+use crate::continuity::Gate;
 use crate::events::prepared::{Decision, Plan, PreparedBatch};
 use crate::events::records::{AppendReport, VerifiedBatch};
 use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, entity_key, sequence};
@@ -24,7 +25,7 @@ use crate::{ChangeKind, Changes, StoreError};
 
 pub(crate) fn append(
     connection: &mut Connection,
-    heard: &Changes,
+    (heard, gate): (&Changes, &Gate),
     filter: &IdFilter,
     prepared: PreparedBatch,
 ) -> Result<AppendReport, Failure> {
@@ -32,6 +33,7 @@ pub(crate) fn append(
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let sequenced = match plan {
         Plan::Decided(decision) if stands(&transaction, &decision)? => {
+            gate.admit(&decision.sequenced)?;
             write(&transaction, heard, &events, keys_epoch, &decision.sequenced, now)?;
             finish(transaction)?;
             decision.written();
@@ -40,6 +42,7 @@ pub(crate) fn append(
         _ => {
             let known = known(&transaction, &events, Source::Client, Some(filter))?;
             let sequenced = sequence(&events, known, &signer, now, Source::Client)?;
+            gate.admit(&sequenced)?;
             write(&transaction, heard, &events, keys_epoch, &sequenced, now)?;
             finish(transaction)?;
             sequenced
@@ -84,13 +87,14 @@ fn stands(transaction: &Transaction<'_>, decision: &Decision) -> Result<bool, Fa
 /// Decides and writes a chain's events within the caller's transaction, which is to be dropped if this fails.
 pub(crate) fn append_within(
     transaction: &Transaction<'_>,
-    heard: &Changes,
+    (heard, gate): (&Changes, &Gate),
     VerifiedBatch { events, keys_epoch }: VerifiedBatch,
     signer: &SequencerSigner,
     now: Timestamp,
 ) -> Result<(), Failure> {
     let known = known(transaction, &events, Source::Chain, None)?;
     let sequenced = sequence(&events, known, signer, now, Source::Chain)?;
+    gate.admit(&sequenced)?;
     write(transaction, heard, &events, keys_epoch, &sequenced, now)
 }
 

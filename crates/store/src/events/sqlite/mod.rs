@@ -16,6 +16,7 @@ use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner, VerifiedEvent};
 use rusqlite::Connection;
 
+use crate::continuity::Mark;
 use crate::events::prepared::{Plan, PreparedBatch};
 use crate::events::records::{
     AppendReport, HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead, VerifiedBatch,
@@ -32,7 +33,7 @@ impl EventStore for SqliteStore {
         signer: Arc<SequencerSigner>,
         now: Timestamp,
     ) -> PreparedBatch {
-        let events = Arc::new(events);
+        let (events, now) = (Arc::new(events), self.continuity.receipt_time(now));
         let plan = self.plan(&events, &signer, now).await;
         PreparedBatch { events, keys_epoch, signer, now, plan }
     }
@@ -40,9 +41,11 @@ impl EventStore for SqliteStore {
     async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
         self.gate.pass().map_err(metrics::count_error)?;
         let (tail, heard, filter) = (self.tail.clone(), self.changes.clone(), self.id_filter.clone());
+        let gate = Arc::clone(&self.continuity);
         let append = move |connection: &mut Connection| {
             let began = Instant::now();
-            let report = append::append(connection, &heard, &filter, prepared)?;
+            let report = append::append(connection, (&heard, &gate), &filter, prepared)?;
+            gate.acknowledge(Mark::of_report(&report));
             metrics::record_append(began.elapsed(), report.written());
             // Here and not where the answer is awaited: the caller may be gone, and the followers still wait.
             for (stream, head) in &report.heads {

@@ -1,0 +1,152 @@
+//! Versioned entries, the common form of everything that outlives a database.
+//!
+//! Merging keeps the highest version of each key. Sources can therefore be merged in any order and any number of times, and a
+//! rewound database or a stale node cannot undo a restriction.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{ChangeKind, StoreError};
+
+/// The entries that are read or written at a time.
+pub(super) const PAGE_ENTRIES: usize = 256;
+
+/// One fact of some kind.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Unique within the kind. Entries are applied in the order of their keys.
+    pub key: String,
+    /// Grows with every change of the fact, or is [`Self::UNVERSIONED`].
+    pub version: i64,
+    /// JSON.
+    pub value: String,
+}
+
+/// Rows that a restore must not undo.
+#[derive(Debug, Clone, Copy)]
+pub struct CarriedTable {
+    /// The kind of their entries. It is stored, so it never changes.
+    pub kind: &'static str,
+    /// The migration that the queries need.
+    pub since: i64,
+    /// Every change of the rows MUST raise this.
+    pub changes: ChangeKind,
+    /// Selects each row as one text column.
+    pub sqlite: &'static str,
+    /// The same for PostgreSQL.
+    pub postgres: &'static str,
+    /// Converts that text.
+    pub entry: fn(&str) -> serde_json::Result<Entry>,
+}
+
+impl Entry {
+    /// The version of a fact whose age is unknown. It is carried only from a source that is ahead of the database.
+    pub const UNVERSIONED: i64 = 0;
+
+    /// An entry with a value that serializes to JSON.
+    pub fn new(key: impl ToString, version: i64, value: impl Serialize) -> Self {
+        Self { key: key.to_string(), version, value: serde_json::json!(value).to_string() }
+    }
+
+    /// Decodes the value.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, StoreError> {
+        serde_json::from_str(&self.value)
+            .map_err(|error| StoreError::damaged(format!("continuity entry {}: {error}", self.key)))
+    }
+}
+
+/// The statements for the ledger, and for the inbox of an embedded store.
+pub(super) mod sqlite {
+    use rusqlite::{Connection, Params, Result};
+
+    use super::{Entry, PAGE_ENTRIES};
+
+    /// Of two equal versions, `replaces_equal` chooses the new one.
+    pub(crate) fn merge(
+        connection: &Connection,
+        kind: &str,
+        entries: &[Entry],
+        replaces_equal: bool,
+    ) -> Result<()> {
+        let mut upsert = connection.prepare_cached(
+            "INSERT INTO continuity_entries VALUES (?1, ?2, ?3, ?4) ON CONFLICT (kind, key) DO UPDATE SET version = ?3, value = ?4
+             WHERE version < ?3 OR (?5 AND version = ?3 AND value <> ?4)",
+        )?;
+        entries.iter().try_for_each(|entry| {
+            upsert.execute((kind, &entry.key, entry.version, &entry.value, replaces_equal)).map(drop)
+        })
+    }
+
+    pub(crate) fn page(connection: &Connection, kind: &str, after: &str) -> Result<Vec<Entry>> {
+        select(connection, "AND key > ?2 ORDER BY key LIMIT ?3", (kind, after, PAGE_ENTRIES as i64))
+    }
+
+    /// The kind is the first parameter.
+    pub(crate) fn select(connection: &Connection, rest: &str, parameters: impl Params) -> Result<Vec<Entry>> {
+        connection
+            .prepare_cached(&format!(
+                "SELECT key, version, value FROM continuity_entries WHERE kind = ?1 {rest}"
+            ))?
+            .query_map(parameters, |row| {
+                Ok(Entry { key: row.get(0)?, version: row.get(1)?, value: row.get(2)? })
+            })?
+            .collect()
+    }
+
+    pub(crate) fn kinds(connection: &Connection) -> Result<Vec<String>> {
+        connection
+            .prepare("SELECT DISTINCT kind FROM continuity_entries")?
+            .query_map((), |row| row.get(0))?
+            .collect()
+    }
+
+    pub(crate) fn clear(connection: &Connection, kind: &str) -> Result<()> {
+        connection.execute("DELETE FROM continuity_entries WHERE kind = ?1", [kind]).map(drop)
+    }
+}
+
+pub(super) mod postgres {
+    use sqlx::{PgConnection, Result};
+
+    use super::{Entry, PAGE_ENTRIES};
+    use crate::postgres::pool::Pool;
+
+    pub(crate) async fn merge(
+        connection: &mut PgConnection,
+        kind: &str,
+        entries: &[Entry],
+        replaces_equal: bool,
+    ) -> Result<()> {
+        let upsert = sqlx::query(
+            "INSERT INTO continuity_entries AS e
+             SELECT $1, * FROM UNNEST($2::text[], $3::bigint[], $4::text[]) AS n (key, version, value) ORDER BY key
+             ON CONFLICT (kind, key) DO UPDATE SET version = excluded.version, value = excluded.value
+             WHERE e.version < excluded.version OR ($5 AND e.version = excluded.version)",
+        )
+        .bind(kind)
+        .bind(entries.iter().map(|entry| entry.key.clone()).collect::<Vec<_>>())
+        .bind(entries.iter().map(|entry| entry.version).collect::<Vec<_>>())
+        .bind(entries.iter().map(|entry| entry.value.clone()).collect::<Vec<_>>())
+        .bind(replaces_equal);
+        upsert.execute(connection).await.map(drop)
+    }
+
+    pub(crate) async fn page(pool: &Pool, kind: &str, after: &str) -> Result<Vec<Entry>> {
+        let sql = "SELECT key, version, value FROM continuity_entries WHERE kind = $1 AND key > $2 ORDER BY key LIMIT $3";
+        let rows: Vec<(String, i64, String)> =
+            sqlx::query_as(sql).bind(kind).bind(after).bind(PAGE_ENTRIES as i64).fetch_all(pool).await?;
+        Ok(rows.into_iter().map(|(key, version, value)| Entry { key, version, value }).collect())
+    }
+
+    pub(crate) async fn kinds(pool: &Pool) -> Result<Vec<String>> {
+        sqlx::query_scalar("SELECT DISTINCT kind FROM continuity_entries").fetch_all(pool).await
+    }
+
+    pub(crate) async fn clear(connection: &mut PgConnection, kind: &str) -> Result<()> {
+        sqlx::query("DELETE FROM continuity_entries WHERE kind = $1")
+            .bind(kind)
+            .execute(connection)
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,284 @@
+//! Epochs: the periods of a log between restores, rewinds and promotions.
+//!
+//! Rows are inserted by number and replaced by comparison, so of two concurrent changes one fails.
+
+use std::collections::BTreeMap;
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{CarriedTable, Entry, FENCE, SINCE, ServerIdentity};
+use crate::postgres::error::refuse;
+use crate::{
+    ChangeKind, Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, TxConnection, writing,
+};
+
+/// The epochs of a store that a restore replaces.
+pub const HISTORY: CarriedTable = CarriedTable {
+    kind: "epoch",
+    since: SINCE,
+    changes: FENCE,
+    sqlite: "SELECT details FROM log_epochs",
+    postgres: "SELECT details FROM log_epochs",
+    entry: |row| Ok(serde_json::from_str::<Epoch>(row)?.entry()),
+};
+
+/// Both engines accept this. It is one statement, so the epochs and the fence are of one moment.
+const STATUS: &str =
+    "SELECT details, -number FROM log_epochs UNION ALL SELECT kind, epoch FROM change_epochs ORDER BY 2 DESC";
+
+/// One period.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Epoch {
+    /// Its position in this database's history, from 1.
+    pub number: u32,
+    /// Random, because numbers repeat after a restore.
+    pub id: Uuid,
+    /// Why it began.
+    pub cause: Cause,
+    /// How far its recording has come.
+    pub stage: Stage,
+    /// When it was detected, and from [`Stage::Recording`] on, the time of its records.
+    pub at: Timestamp,
+    /// Where the database was then.
+    pub server: ServerIdentity,
+    /// The latest earlier epoch that was known.
+    pub predecessor: Option<Uuid>,
+    /// Earlier epochs that this database lacks, with their times.
+    pub abandoned: BTreeMap<Uuid, Timestamp>,
+    /// Where restrictions were carried over from.
+    pub sources: Vec<String>,
+    /// The number of streams that are known to have lost events.
+    pub rewound_streams: u64,
+    /// Who accepted the loss.
+    pub accepted_by: Option<String>,
+}
+
+/// Why an epoch began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The database is new or was upgraded.
+    Created,
+    /// `bowline backup restore`.
+    Restore,
+    /// The tables were created again, as by `pg_restore`.
+    Reload,
+    /// The database lacks something that a node remembers.
+    Rewind,
+    /// A standby was promoted, and no loss is known.
+    Promotion,
+}
+
+/// The steps of an epoch, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// All nodes wait for the data or for an operator.
+    Halted,
+    /// The next node that starts records it.
+    Pending,
+    /// Its time is fixed, and some records may exist.
+    Recording,
+    /// Records and carry-over are complete.
+    Recorded,
+}
+
+/// A database's epochs and change counters.
+#[derive(Debug, Clone, Default)]
+pub struct Status {
+    /// Oldest first.
+    pub epochs: Vec<Epoch>,
+    changes: BTreeMap<String, u64>,
+}
+
+impl Cause {
+    /// The name in records and responses.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Created => "created",
+            Self::Restore => "restore",
+            Self::Reload => "reload",
+            Self::Rewind => "rewind",
+            Self::Promotion => "promotion",
+        }
+    }
+
+    /// Whether sequence numbers may be assigned again.
+    pub const fn is_loss(self) -> bool {
+        matches!(self, Self::Restore | Self::Reload | Self::Rewind)
+    }
+}
+
+impl Epoch {
+    /// Its entry. Keys sort by number.
+    pub fn entry(&self) -> Entry {
+        Entry::new(format!("{:010}/{}", self.number, self.id), 1 + self.stage as i64, self)
+    }
+}
+
+impl Status {
+    /// The value of a change counter.
+    pub fn counter(&self, kind: ChangeKind) -> u64 {
+        self.changes.get(kind.as_str()).copied().unwrap_or(0)
+    }
+
+    /// The latest epoch that began with a loss.
+    pub fn last_loss(&self) -> Option<&Epoch> {
+        self.epochs.iter().rfind(|epoch| epoch.cause.is_loss())
+    }
+
+    /// Whether all nodes must wait.
+    pub fn is_halted(&self) -> bool {
+        self.epochs.last().is_some_and(|epoch| epoch.stage == Stage::Halted)
+    }
+
+    /// A new epoch that follows these.
+    pub fn next(&self, cause: Cause, stage: Stage, server: &ServerIdentity, at: Timestamp) -> Epoch {
+        Epoch {
+            number: self.epochs.last().map_or(1, |last| last.number + 1),
+            id: Uuid::new_v4(),
+            cause,
+            stage,
+            at,
+            server: server.clone(),
+            predecessor: self.epochs.last().map(|last| last.id),
+            abandoned: BTreeMap::new(),
+            sources: Vec::new(),
+            rewound_streams: 0,
+            accepted_by: None,
+        }
+    }
+
+    fn of(rows: Vec<(String, i64)>) -> Result<Self, StoreError> {
+        let mut status = Self::default();
+        for (text, number) in rows {
+            match u64::try_from(number) {
+                Ok(counter) => drop(status.changes.insert(text, counter)),
+                Err(_) => status.epochs.push(decode(&text)?),
+            }
+        }
+        Ok(status)
+    }
+}
+
+/// Reads the status.
+pub async fn status(store: &dyn Diagnostics) -> Result<Status, StoreError> {
+    Status::of(match store.reader().await? {
+        Reader::Sqlite(file) => file.run(|connection| Ok(sqlite::status(connection)?)).await?,
+        Reader::Postgres(mut connection) => postgres::status(&mut connection).await?,
+    })
+}
+
+/// [`status`] in a snapshot of the current schema version.
+pub async fn status_in(snapshot: &mut dyn Snapshot) -> Result<Status, StoreError> {
+    Status::of(match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => file.run(|connection| Ok(sqlite::status(connection)?)).await?,
+        SnapshotConnection::Postgres(connection) => postgres::status(connection).await?,
+    })
+}
+
+/// Inserts an epoch unless another process was faster. After a loss, no running process can append once this returns.
+pub async fn begin(engine: &Engine, epoch: &Epoch) -> Result<(), StoreError> {
+    const INSERT: &str = "INSERT INTO log_epochs VALUES ($1, $2) ON CONFLICT DO NOTHING";
+    let (number, details, is_loss) = (i64::from(epoch.number), epoch.entry().value, epoch.cause.is_loss());
+    let begun = engine.transact(move |tx| {
+        Box::pin(async move {
+            let is_new = match tx.connection() {
+                TxConnection::Sqlite(connection) => connection.execute(INSERT, (number, details))? > 0,
+                TxConnection::Postgres(connection) => {
+                    let inserted = sqlx::query(INSERT).bind(number).bind(details).execute(connection).await;
+                    inserted.map_err(|error| refuse(&error))?.rows_affected() > 0
+                }
+            };
+            if is_new && is_loss {
+                // Appends in flight hold a lock on the keys' counter. Raising it waits for them, and makes the others read the fence.
+                tx.raise(ChangeKind::AGENT_KEYS);
+                tx.raise(FENCE);
+            }
+            Ok(())
+        })
+    });
+    begun.await
+}
+
+/// Replaces an epoch that is still in the stage `from`.
+pub async fn update(engine: &Engine, from: Stage, epoch: &Epoch) -> Result<(), StoreError> {
+    let (id, stage, details) =
+        (epoch.id.to_string(), serde_json::json!(from).to_string(), epoch.entry().value);
+    match writing!(engine, update(&id, &stage, &details))? {
+        true => Ok(()),
+        false => Err(StoreError::Unavailable(format!("another process has changed epoch {}", epoch.id))),
+    }
+}
+
+/// The time of the newest receipt.
+pub async fn newest_receipt(engine: &Engine) -> Result<Timestamp, StoreError> {
+    Ok(Timestamp::from_micros(crate::reading!(engine, newest_receipt())?.unwrap_or(0)))
+}
+
+/// Ends all sessions of the console.
+pub async fn end_sessions(engine: &Engine) -> Result<(), StoreError> {
+    writing!(engine, end_sessions())
+}
+
+fn decode(details: &str) -> Result<Epoch, StoreError> {
+    serde_json::from_str(details)
+        .map_err(|error| StoreError::damaged(format!("a row of log_epochs: {error}")))
+}
+
+mod sqlite {
+    use rusqlite::{Connection, Result};
+
+    pub(super) fn status(connection: &Connection) -> Result<Vec<(String, i64)>> {
+        connection.prepare_cached(super::STATUS)?.query_map((), |row| row.try_into())?.collect()
+    }
+
+    pub(super) fn update(connection: &Connection, id: &str, stage: &str, details: &str) -> Result<bool> {
+        let sql =
+            "UPDATE log_epochs SET details = ?3 WHERE details ->> 'id' = ?1 AND details -> 'stage' = ?2";
+        Ok(connection.execute(sql, (id, stage, details))? > 0)
+    }
+
+    pub(super) fn newest_receipt(connection: &Connection) -> Result<Option<i64>> {
+        connection.query_row("SELECT max(updated_at) FROM sequence_counters", (), |row| row.get(0))
+    }
+
+    pub(super) fn end_sessions(connection: &Connection) -> Result<()> {
+        connection.execute_batch("DELETE FROM page_sessions")
+    }
+}
+
+mod postgres {
+    use sqlx::{PgConnection, Result};
+
+    use super::{StoreError, refuse};
+    use crate::postgres::pool::Pool;
+
+    pub(super) async fn status(connection: &mut PgConnection) -> Result<Vec<(String, i64)>, StoreError> {
+        sqlx::query_as(super::STATUS).fetch_all(connection).await.map_err(|error| refuse(&error))
+    }
+
+    pub(super) async fn update(
+        connection: &mut PgConnection,
+        id: &str,
+        stage: &str,
+        details: &str,
+    ) -> Result<bool> {
+        let sql = "UPDATE log_epochs SET details = $3 WHERE details::json ->> 'id' = $1 AND (details::json -> 'stage')::text = $2";
+        Ok(sqlx::query(sql).bind(id).bind(stage).bind(details).execute(connection).await?.rows_affected() > 0)
+    }
+
+    pub(super) async fn newest_receipt(pool: &Pool) -> Result<Option<i64>> {
+        sqlx::query_scalar(
+            "SELECT (extract(epoch FROM max(updated_at)) * 1e6)::bigint FROM sequence_counters",
+        )
+        .fetch_one(pool)
+        .await
+    }
+
+    pub(super) async fn end_sessions(connection: &mut PgConnection) -> Result<()> {
+        sqlx::query("DELETE FROM page_sessions").execute(connection).await.map(drop)
+    }
+}

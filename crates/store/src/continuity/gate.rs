@@ -1,0 +1,270 @@
+//! One process's memory of what it acknowledged, and the switch that stops it from using a database that lacks it.
+//!
+//! An append only looks at memory. That memory is bounded: a physical rewind loses a suffix of the commits, so the latest marks
+//! reveal it however many streams there are. The gate does nothing until a node arms it.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bowline_types::{StreamId, Timestamp};
+use sqlx::{PgConnection, Row as _};
+use tokio::sync::watch;
+
+use super::{FENCE, Mark, marks};
+use crate::StoreError;
+use crate::events::sequencing::Sequenced;
+
+/// The commits that are compared on every check. More than one, because responses can overtake each other.
+const LATEST_MAX: usize = 32;
+
+/// The streams whose marks can wait for a sync. It is reached only while the ledger cannot be written.
+const UNSYNCED_MAX: usize = 100_000;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Gate {
+    memory: Mutex<Memory>,
+    /// The number of reports since the gate was last open.
+    alarms: watch::Sender<u64>,
+    /// Set if the server does not reveal its timeline.
+    pub(super) lacks_timeline: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Memory {
+    /// The [`FENCE`] at startup; `None` until the gate is armed.
+    fence: Option<u64>,
+    restored_at: Option<Timestamp>,
+    /// Two generations of a cache. The older one is dropped when the newer one is full.
+    recent: [HashMap<StreamId, Mark>; 2],
+    latest: VecDeque<Mark>,
+    unsynced: HashMap<StreamId, Mark>,
+    /// The server process and database that last had the latest marks.
+    verified_server: String,
+    problems: HashMap<&'static str, Option<String>>,
+}
+
+impl Gate {
+    /// The streams in one generation of the cache that appends consult.
+    pub const RECENT_MAX: usize = 14_000;
+
+    /// Starts guarding. `marks` are those of earlier runs, oldest first.
+    pub fn arm(&self, fence: u64, marks: Vec<Mark>) {
+        let mut memory = self.memory();
+        memory.fence = Some(fence);
+        for mark in marks {
+            memory.cache(mark);
+            memory.push_latest(mark);
+        }
+    }
+
+    /// Sets the time of the latest restore, which is the minimum for new receipts.
+    pub fn set_restored_at(&self, at: Timestamp) {
+        self.memory().restored_at = Some(at);
+    }
+
+    /// Makes every call fail with [`StoreError::Rewound`].
+    pub fn close(&self) {
+        self.alarms.send_modify(|alarms| *alarms += 1);
+    }
+
+    /// Opens the gate, unless it was closed again after [`Self::alarms`] had this value.
+    pub fn reopen(&self, seen: u64) {
+        self.alarms.send_if_modified(|alarms| *alarms == seen && std::mem::take(alarms) > 0);
+    }
+
+    /// Keeps or clears the reason why one of the node's tasks fails. Returns whether it is a new one.
+    pub fn set_problem(&self, task: &'static str, problem: Option<String>) -> bool {
+        let previous = self.memory().problems.insert(task, problem.clone()).flatten();
+        problem.is_some() && problem != previous
+    }
+
+    /// Forgets the marks that [`Self::unsynced`] returned, once they are durable.
+    pub fn synced(&self, marks: &[Mark]) {
+        let mut memory = self.memory();
+        for mark in marks {
+            if memory.unsynced.get(&mark.stream) == Some(mark) {
+                memory.unsynced.remove(&mark.stream);
+            }
+        }
+    }
+
+    /// The marks that the ledger lacks.
+    pub fn unsynced(&self) -> Vec<Mark> {
+        self.memory().unsynced.values().copied().collect()
+    }
+
+    /// The marks of the latest commits. Take them before reading the database.
+    pub fn latest(&self) -> Vec<Mark> {
+        self.memory().latest.iter().copied().collect()
+    }
+
+    /// 0 while the gate is open.
+    pub fn alarms(&self) -> watch::Receiver<u64> {
+        self.alarms.subscribe()
+    }
+
+    /// Whether calls are rejected.
+    pub fn is_closed(&self) -> bool {
+        *self.alarms.borrow() > 0
+    }
+
+    /// The time of the latest restore or accepted rewind.
+    pub fn restored_at(&self) -> Option<Timestamp> {
+        self.memory().restored_at
+    }
+
+    /// See [`Self::set_problem`].
+    pub fn problem(&self) -> Option<String> {
+        self.memory().problems.values().flatten().min().cloned()
+    }
+
+    /// The highest [`FENCE`] under which this process may append.
+    pub fn fence(&self) -> u64 {
+        self.memory().fence.unwrap_or(i64::MAX.unsigned_abs())
+    }
+
+    pub(crate) fn pass(&self) -> Result<(), StoreError> {
+        if self.is_closed() { Err(StoreError::Rewound) } else { Ok(()) }
+    }
+
+    pub(crate) fn receipt_time(&self, now: Timestamp) -> Timestamp {
+        self.restored_at().map_or(now, |at| at.max(now))
+    }
+
+    /// A mark whose number the batch would assign again. Without the counters' locks, that can also be a lost race.
+    pub(crate) fn reused(&self, sequenced: &Sequenced) -> Option<Mark> {
+        let memory = self.memory();
+        sequenced.rows.chunk_by(|a, b| a.receipt.stream == b.receipt.stream).find_map(|run| {
+            memory.cached(run[0].receipt.stream).filter(|mark| mark.number >= run[0].receipt.sequence_number)
+        })
+    }
+
+    /// Closes the gate if a batch reuses a number. The caller MUST have locked the counters.
+    pub(crate) fn admit(&self, sequenced: &Sequenced) -> Result<(), StoreError> {
+        if let Some(mark) = self.reused(sequenced) {
+            self.memory().push_latest(mark);
+            self.close();
+        }
+        self.pass()
+    }
+
+    /// Remembers one transaction's marks. Call it only after the outermost commit.
+    pub(crate) fn acknowledge(&self, marks: impl IntoIterator<Item = Mark>) {
+        let (mut memory, mut last) = (self.memory(), None);
+        if memory.fence.is_none() {
+            return;
+        }
+        for mark in marks {
+            if memory.cached(mark.stream).is_none_or(|known| known.number < mark.number) {
+                memory.cache(mark);
+                if memory.unsynced.len() >= UNSYNCED_MAX {
+                    // The newest marks matter most, because any rewind loses them first.
+                    memory.unsynced.clear();
+                }
+                memory.unsynced.insert(mark.stream, mark);
+                last = Some(mark);
+            }
+        }
+        if let Some(mark) = last {
+            memory.push_latest(mark);
+        }
+    }
+
+    /// Keeps a new connection out of the pool if it leads to a server that has lost data, so that no job is claimed there.
+    pub(crate) async fn inspect(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
+        if self.memory().fence.is_none() {
+            return Ok(());
+        }
+        let sql = "SELECT pg_postmaster_start_time() || ' ' || oid, pg_is_in_recovery() OR to_regclass('log_epochs') IS NULL
+             FROM pg_database WHERE datname = current_database()";
+        let row = sqlx::raw_sql(sql).fetch_one(&mut *connection).await?;
+        let (server, cannot_append): (String, bool) = (row.try_get(0)?, row.try_get(1)?);
+        if cannot_append || self.memory().verified_server == server {
+            return Ok(());
+        }
+        let fence =
+            sqlx::query_scalar("SELECT epoch FROM change_epochs WHERE kind = $1").bind(FENCE.as_str());
+        let fence: Option<i64> = fence.fetch_optional(&mut *connection).await?;
+        let lost = marks::lost_on_postgres(connection, self.latest()).await?;
+        if lost.is_empty() && fence.map_or(0, i64::unsigned_abs) == self.fence() {
+            self.memory().verified_server = server;
+            return Ok(());
+        }
+        self.close();
+        // The pool retries a failure at once and logs it. Waiting ends with the pool's own timeout instead.
+        self.alarms().wait_for(|alarms| *alarms == 0).await.ok();
+        Err(sqlx::Error::Protocol(StoreError::Rewound.to_string()))
+    }
+
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Memory {
+    fn cached(&self, stream: StreamId) -> Option<Mark> {
+        self.recent.iter().find_map(|generation| generation.get(&stream)).copied()
+    }
+
+    fn cache(&mut self, mark: Mark) {
+        if self.recent[0].len() >= Gate::RECENT_MAX {
+            self.recent[1] = std::mem::take(&mut self.recent[0]);
+        }
+        self.recent[0].insert(mark.stream, mark);
+    }
+
+    fn push_latest(&mut self, mark: Mark) {
+        self.latest.retain(|known| known.stream != mark.stream);
+        self.latest.truncate(LATEST_MAX - 1);
+        self.latest.push_front(mark);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{StoreId, TenantId};
+
+    use super::*;
+
+    fn mark(store: u128, number: u64) -> Mark {
+        let stream = StreamId::new(TenantId::NIL, StoreId::from_bytes(store.to_be_bytes()));
+        Mark { stream, number, at: Timestamp::from_micros(0), receipt_hash: None }
+    }
+
+    #[test]
+    fn memory_is_bounded_at_a_million_streams_even_if_nothing_is_synced() {
+        let gate = Gate::default();
+        gate.arm(0, Vec::new());
+        for batch in 0..1_000 {
+            gate.acknowledge((0..1_000).map(|store| mark(batch * 1_000 + store, 1)));
+        }
+        assert_eq!((gate.latest().len(), gate.latest()[0]), (LATEST_MAX, mark(999_999, 1)));
+        let memory = gate.memory();
+        let slots: usize = memory.recent.iter().chain([&memory.unsynced]).map(HashMap::capacity).sum();
+        assert!(slots * size_of::<(StreamId, Mark)>() < 20 << 20, "{slots}");
+    }
+
+    #[test]
+    fn a_mark_that_rises_during_a_sync_stays_unsynced() {
+        let gate = Gate::default();
+        gate.arm(0, Vec::new());
+        gate.acknowledge([mark(1, 1), mark(2, 1)]);
+        let syncing = gate.unsynced();
+        gate.acknowledge([mark(1, 3), mark(1, 2)]);
+        gate.synced(&syncing);
+        assert_eq!(gate.unsynced(), [mark(1, 3)]);
+    }
+
+    #[test]
+    fn an_alarm_during_a_check_keeps_the_gate_closed() {
+        let gate = Gate::default();
+        gate.close();
+        gate.close();
+        gate.reopen(1);
+        assert!(gate.is_closed());
+        gate.reopen(2);
+        assert!(!gate.is_closed());
+    }
+}

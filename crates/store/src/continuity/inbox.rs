@@ -1,0 +1,78 @@
+//! The entries that wait in the database to be recorded or applied.
+//!
+//! A restore fills the inbox before the restored store takes its place, so whichever node starts first has everything. It creates
+//! the table if the backup is older, which defers the carry-over until that store is upgraded.
+
+use std::path::PathBuf;
+
+use super::entries::{postgres, sqlite};
+use super::{Entry, Ledger};
+use crate::postgres::error::refuse;
+use crate::sqlite::pool::Failure;
+use crate::{Engine, PostgresRestore, StoreError, fold_sqlite_log, reading, writing};
+
+/// Adds entries with distinct keys.
+pub async fn merge(engine: &Engine, kind: &'static str, entries: Vec<Entry>) -> Result<(), StoreError> {
+    if entries.is_empty() {
+        return Ok(());
+    }
+    writing!(engine, merge(kind, &entries, false))
+}
+
+/// The entries after a key, which moves on to the last of them. `None` at the end.
+pub async fn page(
+    engine: &Engine,
+    kind: &'static str,
+    after: &mut String,
+) -> Result<Option<Vec<Entry>>, StoreError> {
+    let start = after.clone();
+    Ok(advance(reading!(engine, page(kind, &start))?, after))
+}
+
+/// The kinds that have entries.
+pub async fn kinds(engine: &Engine) -> Result<Vec<String>, StoreError> {
+    reading!(engine, kinds())
+}
+
+/// Deletes the entries of a kind.
+pub async fn clear(engine: &Engine, kind: &'static str) -> Result<(), StoreError> {
+    writing!(engine, clear(kind))
+}
+
+/// Adds a whole ledger to a restored file that nothing else has open.
+pub async fn fill_sqlite(path: PathBuf, ledger: &Ledger) -> Result<(), StoreError> {
+    let filled = ledger.run(move |source| {
+        let mut connection = rusqlite::Connection::open(&path)?;
+        let transaction = connection.transaction()?;
+        transaction.execute_batch(include_str!("../migrations/sqlite/0089_continuity_min_75.sql"))?;
+        for kind in sqlite::kinds(source)? {
+            let mut after = String::new();
+            while let Some(entries) = advance(sqlite::page(source, &kind, &after)?, &mut after) {
+                sqlite::merge(&transaction, &kind, &entries, true)?;
+            }
+        }
+        transaction.commit()?;
+        connection.close().map_err(|(_, error)| error)?;
+        fold_sqlite_log(&path).map_err(Failure::from)
+    });
+    filled.await
+}
+
+/// Adds a whole ledger within a restore's transaction.
+pub async fn fill_postgres(restore: &mut PostgresRestore, ledger: &Ledger) -> Result<(), StoreError> {
+    let connection = restore.snapshot().client();
+    let create = sqlx::raw_sql(include_str!("../migrations/postgres/0089_continuity_min_75.sql"));
+    create.execute(&mut *connection).await.map_err(|error| refuse(&error))?;
+    for kind in ledger.run(|source| Ok(sqlite::kinds(source)?)).await? {
+        let mut after = String::new();
+        while let Some(entries) = ledger.page(&kind, &mut after).await? {
+            postgres::merge(connection, &kind, &entries, true).await.map_err(|error| refuse(&error))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn advance(page: Vec<Entry>, after: &mut String) -> Option<Vec<Entry>> {
+    after.clone_from(&page.last()?.key);
+    Some(page)
+}

@@ -1,0 +1,129 @@
+//! Marks: the last acknowledged event of a stream, and the comparison with a database.
+//!
+//! A mark is lost if the stream is shorter, or if another event has its number. An event without a row is archived, or is damage
+//! that an audit reports.
+
+use bowline_types::{StreamId, Timestamp};
+use bowline_ves::{Hash, VerifiedEvent, receipt_hash};
+use rusqlite::{Connection, OptionalExtension as _};
+use serde::{Deserialize, Serialize};
+use sqlx::PgConnection;
+
+use super::{CarriedTable, Entry, FENCE};
+use crate::postgres::error::refuse;
+use crate::sqlite::rows::{position, signed, stream_no};
+use crate::{AppendOutcome, AppendReport, Diagnostics, Reader, StoreError};
+
+/// The kind of the marks' entries.
+pub const KIND: &str = "mark";
+
+/// The heads of a store that a restore replaces.
+pub const HEADS: CarriedTable = CarriedTable {
+    kind: KIND,
+    since: 1,
+    changes: FENCE,
+    sqlite: "SELECT json_array(hex(tenant_id), hex(store_id), current_sequence, updated_at)
+         FROM streams JOIN sequence_counters USING (stream_no) WHERE current_sequence > 0",
+    postgres: "SELECT json_build_array(tenant_id, store_id, current_sequence, (extract(epoch FROM updated_at) * 1e6)::bigint)::text
+         FROM sequence_counters WHERE current_sequence > 0",
+    entry: |row| {
+        let (tenant_id, store_id, number, micros) = serde_json::from_str(row)?;
+        let (stream, at) = (StreamId::new(tenant_id, store_id), Timestamp::from_micros(micros));
+        Ok(Mark { stream, number, at, receipt_hash: None }.entry())
+    },
+};
+
+/// An acknowledged event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// Its stream.
+    pub stream: StreamId,
+    /// Its sequence number.
+    pub number: u64,
+    /// When it was sequenced.
+    pub at: Timestamp,
+    /// The hash that binds its content to its number. [`HEADS`] has none.
+    pub receipt_hash: Option<Hash>,
+}
+
+impl Mark {
+    /// The entry, which a later mark of the stream replaces. Keys sort like streams.
+    pub fn entry(&self) -> Entry {
+        Entry::new(self.stream, self.at.micros(), self)
+    }
+
+    /// The mark of a source's step, whose last event has the number `head`.
+    pub(crate) fn of_step(last: Option<&VerifiedEvent>, head: u64, at: Timestamp) -> Option<Self> {
+        let VerifiedEvent { envelope, signing_hash, .. } = last?;
+        let hash = receipt_hash(envelope.stream, envelope.event_id, head, signing_hash);
+        Some(Self { stream: envelope.stream, number: head, at, receipt_hash: Some(hash) })
+    }
+
+    /// The last new event of each run of one stream.
+    pub(crate) fn of_report(report: &AppendReport) -> impl Iterator<Item = Self> {
+        let mut following = None;
+        report.outcomes.iter().rev().filter_map(move |outcome| match outcome {
+            AppendOutcome::Accepted(receipt) if following.replace(receipt.stream) != Some(receipt.stream) => {
+                Some(Self {
+                    stream: receipt.stream,
+                    number: receipt.sequence_number,
+                    at: receipt.sequenced_at,
+                    receipt_hash: Some(receipt.receipt_hash),
+                })
+            }
+            _ => None,
+        })
+    }
+}
+
+/// Those of the marks that the database has lost.
+pub async fn lost(store: &dyn Diagnostics, marks: Vec<Mark>) -> Result<Vec<Mark>, StoreError> {
+    if marks.is_empty() {
+        return Ok(marks);
+    }
+    match store.reader().await? {
+        Reader::Sqlite(file) => file.run(|connection| Ok(lost_on_sqlite(connection, marks)?)).await,
+        Reader::Postgres(mut connection) => {
+            lost_on_postgres(&mut connection, marks).await.map_err(|error| refuse(&error))
+        }
+    }
+}
+
+fn lost_on_sqlite(connection: &Connection, marks: Vec<Mark>) -> rusqlite::Result<Vec<Mark>> {
+    let mut intact = connection.prepare_cached(
+        "SELECT 1 FROM sequence_counters WHERE stream_no = ?1 AND current_sequence >= ?2
+         AND NOT EXISTS (SELECT 1 FROM ves_events WHERE position = ?3 AND receipt_hash <> ?4)",
+    )?;
+    let mut lost = Vec::new();
+    for mark in marks {
+        let stream = stream_no(connection, mark.stream)?.unwrap_or(0);
+        let hash = mark.receipt_hash.as_ref().map(Hash::as_bytes);
+        let found =
+            intact.query_row((stream, signed(mark.number), position(stream, mark.number), hash), |_| Ok(()));
+        if found.optional()?.is_none() {
+            lost.push(mark);
+        }
+    }
+    Ok(lost)
+}
+
+pub(super) async fn lost_on_postgres(
+    connection: &mut PgConnection,
+    marks: Vec<Mark>,
+) -> sqlx::Result<Vec<Mark>> {
+    let is_lost: Vec<bool> = sqlx::query_scalar(
+        "SELECT coalesce((SELECT current_sequence < m.number FROM sequence_counters c
+                          WHERE c.tenant_id = m.tenant_id AND c.store_id = m.store_id), true)
+             OR coalesce((SELECT receipt_hash <> m.hash FROM ves_events e
+                          WHERE e.tenant_id = m.tenant_id AND e.store_id = m.store_id AND e.sequence_number = m.number LIMIT 1), false)
+         FROM UNNEST($1::uuid[], $2::uuid[], $3::bigint[], $4::bytea[]) WITH ORDINALITY AS m (tenant_id, store_id, number, hash, ordinal)
+         ORDER BY ordinal",
+    )
+    .bind(marks.iter().map(|mark| mark.stream.tenant_id.uuid()).collect::<Vec<_>>())
+    .bind(marks.iter().map(|mark| mark.stream.store_id.uuid()).collect::<Vec<_>>())
+    .bind(marks.iter().map(|mark| signed(mark.number)).collect::<Vec<_>>())
+    .bind(marks.iter().map(|mark| mark.receipt_hash.map(|hash| hash.as_bytes().to_vec())).collect::<Vec<_>>())
+    .fetch_all(connection)
+    .await?;
+    Ok(marks.into_iter().zip(is_lost).filter_map(|(mark, is_lost)| is_lost.then_some(mark)).collect())
+}

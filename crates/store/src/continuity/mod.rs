@@ -1,0 +1,51 @@
+//! The storage behind rewind detection and carry-over. The node decides what to do with it.
+//!
+//! A process remembers what it acknowledged as [`Mark`]s, and its [`Gate`] closes when the database lacks one. A [`Ledger`] keeps
+//! the marks and a copy of all restrictions outside the database. After a loss, they reach the database through the [`inbox`],
+//! and a new [`Epoch`] begins.
+
+mod entries;
+pub mod epochs;
+mod gate;
+pub mod inbox;
+mod ledger;
+pub mod marks;
+mod server;
+
+use std::sync::Arc;
+
+pub use self::entries::{CarriedTable, Entry};
+pub use self::epochs::Epoch;
+pub use self::gate::Gate;
+pub use self::ledger::Ledger;
+pub use self::marks::Mark;
+pub use self::server::{EpochLock, Replication, Server, ServerIdentity, lock, replication, server};
+use crate::{ChangeKind, Engine, LineStore};
+
+/// The migration that creates the tables.
+pub const SINCE: i64 = 89;
+
+/// Raised when an epoch begins after a loss. A process that started before that cannot append.
+pub const FENCE: ChangeKind = ChangeKind::new("rewinds");
+
+impl Engine {
+    /// This process's gate.
+    pub fn continuity(&self) -> &Gate {
+        match self {
+            Self::Sqlite(store) => &store.continuity,
+            Self::Postgres(store) => &store.continuity,
+        }
+    }
+
+    /// A view of the store that also works while the gate is closed. It MUST NOT be used to append or to serve tenants' data.
+    pub fn bypassing_gate(&self) -> Arc<dyn LineStore> {
+        match self {
+            Self::Sqlite(store) => {
+                let mut store = store.clone();
+                store.continuity = Arc::default();
+                Arc::new(store)
+            }
+            Self::Postgres(store) => Arc::new(store.bypassing_gate()),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! What a PostgreSQL server reveals about its own past, and the lock under which nodes change epochs.
+//!
+//! No query needs a privilege beyond those on the store's tables. SQLite has neither an identity nor a second process.
+
+use std::sync::atomic::Ordering;
+
+use serde::{Deserialize, Serialize};
+use sqlx::PgConnection;
+
+use crate::postgres::MIGRATION_LOCK;
+use crate::postgres::error::refuse;
+use crate::{Diagnostics, Engine, Reader, StoreError};
+
+/// Identifies one physical copy of the tables.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerIdentity {
+    /// The OIDs of the database and of the counters' table.
+    tables: String,
+    /// The system identifier and the timeline, if the server reveals them.
+    wal: Option<(i64, String)>,
+}
+
+/// A server's current state.
+#[derive(Debug, Clone, Default)]
+pub struct Server {
+    /// Its identity.
+    pub identity: ServerIdentity,
+    /// A standby may lag, and accepts no appends.
+    pub is_standby: bool,
+    /// Whether a dump is being loaded.
+    pub is_loading: bool,
+}
+
+/// The physical standbys of a primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replication {
+    /// How many are connected.
+    pub standbys: i64,
+    /// Whether a node's commits wait for one.
+    pub is_synchronous: bool,
+}
+
+/// Held until it is dropped.
+#[derive(Debug)]
+pub struct EpochLock {
+    _session: Option<PgConnection>,
+}
+
+impl ServerIdentity {
+    /// Whether the tables were created again since `earlier`.
+    pub fn is_reload_of(&self, earlier: &Self) -> bool {
+        self.tables != earlier.tables
+            || self.wal.as_ref().zip(earlier.wal.as_ref()).is_some_and(|(now, then)| now.0 != then.0)
+    }
+
+    /// Whether the timeline has changed since `earlier`.
+    pub fn is_promotion_of(&self, earlier: &Self) -> bool {
+        self.wal.as_ref().zip(earlier.wal.as_ref()).is_some_and(|(now, then)| now.1 != then.1)
+    }
+}
+
+/// Reads a server's state.
+pub async fn server(engine: &Engine) -> Result<Server, StoreError> {
+    let Engine::Postgres(store) = engine else { return Ok(Server::default()) };
+    let mut connection = store.connections()?.acquire().await.map_err(|error| refuse(&error))?;
+    // A dump creates indexes after it has loaded all rows.
+    let sql = "SELECT oid || '/' || 'sequence_counters'::regclass::oid, pg_is_in_recovery(),
+             to_regclass('streams_pkey') IS NULL
+             OR EXISTS (SELECT FROM pg_stat_activity WHERE datid = d.oid AND application_name = 'pg_restore')
+         FROM pg_database d WHERE datname = current_database()";
+    let (tables, is_standby, is_loading): (String, bool, bool) =
+        sqlx::query_as(sql).fetch_one(&mut *connection).await.map_err(|error| refuse(&error))?;
+    let (mut wal, lacks_timeline) = (None, &engine.continuity().lacks_timeline);
+    if !is_standby && !lacks_timeline.load(Ordering::Relaxed) {
+        // The control file's own timeline lags until the first checkpoint after a promotion.
+        let sql = "SELECT system_identifier, left(pg_walfile_name(pg_current_wal_lsn()), 8) FROM pg_control_system()";
+        match sqlx::query_as(sql).fetch_one(&mut *connection).await.map_err(|error| refuse(&error)) {
+            Ok(found) => wal = Some(found),
+            Err(StoreError::Internal(problem)) => {
+                tracing::warn!(
+                    component = "store",
+                    problem,
+                    "The server hides its timeline, so promotions without a loss are not recorded"
+                );
+                lacks_timeline.store(true, Ordering::Relaxed);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Server { identity: ServerIdentity { tables, wal }, is_standby, is_loading })
+}
+
+/// Reads a primary's replication settings; `None` on SQLite.
+pub async fn replication(store: &dyn Diagnostics) -> Result<Option<Replication>, StoreError> {
+    let Reader::Postgres(mut connection) = store.reader().await? else { return Ok(None) };
+    // `sync_state` is hidden from ordinary roles. A node's sessions raise `synchronous_commit = off` to `on`, but keep `local`.
+    let sql = "SELECT count(*), current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local'
+         FROM pg_stat_replication r WHERE application_name NOT IN ('pg_basebackup', 'pg_receivewal')
+         AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = r.pid AND slot_type = 'logical')";
+    let (standbys, is_synchronous) =
+        sqlx::query_as(sql).fetch_one(&mut *connection).await.map_err(|error| refuse(&error))?;
+    Ok(Some(Replication { standbys, is_synchronous }))
+}
+
+/// Waits until no other process records an epoch or applies the inbox.
+pub async fn lock(engine: &Engine) -> Result<EpochLock, StoreError> {
+    let Engine::Postgres(store) = engine else { return Ok(EpochLock { _session: None }) };
+    let mut session = store.sessions.connect().await.map_err(|error| refuse(&error))?;
+    let sql = format!(
+        "SET lock_timeout = 0; SET statement_timeout = 0; SET idle_session_timeout = 0; SELECT pg_advisory_lock({})",
+        MIGRATION_LOCK + super::SINCE
+    );
+    sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut session).await.map_err(|error| refuse(&error))?;
+    Ok(EpochLock { _session: Some(session) })
+}
