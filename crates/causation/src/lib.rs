@@ -12,6 +12,7 @@ mod evm_log;
 mod imports;
 mod journal;
 mod lineage;
+pub mod restores;
 mod retraction;
 
 pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_arguments};

@@ -6,5 +6,6 @@
 pub mod chain;
 mod link;
 pub mod names;
+pub mod restore;
 
 pub use link::{CausedBy, EventRef, Initiator, Link, is_bookkeeping};

@@ -171,7 +171,7 @@ impl Link {
 /// Whether an event only serves the journal itself. Triggers ignore these.
 pub fn is_bookkeeping(envelope: &Envelope) -> bool {
     envelope.stream.store_id == names::JOURNAL_STORE
-        && [names::POINTER, names::CONTRACT_SIGNED].contains(&envelope.event_type.as_str())
+        && [names::POINTER, names::CONTRACT_SIGNED, names::RESTORED].contains(&envelope.event_type.as_str())
 }
 
 fn seen(envelope: &Envelope) -> Option<Seen> {

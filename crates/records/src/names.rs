@@ -35,6 +35,8 @@ pub const DELIVERY_FAILED: &str = "delivery.failed";
 pub const APPROVAL_DOCUMENT: &str = "approval.document";
 /// The bytes of an approval's document were erased.
 pub const DOCUMENT_ERASED: &str = "bowline.document_erased";
+/// The database was restored, rewound or promoted.
+pub const RESTORED: &str = "bowline.restored";
 /// An index entry that points to another event.
 pub const POINTER: &str = "causation.pointer";
 /// An event that a contract emitted, on the chain's public stream.

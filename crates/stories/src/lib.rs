@@ -10,6 +10,7 @@ extern crate bowline_route_macros as utoipa;
 mod append_event;
 mod part;
 mod prove;
+mod restores;
 mod routes;
 mod story;
 

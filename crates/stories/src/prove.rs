@@ -5,13 +5,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bowline_causation::names;
+use bowline_causation::{names, restores};
 use bowline_http::ApiError;
 use bowline_line::{CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError};
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
 use bowline_verify::bundle::{
-    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
+    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, RESTORE_FORMAT,
+    manifest_hash,
 };
 use bowline_ves::{AgentPublicKey, Envelope};
 use serde_json::value::{RawValue, to_raw_value};
@@ -37,6 +38,7 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
     let keys = line.store.sequencer_keys().await?.into_iter();
     let keys =
         keys.map(|key| AgentPublicKey::from_bytes(&key.public_key).map(|public| (key.key_version, public)));
+    let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
     let mut manifest = Manifest {
         tenant_id: story.tenant_id,
         subject: story.subject,
@@ -46,8 +48,8 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         steps: Vec::new(),
         commitments: Vec::new(),
         anchors: Vec::new(),
+        restores: restores::concerning(line.store.as_ref(), &stored).await?,
     };
-    let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
     let (mut events, mut batches, mut format) = (Vec::new(), BTreeSet::new(), FORMAT);
     for (mut event, cause) in
         Handle::with_receipts_by(Arc::clone(&signer), stored).await?.into_iter().zip(causes)
@@ -90,6 +92,9 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         }
         let event = RawValue::from_string(erasures.event_json(&event, true)).map_err(internal)?;
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
+    }
+    if !manifest.restores.is_empty() {
+        format = RESTORE_FORMAT;
     }
     let manifest = to_raw_value(&manifest).map_err(internal)?;
     let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);

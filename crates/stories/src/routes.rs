@@ -14,6 +14,7 @@ use bowline_verify::bundle::Narrator;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::restores;
 use crate::story::{PAYLOAD_BYTES_MAX, Story};
 
 /// An event with its causes and effects.
@@ -82,7 +83,7 @@ pub struct StoryDelivery {
 }
 
 pub(crate) fn routes() -> Routes<Automation> {
-    Routes::default().with(routes!(get)).with(routes!(bundle))
+    Routes::default().with(routes!(get)).with(routes!(bundle)).with(routes!(restores::list))
 }
 
 /// Retrieve the causes and effects of an event, delivery, approval, message or transaction.

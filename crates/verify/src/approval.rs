@@ -25,6 +25,7 @@ use uuid::Uuid;
 
 use crate::bundle::ProvenEvent;
 use crate::report::Position;
+use crate::restore::{self, Restore};
 use crate::{Error, Policy};
 
 /// A version follows. All versions have one layout; a higher one marks a history that older verifiers would misread.
@@ -50,6 +51,8 @@ struct Proof {
     commitments: Vec<Box<RawValue>>,
     #[serde(default)]
     anchors: Vec<Anchored>,
+    #[serde(default)]
+    restores: Vec<Box<RawValue>>,
     sequencer_keys: BTreeMap<u32, AgentPublicKey>,
 }
 
@@ -148,6 +151,7 @@ pub struct ProvenAction {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Proven {
     positions: Vec<Position>,
+    restores: Vec<Restore>,
     /// The organization.
     pub tenant_id: TenantId,
     /// The keys that signed the receipts.
@@ -172,6 +176,9 @@ pub enum Flaw {
     /// A commitment does not hold, or is not among the trusted ones.
     #[error("a commitment in the proof is invalid: {0}")]
     Commitment(String),
+    /// A restore record is invalid or untrusted.
+    #[error("{0}")]
+    Restore(String),
     /// One event does not hold.
     #[error("event {place} of the proof is invalid: {problem}")]
     Event {
@@ -187,7 +194,7 @@ impl From<Flaw> for Error {
         match flaw {
             Flaw::Unreadable(_) => Self::unreadable(flaw),
             Flaw::NewerFormat(newer) => newer.into(),
-            Flaw::Commitment(_) | Flaw::Event { .. } => Self::invalid(flaw),
+            Flaw::Commitment(_) | Flaw::Restore(_) | Flaw::Event { .. } => Self::invalid(flaw),
         }
     }
 }
@@ -260,7 +267,8 @@ fn verify_supported(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
         history = Some(after.map_err(|problem| Flaw::Event { place: index + 1, problem })?);
     }
     let proven = history.ok_or_else(|| Flaw::Unreadable("it has no events".to_owned()))?;
-    Ok(Proven { anchors: proof.anchors, ..proven })
+    let restores = restore::verify_all(&proof.restores, &trusted.sequencer_keys).map_err(Flaw::Restore)?;
+    Ok(Proven { anchors: proof.anchors, restores, ..proven })
 }
 
 /// A commitment of the file, which has no members but its own.

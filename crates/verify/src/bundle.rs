@@ -21,12 +21,14 @@ use serde_json::value::RawValue;
 
 use self::content::ContentCheck;
 pub use self::format::{
-    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
+    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, RESTORE_FORMAT,
+    manifest_hash,
 };
 pub use self::summary::Narrator;
 use crate::Error;
 use crate::approval::Proven;
 use crate::report::{Position, position_of};
+use crate::restore::{self, Restore};
 
 /// What a valid bundle does not prove.
 pub const UNPROVEN: &str = "who owns the keys, that nothing else happened, that a trigger or agent decided correctly, \
@@ -44,6 +46,7 @@ pub struct VerifiedBundle {
     /// The approvals, each after its last step in the bundle.
     pub approvals: Vec<Proven>,
     commitments: Vec<Commitment>,
+    restores: Vec<Restore>,
 }
 
 /// A verified event.
@@ -149,20 +152,29 @@ pub fn verify(text: &str, trusted: &[AgentPublicKey]) -> Result<VerifiedBundle, 
     if events.next().is_some() {
         return Err(manifest.step_error(steps.len(), "it was added".to_owned()));
     }
-    Ok(VerifiedBundle { manifest, sequencer_key, steps, approvals: content.into_approvals(), commitments })
+    let keys: Vec<_> = manifest.sequencer_keys.values().copied().collect();
+    let restores = restore::verify_all(&manifest.restores, &keys).map_err(BundleError::Manifest)?;
+    Ok(VerifiedBundle {
+        manifest,
+        sequencer_key,
+        steps,
+        approvals: content.into_approvals(),
+        commitments,
+        restores,
+    })
 }
 
 fn parse(text: &str) -> Result<Bundle, BundleError> {
     let unreadable = |error: serde_json::Error| BundleError::Unreadable(error.to_string());
     let Marker { format } = serde_json::from_str(text).map_err(unreadable)?;
     let version = format.strip_prefix("bowline-proof-bundle/").and_then(|version| version.parse().ok());
-    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 2));
+    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 3));
     if let Some(newer) = newer.or_else(|| NewerFormat::find(text)) {
         return Err(BundleError::NewerFormat(newer));
     }
     require(
-        format == FORMAT || format == ERASURE_FORMAT,
-        &format!("its format is not {FORMAT} or {ERASURE_FORMAT}"),
+        [FORMAT, ERASURE_FORMAT, RESTORE_FORMAT].contains(&format.as_str()),
+        &format!("its format is not {FORMAT}, {ERASURE_FORMAT} or {RESTORE_FORMAT}"),
     )
     .map_err(BundleError::Unreadable)?;
     serde_json::from_str(text).map_err(unreadable)

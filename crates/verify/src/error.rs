@@ -20,7 +20,7 @@ pub struct Error {
     pub line: Option<u64>,
     /// The event of an export that is wrong or missing.
     pub sequence_number: Option<u64>,
-    /// The category of an export's problem, such as `bad_event` or `truncated`.
+    /// The category of an export's problem, such as `bad_event` or `truncated`, or else `superseded` or `fork`.
     pub kind: Option<&'static str>,
 }
 

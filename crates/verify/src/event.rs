@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 
 use crate::inclusion::ProofFile;
 use crate::report::position_of;
-use crate::{Error, Policy, Report, checkpoint};
+use crate::{Error, Policy, Report, checkpoint, restore};
 
 pub(crate) const AMBIGUITY: &str = "Such a payload has a duplicate key, excess digits or an unknown encryption member, which \
     the signature does not cover. Only the first release accepted that; if the event is newer, it was altered.";
@@ -159,6 +159,11 @@ impl EventEvidence {
             || !(policy.roots.is_empty() || self.proofs.is_empty());
         let mut report = Report::new(is_pinned, Some(event.envelope.stream.tenant_id));
         event.report_content(policy, &mut report)?;
+        if restore::is_record(&event.envelope) {
+            report
+                .add_restores(&[restore::verify_envelope(&event.envelope, &policy.sequencer_keys)
+                    .map_err(Error::invalid)?]);
+        }
         let mut number = event.sequence_number;
         for receipt in &receipts {
             event.check_receipt(receipt)?;
@@ -231,6 +236,7 @@ pub fn parse_receipt(text: &str) -> Result<Receipt, Error> {
 pub fn verify_receipt_alone(receipt: &Receipt, policy: &Policy) -> Result<Report, Error> {
     let mut report = Report::new(policy.is_pinned(), None);
     report_receipt(receipt, None, policy, &mut report)?;
+    report.positions.push(position_of(receipt));
     report.inconclusive(
         "The event is missing, so the receipt's organization, event ID and sequence number are not proven.",
     );

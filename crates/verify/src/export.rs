@@ -6,13 +6,15 @@
 use bowline_ves::erasure::Erasure;
 use bowline_ves::{
     AMBIGUOUS_PAYLOAD, Commitment, ERASED_PAYLOAD, ExportError, ExportItem, ExportReport, ExportVerifier,
-    ExportedKey, SequencerKeyRecord, TrustedKeys,
+    ExportedKey, Receipt, SequencerKeyRecord, TrustedKeys,
 };
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::event::{AMBIGUITY, describe_erasure};
 use crate::lines::Lines;
-use crate::report::UNSIGNED_ROOTS;
+use crate::report::{UNSIGNED_ROOTS, position_of};
 use crate::{Error, ErrorCode, Policy, Report, checkpoint};
 
 /// Erasures and agent keys that a report lists. All are verified and counted.
@@ -45,6 +47,11 @@ pub fn verify(
     export.finish(policy)
 }
 
+#[derive(Deserialize)]
+struct EventLine {
+    receipt: Box<RawValue>,
+}
+
 pub(crate) struct ExportLines {
     verifier: ExportVerifier,
     line_count: u64,
@@ -53,6 +60,8 @@ pub(crate) struct ExportLines {
     commitments: Vec<Commitment>,
     /// The last ordinary commitment that is not among them.
     last: Option<Commitment>,
+    /// The line of the last event. If a restore removed any event of the file, it removed this one.
+    last_event: Vec<u8>,
 }
 
 impl ExportLines {
@@ -66,7 +75,14 @@ impl ExportLines {
                 .collect(),
         };
         let verifier = ExportVerifier::new(pinned, !policy.no_successions);
-        Self { verifier, line_count: 0, lists: ExportLists::default(), commitments: Vec::new(), last: None }
+        Self {
+            verifier,
+            line_count: 0,
+            lists: ExportLists::default(),
+            commitments: Vec::new(),
+            last: None,
+            last_event: Vec::new(),
+        }
     }
 
     pub(crate) fn push(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
@@ -78,8 +94,9 @@ impl ExportLines {
             Some(ExportItem::AgentKey(key)) if has_room(lists.agent_keys.len()) => {
                 lists.agent_keys.push(*key)
             }
-            Some(ExportItem::Event(_, erasure)) if has_room(lists.erasures.len()) => {
-                lists.erasures.extend(erasure)
+            Some(ExportItem::Event(_, erasure)) => {
+                lists.erasures.extend(erasure.filter(|_| has_room(lists.erasures.len())));
+                line.clone_into(&mut self.last_event);
             }
             Some(ExportItem::Commitment(commitment)) => {
                 let is_mentioned = policy.roots.contains(&commitment.merkle_root)
@@ -107,7 +124,12 @@ impl ExportLines {
             ("agent_key.public_key", agent_keys_from_file),
         ];
         export.summary.unproven.extend(unsigned.into_iter().filter(|(_, count)| *count > 0));
-        let report = export.report(policy)?;
+        let mut report = export.report(policy)?;
+        if !self.last_event.is_empty() {
+            let EventLine { receipt } =
+                serde_json::from_slice(&self.last_event).map_err(Error::unreadable)?;
+            report.positions.push(position_of(&Receipt::parse(receipt.get()).map_err(Error::invalid)?));
+        }
         Ok((export, report))
     }
 }

@@ -20,6 +20,7 @@ pub mod inclusion;
 mod lines;
 mod policy;
 mod report;
+mod restore;
 mod selection;
 pub mod state;
 mod verifier;

@@ -78,6 +78,8 @@ pub enum Kind {
     InclusionProof,
     /// A commitment.
     Commitment,
+    /// An organization's restore records.
+    RestoreRecords,
 }
 
 impl Policy {

@@ -2,13 +2,12 @@
 //!
 //! A report about several files has the weakest of their verdicts. A failed report states nothing but its error.
 
-use std::collections::BTreeMap;
-
-use bowline_types::{StreamId, TenantId};
+use bowline_types::{StreamId, TenantId, Timestamp};
 use bowline_ves::{AgentPublicKey, Hash, Receipt};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::restore::Restore;
 use crate::{Checkpoint, Error, ErrorCode, Policy};
 
 pub(crate) const UNSIGNED_ROOTS: &str =
@@ -55,16 +54,29 @@ pub struct Report {
     pub checkpoints: Vec<Checkpoint>,
     /// For a single export, bundle, approval proof or state proof, the members of `bowline verify --output json`.
     pub details: Value,
-    /// The events whose position a receipt proves, except those of exports.
+    /// The events whose position a receipt proves. Of an export, only the last.
     #[serde(skip)]
     pub(crate) positions: Vec<Position>,
+    #[serde(skip)]
+    pub(crate) restores: Vec<Restore>,
 }
 
-/// An event's stream and sequence number, with the hash that the sequencer signed for them.
-pub(crate) type Position = ((StreamId, u64), Hash);
+/// An event's place in the log, with the hash that the sequencer signed for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) stream: StreamId,
+    pub(crate) number: u64,
+    pub(crate) at: Timestamp,
+    pub(crate) hash: Hash,
+}
 
 pub(crate) fn position_of(receipt: &Receipt) -> Position {
-    ((receipt.stream, receipt.sequence_number), receipt.receipt_hash)
+    Position {
+        stream: receipt.stream,
+        number: receipt.sequence_number,
+        at: receipt.sequenced_at,
+        hash: receipt.receipt_hash,
+    }
 }
 
 /// A check that passed.
@@ -120,6 +132,7 @@ impl Report {
             checkpoints: Vec::new(),
             details: Value::Null,
             positions: Vec::new(),
+            restores: Vec::new(),
         };
         if let Some(tenant_id) = tenant_id {
             report.found(format!("It belongs to the organization {tenant_id}"), "");
@@ -182,23 +195,13 @@ impl Report {
         Err(Error::new(ErrorCode::PolicyViolated, violation))
     }
 
-    /// Rejects two different events under one number. Each file may be genuine, but they cannot both be the history.
-    pub(crate) fn reject_fork(self) -> Result<Self, Error> {
-        let mut seen = BTreeMap::new();
-        match self.positions.iter().find(|(place, hash)| *seen.entry(place).or_insert(hash) != hash) {
-            Some(((stream, number), _)) => Err(Error::invalid(format!(
-                "the files contradict each other: stream {stream} has two events with the number {number}, so it was restored or forked"
-            ))),
-            None => Ok(self),
-        }
-    }
-
     /// Combines the reports of two accepted files.
     pub(crate) fn merge(mut self, other: Self) -> Self {
         if self.verdict == Verdict::Verified || other.verdict == Verdict::Inconclusive {
             self.verdict = other.verdict;
         }
         self.positions.extend(other.positions);
+        self.restores.extend(other.restores);
         self.findings.extend(other.findings);
         self.checkpoints.extend(other.checkpoints);
         other.keys.into_iter().for_each(|key| push_new(&mut self.keys, key));

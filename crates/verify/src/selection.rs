@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use crate::event::{self, EventEvidence, EventFile};
 use crate::inclusion::ProofFile;
 use crate::report::UNSIGNED_ROOTS;
-use crate::{Error, Kind, Policy, Report, approval, block_receipt, bundle, state};
+use crate::{Error, Kind, Policy, Report, approval, block_receipt, bundle, restore, state};
 
 /// A whole file that is not an export.
 pub(crate) struct Document {
@@ -57,6 +57,7 @@ fn recognize(text: &str) -> Result<Kind, Error> {
     let kinds = [
         (markers.format.starts_with("bowline-proof-bundle/"), Kind::Bundle),
         (markers.format.starts_with("bowline-approval-proof/"), Kind::Approval),
+        (markers.format.starts_with(bowline_records::restore::FILE_PREFIX), Kind::RestoreRecords),
         (markers.agent_signature.is_some(), Kind::Event),
         (markers.receipts.is_some(), Kind::BlockReceipt),
         (markers.receipt_hash.or(markers.receipt).is_some(), Kind::Receipt),
@@ -124,6 +125,7 @@ fn verify_or_keep(
         Kind::Approval => return approval::verify_with_pins(text, &policy.into())?.report(policy).map(Some),
         Kind::StateProof => return state::verify(text, &policy.into())?.report(policy).map(Some),
         Kind::BlockReceipt => return block_receipt::verify(text, policy).map(Some),
+        Kind::RestoreRecords => return restore::verify_file(text, policy).map(Some),
         Kind::Export => return Err(Error::unreadable("an export must have one JSON value per line")),
         Kind::Event => files.events.push(EventFile::parse(text, policy)?),
         Kind::Receipt => files.evidence.receipts.push(event::parse_receipt(text)?),

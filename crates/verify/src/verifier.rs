@@ -123,10 +123,13 @@ impl Progress {
             reports.reduce(Report::merge).ok_or_else(|| Error::incomplete("no file was selected"))?;
         if has_uncompared {
             report.not_proven(
-                "An export is not compared with the other files, so they may be from different histories.",
+                "An export is not compared with the other files, except for its last event, so they may be from different histories.",
             );
         }
-        report.reject_fork()
+        if report.findings.is_empty() {
+            return Err(Error::incomplete("nothing in the files is signed"));
+        }
+        report.reject_lost_history()
     }
 }
 

@@ -57,6 +57,7 @@ pub(crate) fn apply(
                 Instance::begin(id, &record, position).map_err(|objection| objection.to_string())?;
             Proven {
                 positions: Vec::new(),
+                restores: Vec::new(),
                 tenant_id,
                 sequencer_keys: Vec::new(),
                 instance,

@@ -40,7 +40,8 @@ impl Proven {
         report.details["sequencer_key_given"] = json!(policy.is_pinned());
         report.details["roots_given"] = json!(!policy.roots.is_empty());
         report.details["unproven"] = json!(UNPROVEN);
-        report.enforce(policy)
+        report.add_restores(&self.restores);
+        report.reject_lost_history()?.enforce(policy)
     }
 
     pub(crate) fn report_result(&self, report: &mut Report) {

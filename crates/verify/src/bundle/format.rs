@@ -18,12 +18,15 @@ pub const FORMAT: &str = "bowline-proof-bundle/1";
 /// The format of a bundle with an erased event, which an older verifier would report as tampering.
 pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
 
+/// The format of a bundle with restore records.
+pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
+
 /// A story with everything that is needed to verify it offline.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ProofBundle)]
 pub struct Bundle {
-    /// `bowline-proof-bundle/1`, or `bowline-proof-bundle/2` if a payload was erased.
+    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records.
     pub format: String,
     /// The list of steps, with the keys, commitments and anchors.
     #[schema(value_type = Object)]
@@ -56,6 +59,9 @@ pub struct Manifest {
     pub commitments: Vec<Box<RawValue>>,
     /// The commitments that were anchored on an EVM chain.
     pub anchors: Vec<Anchor>,
+    /// The envelopes of the restore records that concern the story.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<Box<RawValue>>,
 }
 
 /// One step in a manifest.

@@ -12,7 +12,7 @@ use crate::{Error, Policy, Report};
 
 impl VerifiedBundle {
     pub fn report(&self, policy: &Policy) -> Result<Report, Error> {
-        let Self { manifest, sequencer_key, steps, approvals, commitments } = self;
+        let Self { manifest, sequencer_key, steps, approvals, commitments, restores } = self;
         if let Some(other) =
             commitments.iter().find(|commitment| !policy.allows_root(&commitment.merkle_root))
         {
@@ -73,6 +73,7 @@ impl VerifiedBundle {
             "anchors": manifest.anchors, "anchors_checked": false,
             "sequencer_key": sequencer_key, "sequencer_key_given": policy.is_pinned(), "unproven": UNPROVEN,
         });
-        report.enforce(policy)
+        report.add_restores(restores);
+        report.reject_lost_history()?.enforce(policy)
     }
 }
